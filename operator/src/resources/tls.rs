@@ -43,11 +43,23 @@ pub fn is_wanted(cluster: &RaftCluster) -> bool {
 
 /// Whether the pods of a template read certificates.
 pub fn has_certificates(template: &Value) -> bool {
+    projects(template, "configMap", ACCESS)
+}
+
+/// Whether they read a certificate or a CA that `spec.tls` names.
+pub fn has_files_of_spec(template: &Value) -> bool {
+    has_certificates(template)
+        && (projects(template, "secret", &format!("{OWN}/{CERTIFICATE}"))
+            || projects(template, "configMap", CLIENT_CA))
+}
+
+/// Whether a projected volume has a source of that kind whose first file is `path`.
+fn projects(template: &Value, kind: &str, path: &str) -> bool {
     let volumes = template.pointer("/spec/volumes").and_then(Value::as_array);
     volumes.into_iter().flatten().any(|volume| {
         let sources = volume.pointer("/projected/sources").and_then(Value::as_array);
         let mut paths = sources.into_iter().flatten();
-        paths.any(|source| source.pointer("/configMap/items/0/path") == Some(&json!(ACCESS)))
+        paths.any(|source| source[kind]["items"][0]["path"] == path)
     })
 }
 

@@ -16,6 +16,7 @@ use crate::crd::RaftCluster;
 use crate::resources::fields::FieldRecord;
 use crate::resources::meta::{CONFIRM_LOST_FIELDS, digest};
 use crate::resources::pod::RETAIN_ALL_VARIABLES;
+use crate::resources::tls::has_files_of_spec;
 
 /// Reason: fields of the spec have disappeared.
 pub const FIELDS_LOST: &str = "FieldsLost";
@@ -67,11 +68,20 @@ const FLAGS: [(&str, &str); 5] = [
     ("--http-token-file=", "replicator.executor.http.tokenSecretName"),
 ];
 
-/// The record of a cluster that only released operators have managed, as far as its StatefulSet and its access file show the fields.
-pub fn of_released(set: &Value, access_file: Option<&Value>) -> FieldRecord {
-    let containers = set.pointer("/spec/template/spec/containers");
-    let containers = containers.and_then(Value::as_array).into_iter().flatten();
-    let arguments: Vec<&str> = containers
+/// The record of a cluster that only released operators have managed, as far as its objects show the fields.
+pub fn of_released(
+    set: &Value,
+    good_template: Option<&Value>,
+    access_file: Option<&Value>,
+    has_archiver: bool,
+) -> FieldRecord {
+    let origin = Origin::of(set);
+    // An older operator rewrites the template first. The last template that worked stays until it has restarted all pods.
+    let earlier = good_template.filter(|_| origin.by_operator);
+    let templates = || set.pointer("/spec/template").into_iter().chain(earlier);
+    let arguments: Vec<&str> = templates()
+        .filter_map(|template| template.pointer("/spec/containers")?.as_array())
+        .flatten()
         .filter(|container| container["name"] == "replicator")
         .filter_map(|container| container["args"].as_array())
         .flatten()
@@ -79,17 +89,20 @@ pub fn of_released(set: &Value, access_file: Option<&Value>) -> FieldRecord {
         .collect();
     let has_flag = |flag: &str| arguments.iter().any(|argument| argument.starts_with(flag));
     let of_flags = FLAGS.iter().filter(|(flag, _)| has_flag(flag));
-    // TLS alone restricts access, too.
-    let of_file = access_file.and_then(|file| {
-        if file["clients"] == "require" {
-            Some("tls")
-        } else {
-            file.get("anonymous").map(|_| "access")
-        }
-    });
-    let fields = of_flags.map(|(_, field)| *field).chain(of_file);
+    // A spec without `tls` has the mode allow, and the mode require alone restricts access.
+    let clients_are = |mode: &str| access_file.is_some_and(|file| file["clients"] == mode);
+    let has_tls = clients_are("off") || clients_are("require") || templates().any(has_files_of_spec);
+    let is_restricted = access_file.is_some_and(|file| file.get("anonymous").is_some());
+    let others = [
+        has_tls.then_some("tls"),
+        (is_restricted && !clients_are("require")).then_some("access"),
+        has_archiver.then_some("archive"),
+    ];
+    let fields = of_flags
+        .map(|(_, field)| *field)
+        .chain(others.into_iter().flatten());
     FieldRecord {
-        generation: Origin::of(set).generation.unwrap_or_default(),
+        generation: origin.generation.unwrap_or_default(),
         present: fields.map(|field| (field.to_owned(), String::new())).collect(),
         retains_all: has_flag("--retain-all").then_some(true),
         ..FieldRecord::default()

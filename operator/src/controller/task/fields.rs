@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::Task;
 use crate::api::call;
+use crate::controller::observe::spec_check::SpecCheck;
 use crate::controller::observe::stored::{Refusal, raft_clusters};
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::plan::fields::{self, RETAIN_ALL};
@@ -22,7 +23,28 @@ use crate::text::excerpt;
 /// The field manager of a request that is never stored. It owns no field, so the request removes none.
 const DRY_RUN_MANAGER: &str = "raft-operator-dry-run";
 
+/// Whether a task has followed the spec since its last record of fields. During a gap, an older CRD may have come and gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Witness {
+    /// A watch fails, so the cached spec may be outdated.
+    Blind,
+    /// The task is new, or there was a gap.
+    Absent,
+    /// There was no gap.
+    Present,
+}
+
 impl Task {
+    /// Notes whether a watch fails. A watch counts as working before it has delivered what it missed, so the spec is checked again then.
+    pub(super) fn note_watches(&mut self, has_failure: bool) {
+        if has_failure {
+            self.witness = Witness::Blind;
+        } else if self.witness == Witness::Blind {
+            self.witness = Witness::Absent;
+            self.spec_check = SpecCheck::default();
+        }
+    }
+
     /// Adds the record of fields to `observed`, and completes the spec by it. The record in memory is ahead of its ConfigMap while the
     /// cluster is paused.
     pub(super) async fn follow_fields(
@@ -36,9 +58,9 @@ impl Task {
         let last = self.fields.clone();
         let last = last
             .or_else(|| FieldRecord::parse(stored.as_ref()?))
-            .or_else(|| self.fields_of_released())
+            .or_else(|| self.fields_of_released(observed))
             .unwrap_or_default();
-        let mut removed = fields::removed(&last, cluster, self.fields.is_some());
+        let mut removed = fields::removed(&last, cluster, self.witness == Witness::Present);
         if !removed.is_empty() && !self.definition_has(&removed).await? {
             removed.clear();
         }
@@ -54,15 +76,25 @@ impl Task {
         fields::complete(cluster, &record);
         observed.fields = (stored.is_some() || !record.is_empty()).then(|| record.clone());
         self.fields = Some(record);
+        if self.witness == Witness::Absent {
+            self.witness = Witness::Present;
+        }
         Ok(())
     }
 
-    fn fields_of_released(&self) -> Option<FieldRecord> {
+    fn fields_of_released(&self, observed: &Observed) -> Option<FieldRecord> {
         let name = &self.key.name;
         let set = self.observer.own_object(Kind::StatefulSet, name)?;
         let access = self.observer.own_object(Kind::ConfigMap, &names::access(name));
         let file = access.as_ref().and_then(tls::access_file_of);
-        Some(fields::of_released(&set, file.as_ref()))
+        let archiver = self.observer.own_object(Kind::Deployment, &names::archive(name));
+        let good_template = observed.record.good_template.as_ref();
+        Some(fields::of_released(
+            &set,
+            good_template,
+            file.as_ref(),
+            archiver.is_some(),
+        ))
     }
 
     /// Whether the CRD has all these fields. The operator may not read the CRD, but server-side apply refuses a field that it lacks, also

@@ -13,6 +13,7 @@ use kube::Client;
 use kube::core::DynamicObject;
 use tokio::sync::Notify;
 
+use self::fields::Witness;
 use super::apply::applier::Applier;
 use super::apply::certificates::CertificateKeeper;
 use super::apply::expectations::{Seen, Target};
@@ -114,6 +115,7 @@ pub struct Task {
     losses: Losses,
     /// The record of the spec's fields; none before this task has seen the spec.
     fields: Option<FieldRecord>,
+    witness: Witness,
 }
 
 impl Task {
@@ -152,6 +154,7 @@ impl Task {
             leaderless_since: None,
             losses: Losses::default(),
             fields: None,
+            witness: Witness::Absent,
         }
     }
 
@@ -181,6 +184,7 @@ impl Task {
         match self.try_reconcile(object, &last_status).await {
             Ok(pause) => pause,
             Err(refusal) => {
+                self.witness = self.witness.min(Witness::Absent);
                 self.shared.rollout_lock.release(&self.key);
                 self.reporter
                     .report_refusal(object, &refusal, &mut self.failures, &last_status)
@@ -207,6 +211,7 @@ impl Task {
             self.leaderless_since = None;
             self.losses = Losses::default();
             self.fields = None;
+            self.witness = Witness::Absent;
         }
         if self.generation != metadata.generation {
             self.generation = metadata.generation;
@@ -221,6 +226,8 @@ impl Task {
         object: &DynamicObject,
         last_status: &RaftClusterStatus,
     ) -> Result<Duration, Refusal> {
+        let watch_failure = self.shared.cache.failure();
+        self.note_watches(watch_failure.is_some());
         let Some(object) = self
             .spec_check
             .complete(&self.shared.client, &self.key, object)
@@ -229,7 +236,6 @@ impl Task {
             return Ok(WHILE_UNCHECKED);
         };
         let mut cluster = stored::parse_cluster(&object)?;
-        let watch_failure = self.shared.cache.failure();
         if let Some(message) = watch_failure.clone().filter(|_| !self.shared.cache.is_complete()) {
             let reason = CANNOT_WATCH;
             return Err(Refusal { reason, message });

@@ -9,7 +9,7 @@ use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-/// The duration of a watch: it ends without an event.
+/// The duration of a watch: it ends with the event of an edit, if there is one.
 const WATCH: Duration = Duration::from_secs(5);
 
 /// What a list by name shows, compared with the watch.
@@ -34,6 +34,8 @@ struct State {
     undeclared: Option<&'static str>,
     stored: Stored,
     lists_by_name: usize,
+    /// The event that the watch of RaftClusters has yet to deliver.
+    edit: Option<Value>,
 }
 
 /// Clones share their state.
@@ -62,6 +64,17 @@ impl ApiServer {
     pub(super) fn put_unlabelled(&self, plural: &str, object: Value) {
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         self.state().unlabelled.insert((plural.into(), name), object);
+    }
+
+    /// Gives the only RaftCluster another spec.
+    pub(super) fn edit(&self, generation: i64, spec: &Value) {
+        let mut state = self.state();
+        let cluster = &mut state.objects.get_mut("raftclusters").unwrap()[0];
+        cluster["metadata"]["generation"] = json!(generation);
+        cluster["metadata"]["resourceVersion"] = json!(generation.to_string());
+        cluster["spec"] = spec.clone();
+        let event = json!({"type": "MODIFIED", "object": cluster});
+        state.edit = Some(event);
     }
 
     /// Revokes the permission to read a kind.
@@ -139,7 +152,9 @@ impl ApiServer {
         }
         if watches {
             tokio::time::sleep(WATCH).await;
-            return Ok(Response::new(Body::empty()));
+            let event = self.state().edit.take_if(|_| plural == "raftclusters");
+            let lines = event.map_or_else(String::new, |event| format!("{event}\n"));
+            return Ok(Response::new(Body::from(lines.into_bytes())));
         }
         let mut items = self.state().objects.get(&plural).cloned().unwrap_or_default();
         let mut parts = query.split('&');

@@ -192,6 +192,33 @@ async fn the_operator_changes_nothing_while_its_view_is_outdated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_field_that_disappears_during_a_gap_is_lost() {
+    for (gap, expected) in [
+        ("none", "NoObstacle"),
+        ("watch", "FieldsLost"),
+        ("refusal", "FieldsLost"),
+    ] {
+        let controller = Controller::start(server(
+            &json!({"replicas": 3, "env": [{"name": "A", "value": "b"}]}),
+        ));
+        controller.writes(is_service).await;
+        if gap == "watch" {
+            controller.server.forbid("raftclusters");
+            controller.writes(status_with("Degraded", "CannotWatch")).await;
+        } else if gap == "refusal" {
+            controller.server.edit(2, &json!({"replicas": "three"}));
+            controller.writes(event("InvalidSpec")).await;
+        }
+        controller.server.edit(3, &json!({"replicas": 5}));
+        controller.server.allow_all();
+        let has_reason = status_with("Stalled", expected);
+        controller
+            .writes(|path, body| has_reason(path, body) && body["status"]["observedGeneration"] == 3)
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unknown_field_is_refused_although_the_watch_has_pruned_it() {
     let server = server(&json!({"replicas": 3}));
     server.store(Stored::WithSpec(json!({"replicas": 3, "later": true})));

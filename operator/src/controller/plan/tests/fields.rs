@@ -188,18 +188,49 @@ fn the_objects_of_a_released_operator_show_what_its_spec_had() {
             "replicator.executor.http.signingSecretName replicator.retention.all",
         ),
         ("tls: {clients: Require}", "tls"),
+        ("tls: {clients: 'Off'}", "tls"),
+        ("tls: {clients: Allow, secretName: mine}", "tls"),
+        ("tls: {clientCA: {configMapName: clients}}", "tls"),
+        // These are the defaults.
+        ("tls: {clients: Allow}", ""),
+        ("archive: {url: 's3://backups'}", "archive"),
         (ACCESS, "access"),
         ("{}", ""),
     ] {
         let mut world = running(spec);
-        let set = World::stateful_set_of(&world.plan()).clone();
+        let settings = pod::PinnedSettings {
+            defaults: resources::pod_defaults::PodDefaults::LATEST,
+            certificates: true,
+            restore: resources::bootstrap::Stage::Over,
+            http_api: true,
+            ends_retain_all: false,
+        };
+        let mut set = World::stateful_set_of(&world.plan()).clone();
+        set["spec"]["template"] = pod::template_with(&world.cluster, &world.images, settings);
+        let has_archiver = world.cluster.spec.archive.is_some();
         let access = resources::tls::access(&world.cluster, raftlog_tls::Mode::Require);
         let file = resources::tls::access_file_of(access.body.as_ref().unwrap());
         for (spec, expected) in [(spec, ""), (UNSIGNED, expected)] {
-            world.observed.fields = Some(of_released(&set, file.as_ref()));
+            world.observed.fields = Some(of_released(&set, None, file.as_ref(), has_archiver));
             see(&mut world, spec, 1, false);
             assert_eq!(lost(&world), expected, "{spec}");
         }
+    }
+}
+
+#[test]
+fn the_last_template_that_worked_shows_what_an_older_operator_is_removing() {
+    let good = running(SIGNED).observed.record.good_template;
+    for (changed_by, expected) in [
+        ("operator", "replicator.executor.http.signingSecretName"),
+        ("spec", ""),
+    ] {
+        let mut world = running(UNSIGNED);
+        let mut set = World::stateful_set_of(&world.plan()).clone();
+        set["metadata"]["annotations"]["raftlog.io/changed-by"] = json!(changed_by);
+        world.observed.fields = Some(of_released(&set, good.as_ref(), None, false));
+        see(&mut world, UNSIGNED, 1, false);
+        assert_eq!(lost(&world), expected, "{changed_by}");
     }
 }
 
