@@ -89,6 +89,7 @@ impl World {
             failed: None,
             ignored_restart: Some(String::new()),
             is_restored: false,
+            has_class_changed: false,
             restore: None,
             peer_tls: None,
             pod_defaults: Some(PodDefaults::LATEST),

@@ -56,6 +56,9 @@ pub struct Record {
     /// Whether a cluster is formed that began with an archive: its first pod must not restore that again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restored: bool,
+    /// Whether `spec.storage.storageClassName` has ever changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_class_changed: bool,
     /// What became of `spec.bootstrap`; none without it, or if that was not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
@@ -146,6 +149,7 @@ mod tests {
             failed: None,
             ignored_restart: Some("2026-01-01T00:00:00Z".into()),
             is_restored: true,
+            has_class_changed: true,
             restore: Some(Restore::Done { index: Some(3) }),
             peer_tls: Some(Mode::Prefer),
             pod_defaults: Some(PodDefaults::FIRST),

@@ -53,3 +53,9 @@ pub(super) fn in_use(desired: &Desired<'_>, observed: &Observed) -> ClaimTemplat
 pub fn is_prepared(desired: &Desired<'_>, observed: &Observed) -> bool {
     in_use(desired, observed).is_like(&ClaimTemplate::of(desired.cluster))
 }
+
+/// Whether a user has changed the storage class. The record has that before the StatefulSet is replaced.
+pub fn has_class_changed(desired: &Desired<'_>, observed: &Observed) -> bool {
+    observed.record.has_class_changed
+        || in_use(desired, observed).class != desired.cluster.spec.storage.storage_class_name
+}

@@ -214,6 +214,7 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: Raft<'_>) -> Plan 
         peer_tls: tls::next_mode(desired, observed, &raft),
         is_restored: observed.record.is_restored
             || (desired.begins_with_an_archive() && (observed.is_formed() || observed.has_kept_data())),
+        has_class_changed: claim_template::has_class_changed(desired, observed),
         ..observed.record.clone()
     };
     // While users have to decide which data to keep, no node is bootstrapped.

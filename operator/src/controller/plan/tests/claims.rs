@@ -175,6 +175,8 @@ fn the_stateful_set_is_replaced_for_another_storage_class() {
     }
     for mut world in [World::formed(3), unformed] {
         world.set_spec(FAST);
+        assert_eq!(world.next_step(), "waits until the decision is recorded");
+        world.observed.record = world.record();
         let set = World::stateful_set_of(&world.plan()).to_string();
         assert!(!set.contains("fast"), "the PVC template is immutable");
         assert_eq!(world.next_step(), "replace demo for 1Gi and storage class fast");

@@ -29,7 +29,8 @@ impl Context<'_> {
         let replace = self
             .next_replacement()
             .map_or_else(String::new, |next| format!("; or {next}"));
-        if let Some(claim) = self.claim_of_other_class() {
+        let of_other_class = self.claim_of_other_class();
+        if let Some(claim) = of_other_class.filter(|claim| self.needs_other_class(claim)) {
             let message = format!(
                 "PVC {} has storage class {}, and a volume cannot change its class: return to that spec.storage.storageClassName{replace}",
                 claim.name,
@@ -38,6 +39,14 @@ impl Context<'_> {
             return ConditionState::new(RESIZE_UNSUPPORTED, true, "ClassDiffers", message);
         }
         let Some(failure) = self.resize_refusal() else {
+            if let Some(claim) = of_other_class {
+                let message = format!(
+                    "PVC {} keeps storage class {}: only new PVCs get spec.storage.storageClassName",
+                    claim.name,
+                    claim.class.as_deref().unwrap_or("\"\"")
+                );
+                return ConditionState::new(RESIZE_UNSUPPORTED, false, "ClassKept", message);
+            }
             return ConditionState::new(
                 RESIZE_UNSUPPORTED,
                 false,
@@ -76,6 +85,11 @@ impl Context<'_> {
         wanted.is_some_and(|wanted| claim.class.as_deref().unwrap_or_default() != wanted)
     }
 
+    /// PVCs that were created in advance or adopted may have any class, until a user changes that of the spec.
+    fn needs_other_class(&self, claim: &ClaimView) -> bool {
+        self.has_other_class(claim) && claim_template::has_class_changed(self.desired, self.observed)
+    }
+
     /// How the next volume that cannot become that of the spec is replaced; none if there is no such volume.
     pub(super) fn next_replacement(&self) -> Option<String> {
         const ONE_BY_ONE: &str = "give members new volumes one at a time";
@@ -86,7 +100,7 @@ impl Context<'_> {
         let mut unfit: Vec<_> = self
             .wanted_pods()
             .filter_map(|(node, pod)| Some((node, pod?, self.observed.claims.get(&node)?)))
-            .filter(|(.., claim)| self.has_other_class(claim) || cannot_grow(claim))
+            .filter(|(.., claim)| self.needs_other_class(claim) || cannot_grow(claim))
             .collect();
         if unfit.is_empty() {
             return None;

@@ -548,6 +548,7 @@ fn the_next_volume_is_named_while_disks_are_full() {
 fn volumes_of_another_class_are_named_for_replacement() {
     let mut world = ready_world(3);
     world.set_spec("replicas: 3\nstorage: {storageClassName: fast}");
+    world.observed.record = world.record();
     world.claim_template().class = Some("fast".into());
     let state = |world: &World| find(world, &Failures::default(), "StorageResizeUnsupported");
     for node in [2, 3, 1] {
@@ -557,6 +558,19 @@ fn volumes_of_another_class_are_named_for_replacement() {
         world.claim(node).class = Some("fast".into());
     }
     assert_eq!(state(&world).is, Some(false));
+}
+
+#[test]
+fn adopted_volumes_of_another_class_are_no_obstacle() {
+    let mut world = ready_world(3);
+    world.set_spec("replicas: 3\nstorage: {storageClassName: fast}");
+    world.claim_template().class = Some("fast".into());
+    world.observed.record = world.record();
+    let state = |kind| find(&world, &Failures::default(), kind);
+    assert_eq!(state("StorageResizeUnsupported").reason, "ClassKept");
+    for (kind, expected) in [("Ready", true), ("Stalled", false), ("Degraded", false)] {
+        assert_eq!(state(kind).is, Some(expected), "{:?}", state(kind));
+    }
 }
 
 #[test]
