@@ -164,17 +164,17 @@ async fn a_follower_with_a_full_disk_delays_no_commit() {
 
 #[test_support::test]
 async fn reads_survive_failovers_after_a_burst_has_filled_all_disks() {
-    read_after_failovers(&[1, 2, 3]).await;
+    read_after_failovers(&[1, 2, 3], 256).await;
 }
 
 /// The leader has a larger volume, for which it would keep more operations uncommitted.
 #[test_support::test]
 async fn reads_survive_failovers_after_a_burst_has_filled_the_disks_of_the_followers() {
-    read_after_failovers(&[2, 3]).await;
+    read_after_failovers(&[2, 3], VOLUME_MEBIBYTES).await;
 }
 
-async fn read_after_failovers(full: &[u32]) {
-    let mount = |&node: &u32| (node, Volume::mount(VOLUME_MEBIBYTES));
+async fn read_after_failovers(full: &[u32], mebibytes: u32) {
+    let mount = |&node: &u32| (node, Volume::mount(mebibytes));
     let volumes: BTreeMap<u32, Volume> = full.iter().map(mount).collect();
     let mut options = Options::quick().of(3).with_node_flags(&["--retain-all"]);
     options.replicator_flags.push("--retain-all".to_owned());
