@@ -100,7 +100,7 @@ mod tests {
     struct Both(Keys, SparedKeys);
 
     impl Both {
-        fn append(&mut self, key: u64, day: u64) -> Box<crate::keys::Undo> {
+        fn append(&mut self, key: u64, day: u64) -> crate::keys::Undo {
             let used = KeyUse {
                 stamp: KeyStamp {
                     key: Digest([key, 0]),
@@ -111,7 +111,7 @@ mod tests {
             };
             let undo = self.0.apply(used.time, Some(used), LIMIT).unwrap();
             self.1.applied(undo.forgotten(), &self.0, LIMIT);
-            undo
+            *undo
         }
 
         fn known(&self) -> Vec<u64> {

@@ -18,7 +18,6 @@ pub(crate) const REPLICATOR_PORT: u16 = 6001;
 /// One Raft server: replicates operations to its peers and passes committed operations to its replicator.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "raft-node", version = raftlog_version::WITH_COMMIT)]
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Flags {
     /// This node's number: 1, 2, 3, ...
     #[arg(long, env = "RAFT_ID", value_name = "N", value_parser = clap::value_parser!(u32).range(1..),

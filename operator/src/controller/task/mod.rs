@@ -181,7 +181,7 @@ impl Task {
         // This comes first: the last written status may be that of an earlier RaftCluster of the same name.
         self.reset_after_change(&object.metadata);
         let last_status = self.reporter.last_status(object);
-        match self.try_reconcile(object, &last_status).await {
+        match Box::pin(self.try_reconcile(object, &last_status)).await {
             Ok(pause) => pause,
             Err(refusal) => {
                 self.witness = self.witness.min(Witness::Absent);

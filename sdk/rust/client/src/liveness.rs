@@ -178,10 +178,10 @@ impl AsyncWrite for Watched {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.step(context, |socket, context| socket.poll_flush(context))
+        self.step(context, AsyncWrite::poll_flush)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.step(context, |socket, context| socket.poll_shutdown(context))
+        self.step(context, AsyncWrite::poll_shutdown)
     }
 }

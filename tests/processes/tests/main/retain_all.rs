@@ -139,7 +139,7 @@ async fn flag_is_remembered_until_it_is_set_to_false() {
     // The operator ends it by the variables.
     let variables = ["env", "RAFT_RETAIN_ALL=false", "REPLICATOR_RETAIN_ALL=false"];
     restart(&mut cluster, |program, _| {
-        program.launch_with(variables.map(str::to_owned).to_vec())
+        program.launch_with(variables.map(str::to_owned).to_vec());
     })
     .await;
     assert_eq!(settings(&cluster).await, (false, false));
@@ -150,7 +150,7 @@ async fn flag_is_remembered_until_it_is_set_to_false() {
     restart(&mut cluster, |program, _| replace_flag(program, NO_FLAG, FLAG)).await;
     assert_eq!(settings(&cluster).await, (true, true));
     restart(&mut cluster, |program, _| {
-        replace_flag(program, FLAG, "--retain-all=false")
+        replace_flag(program, FLAG, "--retain-all=false");
     })
     .await;
     assert_eq!(settings(&cluster).await, (false, false));
@@ -172,7 +172,7 @@ async fn version_0_2_opens_the_directories_and_leaves_the_flag_remembered() {
     volumes[&1].make_room();
 
     restart(&mut cluster, |program, binary| {
-        program.install_from(&released.path(binary))
+        program.install_from(&released.path(binary));
     })
     .await;
     assert_eq!(first_index_after_snapshots(&cluster).await, 1);

@@ -85,7 +85,7 @@ async fn submit_explain_and_the_page_report_skipped_operations() {
                 .then_some(())
                 .ok_or_else(|| state.to_string())
         })
-        .await
+        .await;
     };
     wait_for_page().await;
 

@@ -72,12 +72,12 @@ fn long_append() -> Value {
 
 #[test_support::test]
 async fn the_rust_sdk_tells_a_slow_link_from_a_node_that_hangs() {
-    tell_slow_from_hanging(Sdk::Rust).await;
+    Box::pin(tell_slow_from_hanging(Sdk::Rust)).await;
 }
 
 #[test_support::test]
 async fn the_go_sdk_tells_a_slow_link_from_a_node_that_hangs() {
-    tell_slow_from_hanging(Sdk::Go).await;
+    Box::pin(tell_slow_from_hanging(Sdk::Go)).await;
 }
 
 async fn tell_slow_from_hanging(sdk: Sdk) {

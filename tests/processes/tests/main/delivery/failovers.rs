@@ -25,7 +25,7 @@ impl Stage {
     async fn start(on_failure: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let script = format!(
-            r#"cd {}; it=$(head -c 9); cat >/dev/null; case $it in bad*) [ -e mended ] || {{ cat why >&2; exit 65; }};; esac; echo $it >>accepted"#,
+            r"cd {}; it=$(head -c 9); cat >/dev/null; case $it in bad*) [ -e mended ] || {{ cat why >&2; exit 65; }};; esac; echo $it >>accepted",
             directory.path().display()
         );
         // The leader has to stay, also for a moment without its followers.
