@@ -190,9 +190,17 @@ pub(crate) fn fitting_table(
     }
 }
 
+/// One line, also for Python's `splitlines`. The characters at which that ends a line can only be within strings here.
 fn json(value: &impl Serialize) -> Result<String, Failure> {
-    serde_json::to_string(value)
-        .map_err(|error| Failure::failed(format!("cannot write the result as JSON: {error}; use -o table")))
+    let mut line = serde_json::to_string(value).map_err(|error| {
+        Failure::failed(format!("cannot write the result as JSON: {error}; use -o table"))
+    })?;
+    if !line.is_ascii() {
+        for end in ['\u{85}', '\u{2028}', '\u{2029}'] {
+            line = line.replace(end, &format!("\\u{:04x}", u32::from(end)));
+        }
+    }
+    Ok(line)
 }
 
 fn yaml(value: &impl Serialize) -> Result<String, Failure> {
@@ -203,6 +211,14 @@ fn yaml(value: &impl Serialize) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_has_no_line_ends() {
+        let text = "\u{e9}\u{85}\u{2028}\\\u{2029}\n";
+        let line = json(&text).unwrap();
+        assert_eq!(line.chars().filter(|it| !it.is_ascii()).count(), 1, "{line}");
+        assert_eq!(serde_json::from_str::<String>(&line).unwrap(), text);
+    }
 
     #[test]
     fn columns_of_tables_are_aligned() {
