@@ -238,7 +238,8 @@ impl MockNode {
         self.executor.clone()
     }
 
-    /// Requests the results of operations, and waits for them.
+    /// Requests the results of operations, and waits for them. Returns them by index: that of a skipped operation waits for the disk, so
+    /// it may come after later ones.
     pub(crate) async fn results(&mut self, indexes: &[u64]) -> Vec<OperationResult> {
         let indexes = indexes.to_vec();
         let mut results = Vec::new();
@@ -251,6 +252,7 @@ impl MockNode {
                 other => panic!("{other:?}"),
             }
         }
+        results.sort_by_key(|result| result.index);
         results
     }
 
