@@ -7,7 +7,8 @@ use crate::v1::ErrorReason as Reason;
 pub const NO_LEADER: &str = "NO_LEADER";
 /// Refused before the append. Nothing was appended.
 pub const NOT_APPENDED: &str = "NOT_APPENDED";
-/// Too many requests are in progress, or too many connections are open. Nothing was appended.
+/// Too many requests are in progress, too many connections are open, or logs are full because executors or snapshots fail or lag. The
+/// message says which. Nothing was appended.
 pub const BACKPRESSURE: &str = "BACKPRESSURE";
 /// The leader's disk is full. Nothing was appended.
 pub const DISK_FULL: &str = "DISK_FULL";
