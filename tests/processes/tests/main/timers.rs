@@ -347,7 +347,13 @@ impl Members {
             is_found.then_some(()).ok_or(format!("{offset:?}"))
         })
         .await;
-        let health = self.cluster.raftctl(&["health"]).await;
+        // Only the first problem is named, and a replicator that has just started may not have reached its state machine yet.
+        let health = eventually("health to name the time of the log", async || {
+            let health = self.cluster.raftctl(&["health"]).await;
+            let said = health.stderr.join("\n");
+            said.contains("time of the log").then_some(health).ok_or(said)
+        })
+        .await;
         health.expect(1, &["degraded", "time of the log"]);
         let explained = self.cluster.raftctl(&["explain", "-o", "json"]).await;
         let explained = String::from_utf8(explained.stdout).unwrap();
