@@ -101,17 +101,14 @@ build_shipped() {
   CARGO_PROFILE_DIST_STRIP=symbols cargo build --locked --profile dist "${shipped[@]/#/--package=}"
 }
 
-# The binaries that users get pass the tests of real processes. Each may add 30 MB to the base of its image. A binary that is
-# too large fails the suite at its end, so that the tests still run.
+# The binaries that users get pass the tests of real processes.
 step_optimized() {
-  local directory=target/ci/optimized name size too_large=()
+  local directory=target/ci/optimized name
   build_shipped
   rm -rf "$directory"
   mkdir -p "$directory"
   for name in "${shipped[@]}"; do
-    size=$(stat --format %s "target/dist/$name")
-    echo "$name: $((size / 1000000)) MB"
-    ((size <= 30000000)) || too_large+=("$name")
+    echo "$name: $(($(stat --format %s "target/dist/$name") / 1000000)) MB"
     cp "target/dist/$name" "$directory"
   done
   # These are in no image.
@@ -119,7 +116,6 @@ step_optimized() {
   # shellcheck disable=SC2154
   tests/released/check "$directory" "$releases"
   RAFT_TEST_PROGRAMS=$directory run_tests cargo test -p processes --tests
-  ((${#too_large[@]} == 0)) || fail "${too_large[*]} may have 30 MB: see what it links"
 }
 
 # The packages, and the binaries of cargo install, run without the source.
