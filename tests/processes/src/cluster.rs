@@ -25,9 +25,9 @@ use tempfile::TempDir;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
-/// Limits the number of clusters that run at the same time. A cluster has ten processes, and more than two clusters
-/// slow each other down.
-static TURNS: Semaphore = Semaphore::const_new(2);
+/// Number of members, each with two processes, that run at the same time in all clusters. More would slow each other down.
+const MEMBERS_MAX: u32 = 10;
+static MEMBERS: Semaphore = Semaphore::const_new(MEMBERS_MAX as usize);
 
 /// Settings of a cluster.
 #[derive(Debug, Clone)]
@@ -124,7 +124,7 @@ pub struct Cluster {
     options: Options,
     // Dropped after the processes that write into it.
     directory: TempDir,
-    _turn: SemaphorePermit<'static>,
+    _slots: SemaphorePermit<'static>,
 }
 
 impl Program {
@@ -314,10 +314,15 @@ impl Cluster {
         cluster
     }
 
-    /// Prepares a cluster without starting it. Waits while too many clusters of this test process run.
+    /// Prepares a cluster without starting it. Waits while the clusters of this test process have too many members.
     pub async fn prepare(options: Options) -> Self {
         binaries::path("raft-node");
-        let turn = TURNS.acquire().await.expect("the semaphore is never closed");
+        // At most half, so that a test can have two clusters.
+        let weight = options.nodes.min(MEMBERS_MAX / 2);
+        let slots = MEMBERS
+            .acquire_many(weight)
+            .await
+            .expect("the semaphore is never closed");
         let ports = Ports::claim();
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let peers: Vec<String> = (1..=options.nodes)
@@ -346,7 +351,7 @@ impl Cluster {
             earlier_ports: vec![],
             options,
             directory,
-            _turn: turn,
+            _slots: slots,
         }
     }
 

@@ -26,12 +26,18 @@ pub struct Test {
 
 inventory::collect!(Test);
 
-/// Defines `main`, which runs the tests of this target.
+/// Defines `main`, which runs the tests of this target. `main!(mostly_waiting)` runs one test more at a time than there are CPUs.
 #[macro_export]
 macro_rules! main {
     () => {
         fn main() -> std::process::ExitCode {
-            $crate::harness::run(file!())
+            $crate::harness::run(file!(), None)
+        }
+    };
+    (mostly_waiting) => {
+        fn main() -> std::process::ExitCode {
+            let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+            $crate::harness::run(file!(), Some(cpus + 1))
         }
     };
 }
@@ -59,7 +65,7 @@ macro_rules! register {
 
 /// Runs the registered tests. `root` is the first file of the target, relative to the workspace.
 #[doc(hidden)]
-pub fn run(root: &str) -> ExitCode {
+pub fn run(root: &str, at_once: Option<usize>) -> ExitCode {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(root);
     refuse_lost_tests(
         root.parent()
@@ -71,7 +77,7 @@ pub fn run(root: &str) -> ExitCode {
         .map(|test| trial(name(test), test.run))
         .collect();
     trials.sort_by(|one, other| one.name().cmp(other.name()));
-    run_trials(trials, None)
+    run_trials(trials, at_once)
 }
 
 /// Runs the tests that the command line selects. `at_once` is the default of `--test-threads`, instead of the number of CPUs.

@@ -82,4 +82,4 @@ mod version;
 mod watch_ranges;
 mod web;
 
-test_support::main!();
+test_support::main!(mostly_waiting);
