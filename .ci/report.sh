@@ -1,10 +1,13 @@
-# Runs and reports steps. Sourced by .ci/run.
+# Runs and reports steps, also in the background. Sourced by .ci/run.
 
 logs=target/ci
-environment=$logs/environment
-rows=()
+# Files of this run, through which steps in other processes report: `rows` has a line for each step that has ended.
+scratch=$(mktemp -d)
+touch "$scratch/rows"
 notes=()
-test_logs=()
+# The process groups that run steps in the background, by their scheduling policy.
+declare -A background=()
+trap 'kill -- "${background[@]/#/-}" 2>/dev/null || true; rm -rf "$scratch"' EXIT
 
 # CPU seconds that the whole host has spent: containers are no children of this script.
 cpu_seconds() {
@@ -17,29 +20,61 @@ cpu_seconds_at_start=$(cpu_seconds)
 is_step() { declare -F "step_$1" >/dev/null; }
 
 run_step() { # NAME
-  local name=$1 began=$SECONDS cpu log status
-  cpu=$(cpu_seconds)
-  log=$logs/$name.log
-  test_logs+=("$log")
+  local name=$1 began=$SECONDS log=$logs/$1.log TIMEFORMAT='%0U %0S' status user system row
   mkdir -p "$logs"
   printf '\n=== %s\n' "$name"
   # In a separate shell, so that set -e applies inside; its exported variables are returned in a file.
   set +e
-  (
-    set -e
-    "step_$name"
-    export -p | sed 's/^declare -x/declare -gx/' >"$environment"
-  ) 2>&1 | tee "$log"
-  status=${PIPESTATUS[0]}
+  {
+    time (
+      set -e
+      "step_$name"
+      export -p | sed 's/^declare -x/declare -gx/' >"$scratch/$name.environment"
+    ) 2>&1 | tee "$log"
+    status=${PIPESTATUS[0]}
+  } 2>"$scratch/$name.time"
   set -e
-  rows+=("$(printf '%-20s %5d s %6d CPU-s' "$name" $((SECONDS - began)) $(($(cpu_seconds) - cpu)))")
-  echo "=== ${rows[-1]}, $SECONDS s since the start"
+  read -r user system <"$scratch/$name.time"
+  row=$(printf '%-20s %5d s %6d CPU-s, from %4d s to %4d s' "$name" $((SECONDS - began)) $((user + system)) "$began" "$SECONDS")
+  echo "$row" >>"$scratch/rows"
+  echo "=== $row"
   if ((status != 0)); then
     explain "$name" "$log" "$status" >&2
     exit 1
   fi
   # shellcheck disable=SC1090
-  . "$environment"
+  . "$scratch/$name.environment"
+}
+
+# The policy is one of chrt, such as other or idle. The output is held back until join_background, so that steps do not mix their lines.
+start_background() { # POLICY COMMAND...
+  echo "=== in the background: ${*:3}"
+  set -m
+  (
+    background=()
+    chrt "--$1" --pid 0 "$BASHPID" || true
+    "${@:2}"
+  ) </dev/null >"$scratch/$1.output" 2>&1 &
+  background[$1]=$!
+  set +m
+}
+
+join_background() { # POLICY...
+  local policy status=0
+  for policy in "$@"; do
+    if [[ ! ${background[$policy]-} ]]; then continue; fi
+    wait "${background[$policy]}" || status=$?
+    unset "background[$policy]"
+    cat "$scratch/$policy.output"
+    if ((status != 0)); then exit 1; fi
+  done
+}
+
+stop_if_background_failed() {
+  local policy
+  for policy in "${!background[@]}"; do
+    kill -0 "${background[$policy]}" 2>/dev/null || join_background "$policy"
+  done
 }
 
 # At the end of the output: which test failed, why, and how to repeat it.
@@ -56,7 +91,9 @@ explain() { # STEP LOG STATUS
 }
 
 summary() {
-  local passed ignored line
+  local passed ignored line rows test_logs
+  mapfile -t rows <"$scratch/rows"
+  mapfile -t test_logs < <(awk -v logs="$logs" '{ print logs "/" $1 ".log" }' "$scratch/rows")
   printf '\n=== passed in %d s, %d CPU-s\n' "$SECONDS" $(($(cpu_seconds) - cpu_seconds_at_start))
   for line in "${rows[@]}" "${notes[@]}"; do echo "    $line"; done
   # A test that one step ignores may pass in another.

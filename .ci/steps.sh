@@ -48,8 +48,9 @@ step_advisories() {
   cargo deny --locked check advisories
 }
 
+# With a directory of its own, whose lock holds up no test.
 step_clippy() {
-  cargo clippy --locked --workspace --all-targets --keep-going -- -D warnings
+  cargo clippy --locked --target-dir target/clippy --workspace --all-targets --keep-going -- -D warnings
 }
 
 step_demo() {

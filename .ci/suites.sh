@@ -1,40 +1,27 @@
-# The suites that follow the steps of every run, and their order. Sourced by .ci/run.
+# The suites that follow the steps of every run, if .ci/select.sh selects them. Sourced by .ci/run.
 
-# A row has a suite, the minutes that it takes at most on two cores with nothing compiled for it, and the paths that it tests.
-cluster_paths='operator/|charts/|deploy/|proto/|tests/kubernetes/'
+# A row has a suite; the minutes that it takes at most on two cores with nothing compiled for it; the packages that it tests, together with
+# all crates that they are built from; and its own paths.
+members=raft-operator,raft-node,raft-replicator
+on_kubernetes='operator/|charts/|deploy/(Dockerfile|samples/|[^/]*\.yaml)|tests/kubernetes/|\.ci/(cluster|node-fault)'
+# shellcheck disable=SC2034
 suites=(
-  "kubernetes_operator 21 ^($cluster_paths)"
-  "kubernetes_storage  16 ^($cluster_paths|docs/operating/(backup|recovery)\.md|cli/archive/|node/storage/)"
-  "kubernetes_security 15 ^($cluster_paths|common/(net|tls|access)/)"
-  "kubernetes_others   13 ^($cluster_paths|cli/(ctl|raftctl)/|node/replicator/|sdk/)"
-  'platform             5 ^(charts|deploy|tests/platform)/'
-  'macos                5 ^(Cargo\.|(cli|common|node|proto|sdk/rust)/)'
-  'dragonboat           3 ^tests/benchmark/(go|dragonboat)/'
-  'planted             12 ^(node|tests/simulation)/'
-  'fuzz                18 ^(cli/archive|node|proto|tests/fuzz)/'
-  'docs                 4 ^(cli|common|node|operator|proto|sdk)/'
-  'instructions        12 ^(Cargo\.|proto/|node/(raft|storage|core|server)/)'
-  'optimized           32 ^(Cargo\.|(cli|common|node|operator|proto|sdk|tests/processes)/)'
-  'packages            35 ^(Cargo\.|deploy/package|cli/(ctl|raftctl)/)'
-  'release             75 ^(Cargo\.|charts/|deploy/|tests/release/)'
+  "kubernetes_operator 21 $members $on_kubernetes"
+  "kubernetes_storage  16 $members,raftlog-archive $on_kubernetes|docs/operating/(backup|recovery)\.md|cli/ctl/src/commands/(archive|snapshot)/"
+  "kubernetes_security 15 $members $on_kubernetes"
+  "kubernetes_others   13 raft-operator,raftctl,key-value $on_kubernetes|sdk/(python|examples/ledger)/"
+  'platform             5 - (charts|deploy|tests/platform)/'
+  'macos                5 raftctl sdk/rust/'
+  'guides               4 state-machine docs/guides/(rust|python)\.md|sdk/python/|tests/documentation/tests/manual/.*_guide'
+  'dragonboat           3 - tests/benchmark/(go|dragonboat)/'
+  'planted             12 simulation tests/simulation/'
+  'fuzz                18 raft-node,raft-replicator,raftlog-archive tests/fuzz/'
+  'docs                 4 raftctl,raft-operator,state-machine sdk/rust/'
+  'instructions        12 raft-node node/server/benches/'
+  'optimized           32 raftctl,raft-operator,key-value tests/processes/src/'
+  'packages            35 - Cargo\.|deploy/package|cli/raftctl/'
+  'release             75 - Cargo\.|charts/|deploy/|tests/release/'
 )
-
-# The files that differ from CI_BASE. By default these are the files of the last half day's commits, because many commits arrive together.
-changed_files() {
-  local base=${CI_BASE:-$(git rev-list -1 --before="$(($(git log -1 --format=%ct) - 43200))" HEAD)}
-  # The first push of a branch, and a forced push, have a base that the checkout lacks.
-  if git cat-file -e "$base^{commit}" 2>/dev/null; then git diff --name-only "$base" --; else git ls-files; fi
-}
-
-suites_in_order() {
-  local files row name paths unchanged=()
-  files=$(changed_files) || return
-  for row in "${suites[@]}"; do
-    read -r name _ paths <<<"$row"
-    if grep -qE "$paths" <<<"$files"; then echo "$name"; else unchanged+=("$name"); fi
-  done
-  for name in "${unchanged[@]}"; do echo "$name"; done
-}
 
 minutes_of() { # SUITE
   printf '%s\n' "${suites[@]}" | awk -v suite="$1" '$1 == suite { print $2 }'
@@ -69,6 +56,11 @@ step_macos() {
   fi
   PATH=$toolchain/bin:$PATH CARGO_PROFILE_DEV_BUILD_OVERRIDE_DEBUG=false CC_aarch64_apple_darwin=true AR_aarch64_apple_darwin=true \
     cargo check --locked --target $target --target-dir target/macos --package raftctl
+}
+
+# The guides' own build commands, which download and compile dependencies. The step tests uses those of the checkout instead.
+step_guides() {
+  RAFT_TEST_REAL_BUILD=1 run_tests cargo test -p documentation --test manual -- rust_guide:: python_guide::
 }
 
 # Its dependencies would add minutes to the step lint.

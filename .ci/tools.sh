@@ -2,7 +2,8 @@
 
 PATH+=:$PWD/target/ci/prometheus/usr/bin:$PWD/target/ci/tools/bin
 
-step_tools() {
+# Nothing runs beside this step, because it may replace the C compiler.
+step_debian_packages() {
   local missing=() tool
   for tool in buildah containerd ctr runc mount ip iptables-restore unshare nsenter g++ mkfs.btrfs mmdebstrap protoc grpc_python_plugin shellcheck dpkg-shlibdeps faketime \
     chromium curl openssl valgrind xz; do
@@ -20,6 +21,9 @@ step_tools() {
   fi
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+}
+
+step_tools() {
   python_linters
   python_settings
   conda_binary cargo-deny cargo-deny || cargo install --quiet --locked --debug --root target/ci/tools cargo-deny@0.19.0
