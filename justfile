@@ -30,9 +30,9 @@ generate:
 simulate seeds="0..1000":
     cargo run --profile simulation -p simulation -- --seeds {{ seeds }}
 
-# Compare with etcd and NATS, where they are installed
+# Measure this build; `just benchmark --help` lists the subcommands
 benchmark *flags:
-    cargo run --profile dist --bin benchmark -- {{ flags }}
+    cargo run --profile dist -p benchmark --features harness -- {{ flags }}
 
 # Run CI, or some of its steps, as root
 ci *steps:

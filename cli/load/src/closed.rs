@@ -65,26 +65,28 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures::future::{BoxFuture, FutureExt as _};
+    use tonic::Status;
 
     use super::*;
+    use crate::WriteError;
 
     /// Counts the clients that write at the same time.
     #[derive(Default)]
-    struct Crowd {
+    struct Server {
         now: AtomicUsize,
         most: AtomicUsize,
         fails: bool,
     }
 
-    impl Connection for Crowd {
-        fn write(&self, _: Bytes) -> BoxFuture<'_, Result<(), String>> {
+    impl Connection for Server {
+        fn write(&self, _: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
             async move {
                 let now = self.now.fetch_add(1, Ordering::SeqCst) + 1;
                 self.most.fetch_max(now, Ordering::SeqCst);
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 self.now.fetch_sub(1, Ordering::SeqCst);
                 if self.fails {
-                    Err("full".to_owned())
+                    Err(WriteError::Call(Status::resource_exhausted("full")))
                 } else {
                     Ok(())
                 }
@@ -93,10 +95,10 @@ mod tests {
         }
     }
 
-    async fn run_against(crowds: &[Arc<Crowd>], clients: usize) -> Outcome {
-        let connections: Vec<Arc<dyn Connection>> = crowds
+    async fn run_against(servers: &[Arc<Server>], clients: usize) -> Outcome {
+        let connections: Vec<Arc<dyn Connection>> = servers
             .iter()
-            .map(|crowd| Arc::clone(crowd) as Arc<dyn Connection>)
+            .map(|server| Arc::clone(server) as Arc<dyn Connection>)
             .collect();
         let span = Span::from_now(Duration::from_millis(20), Duration::from_millis(200));
         run(&connections, clients, &Bytes::from_static(b"x"), span, |_| {}).await
@@ -104,9 +106,11 @@ mod tests {
 
     #[tokio::test]
     async fn clients_share_connections_evenly_with_one_operation_each() {
-        let crowds = [Arc::new(Crowd::default()), Arc::new(Crowd::default())];
-        let outcome = run_against(&crowds, 5).await;
-        let most = crowds.each_ref().map(|crowd| crowd.most.load(Ordering::SeqCst));
+        let servers = [Arc::new(Server::default()), Arc::new(Server::default())];
+        let outcome = run_against(&servers, 5).await;
+        let most = servers
+            .each_ref()
+            .map(|server| server.most.load(Ordering::SeqCst));
         assert_eq!(most, [3, 2]);
         assert!(outcome.answered > 0 && outcome.answered == outcome.latencies.count());
         assert!(outcome.latencies.summary().p50 >= 5000.0, "microseconds");
@@ -114,14 +118,15 @@ mod tests {
 
     #[tokio::test]
     async fn failures_are_counted_and_retried_after_a_pause() {
-        let crowd = Arc::new(Crowd {
+        let server = Arc::new(Server {
             fails: true,
-            ..Crowd::default()
+            ..Server::default()
         });
-        let outcome = run_against(&[crowd], 1).await;
+        let outcome = run_against(&[server], 1).await;
+        assert_eq!(outcome.answered, 0);
         assert_eq!(
-            (outcome.answered, outcome.first_error.as_deref()),
-            (0, Some("full"))
+            outcome.first_error.unwrap().to_string(),
+            "ResourceExhausted: full"
         );
         assert!((1..=15).contains(&outcome.errors), "{}", outcome.errors);
     }

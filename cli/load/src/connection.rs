@@ -1,21 +1,35 @@
-//! The connection to a system under load.
+//! The connection to a cluster under load.
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _};
 use raftlog_client::{Client, Session, Submission};
+use tonic::Status;
 
-/// A connection to a system that stores operations. Several clients may write through it at the same time.
+/// Why an operation was not acknowledged.
+#[derive(Debug, thiserror::Error)]
+pub enum WriteError {
+    /// The SDK gave up a submission.
+    #[error(transparent)]
+    Client(raftlog_client::Error),
+    /// The SDK gave up an append.
+    #[error(transparent)]
+    Append(raftlog_client::AppendError),
+    /// A bare gRPC call failed.
+    #[error("{:?}: {}", .0.code(), .0.message())]
+    Call(Status),
+}
+
+/// A connection to a cluster. Several clients may write through it at the same time.
 pub trait Connection: Send + Sync + 'static {
-    /// Writes an operation and waits until the system has acknowledged it. If there is no answer, times out with the reason in one
-    /// line.
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), String>>;
+    /// Writes an operation and waits until the cluster has acknowledged it.
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>>;
 }
 
 impl Connection for Session {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), String>> {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
         async move {
             let committed = self.submit(operation).await;
-            committed.map(drop).map_err(|error| error.to_string())
+            committed.map(drop).map_err(WriteError::Client)
         }
         .boxed()
     }
@@ -23,10 +37,10 @@ impl Connection for Session {
 
 /// Concurrent writes share messages.
 impl Connection for Client {
-    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), String>> {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
         let committed = self.submit(Submission::new(operation));
         committed
-            .map(|committed| committed.map(drop).map_err(|error| error.to_string()))
+            .map(|committed| committed.map(drop).map_err(WriteError::Client))
             .boxed()
     }
 }

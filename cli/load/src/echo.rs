@@ -20,7 +20,7 @@ const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 
 /// Answers every `SubmitClientRequest` at once, until `stop` completes.
-pub async fn serve(listener: TcpListener, stop: impl Future<Output = ()>) -> io::Result<()> {
+pub(crate) async fn serve(listener: TcpListener, stop: impl Future<Output = ()>) -> io::Result<()> {
     let service = OperationsServer::new(Answerer).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let server = raftlog_proto::http2::server()
         .tcp_nodelay(true)

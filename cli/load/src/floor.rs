@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::{net::TcpListener, sync::oneshot};
 
-use crate::{Connection as _, UnaryClient, echo, latency::Latencies, sync};
+use crate::{Connection as _, UnaryClient, echo, fsync, latency::Latencies};
 
 /// Maximum number of echoes, and the maximum time for them.
 const ECHOES: u64 = 2000;
@@ -39,10 +39,10 @@ pub struct Floor {
 pub enum Error {
     /// The gRPC echo on loopback.
     #[error("cannot measure the gRPC echo as part of the floor: {0}; try again")]
-    Echo(String),
+    Echo(Box<dyn std::error::Error + Send + Sync>),
     /// The fdatasync. The caller adds advice, which depends on how the directory was chosen.
     #[error("cannot measure fdatasync: {0}")]
-    Sync(io::Error),
+    Fsync(io::Error),
 }
 
 /// Measures all parts one after the other, for a cluster of this size. Takes a few seconds. Creates files in `directory`, and removes them.
@@ -55,10 +55,10 @@ pub async fn measure(size: usize, members: usize, directory: &Path) -> Result<Fl
         0.0
     };
     let directory = directory.to_owned();
-    let sync = tokio::task::spawn_blocking(move || sync::measure(members, &directory)).await;
-    let majority_sync = sync
+    let fsync = tokio::task::spawn_blocking(move || fsync::measure(members, &directory)).await;
+    let majority_sync = fsync
         .unwrap_or_else(|panicked| Err(io::Error::other(panicked)))
-        .map_err(Error::Sync)?;
+        .map_err(Error::Fsync)?;
     Ok(Floor {
         client_echo,
         node_echo,
@@ -68,8 +68,8 @@ pub async fn measure(size: usize, members: usize, directory: &Path) -> Result<Fl
 }
 
 /// The name of the part [`Floor::majority_sync`], such as `3rd of 5 fdatasyncs`.
-pub fn name_of_sync(members: usize) -> String {
-    let majority = sync::majority(members);
+pub fn name_of_fsync(members: usize) -> String {
+    let majority = fsync::majority(members);
     let ordinal = match majority {
         1 => "st",
         2 => "nd",
@@ -79,8 +79,8 @@ pub fn name_of_sync(members: usize) -> String {
     format!("{majority}{ordinal} of {members} fdatasyncs")
 }
 
-fn echo_error(error: impl std::fmt::Display) -> Error {
-    Error::Echo(error.to_string())
+fn echo_error(error: impl std::error::Error + Send + Sync + 'static) -> Error {
+    Error::Echo(Box::new(error))
 }
 
 /// An echo server on its own thread.
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn majority_syncs_have_ordinal_names() {
         assert_eq!(
-            [1, 3, 5, 7].map(name_of_sync),
+            [1, 3, 5, 7].map(name_of_fsync),
             [
                 "1st of 1 fdatasyncs",
                 "2nd of 3 fdatasyncs",

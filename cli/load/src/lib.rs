@@ -1,22 +1,20 @@
 //! Load generators and their measurements, shared by `raftctl bench` and `tests/benchmark` so that their results are comparable.
 //!
-//! - [`closed`] runs clients that each write one operation after the other. [`open`] writes at a fixed rate, regardless of answers, and
-//!   measures each latency from the time at which the operation was due. [`streamed`] pipelines operations.
-//! - They write to any system through a [`Connection`] during a [`Span`], and return an [`Outcome`] with a histogram of [`latency`].
-//! - [`floor`] measures the lowest latency that a replicated commit can have on this host. [`echo`] is a server that only answers, for
-//!   the highest rate that a server can reach.
+//! - [`closed`] runs clients that each write one operation after the other, through a [`Connection`]. [`streamed`] pipelines operations.
+//! - They write during a [`Span`], and return an [`Outcome`] with a histogram of [`latency`].
+//! - [`floor`] measures the lowest latency that a replicated commit can have on this host.
 //!
 //! ```
 //! use std::{sync::Arc, time::Duration};
 //!
 //! use bytes::Bytes;
 //! use futures::future::{BoxFuture, FutureExt as _};
-//! use raftlog_load::{Connection, Span, closed};
+//! use raftlog_load::{Connection, Span, WriteError, closed};
 //!
 //! struct Nothing;
 //!
 //! impl Connection for Nothing {
-//!     fn write(&self, _: Bytes) -> BoxFuture<'_, Result<(), String>> {
+//!     fn write(&self, _: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
 //!         async {
 //!             tokio::time::sleep(Duration::from_millis(1)).await;
 //!             Ok(())
@@ -36,17 +34,16 @@
 
 pub mod closed;
 mod connection;
-pub mod echo;
+mod echo;
 pub mod floor;
+mod fsync;
 pub mod latency;
-pub mod open;
 mod recorder;
 mod span;
 pub mod streamed;
-mod sync;
 mod unary;
 
-pub use connection::Connection;
+pub use connection::{Connection, WriteError};
 pub use recorder::Outcome;
 pub use span::Span;
 pub use unary::UnaryClient;

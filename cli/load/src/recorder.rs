@@ -10,7 +10,7 @@ use std::{
 
 use tokio::task::JoinSet;
 
-use crate::{latency::Latencies, span::Span};
+use crate::{connection::WriteError, latency::Latencies, span::Span};
 
 /// Interval between calls of `tick`.
 const TICK: Duration = Duration::from_millis(100);
@@ -18,17 +18,14 @@ const TICK: Duration = Duration::from_millis(100);
 /// The result of a load.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Latencies of the operations that were answered within the measured time (closed loop), or that were due within it (open loop).
+    /// Latencies of the operations that were answered within the measured time.
     pub latencies: Latencies,
     /// Number of operations that were answered within the measured time.
     pub answered: u64,
     /// Number of operations that failed at any time.
     pub errors: u64,
-    /// Number of operations that were due within the measured time and had no answer when the load ended. Their latencies are included, as
-    /// if they had been answered at that moment.
-    pub unanswered: u64,
     /// The first error.
-    pub first_error: Option<String>,
+    pub first_error: Option<WriteError>,
 }
 
 impl Outcome {
@@ -45,12 +42,11 @@ impl Outcome {
 /// The recorder that the clients of a load share.
 #[derive(Debug)]
 pub(crate) struct Recorder {
-    pub(crate) span: Span,
+    span: Span,
     latencies: Latencies,
     answered: AtomicU64,
     errors: AtomicU64,
-    unanswered: AtomicU64,
-    first_error: Mutex<Option<String>>,
+    first_error: Mutex<Option<WriteError>>,
 }
 
 impl Recorder {
@@ -60,7 +56,6 @@ impl Recorder {
             latencies: Latencies::new(),
             answered: AtomicU64::new(0),
             errors: AtomicU64::new(0),
-            unanswered: AtomicU64::new(0),
             first_error: Mutex::new(None),
         }
     }
@@ -69,7 +64,7 @@ impl Recorder {
         Instant::now() >= self.span.until
     }
 
-    /// An operation of a closed loop was answered now.
+    /// An operation was answered now.
     pub(crate) fn answered(&self, sent: Instant) {
         let now = Instant::now();
         if self.span.measures(now) {
@@ -78,26 +73,7 @@ impl Recorder {
         }
     }
 
-    /// An operation of an open loop was answered now.
-    pub(crate) fn answered_due(&self, due: Instant) {
-        let now = Instant::now();
-        if self.span.measures(now) {
-            self.answered.fetch_add(1, Ordering::Relaxed);
-        }
-        if self.span.measures(due) {
-            self.latencies.record(now.duration_since(due));
-        }
-    }
-
-    /// An operation of an open loop has no answer when the load ends.
-    pub(crate) fn unanswered(&self, due: Instant) {
-        if self.span.measures(due) {
-            self.unanswered.fetch_add(1, Ordering::Relaxed);
-            self.latencies.record(due.elapsed());
-        }
-    }
-
-    pub(crate) fn failed(&self, error: String) {
+    pub(crate) fn failed(&self, error: WriteError) {
         self.errors.fetch_add(1, Ordering::Relaxed);
         self.first_error
             .lock()
@@ -111,7 +87,6 @@ impl Recorder {
             latencies: self.latencies,
             answered: self.answered.into_inner(),
             errors: self.errors.into_inner(),
-            unanswered: self.unanswered.into_inner(),
             first_error: first_error.unwrap_or_else(PoisonError::into_inner),
         }
     }
@@ -131,10 +106,12 @@ pub(crate) async fn join(mut clients: JoinSet<()>, begin: Instant, mut tick: imp
 
 #[cfg(test)]
 mod tests {
+    use tonic::Status;
+
     use super::*;
 
     #[test]
-    fn closed_loops_count_by_answer_time_and_open_loops_by_due_time() {
+    fn operations_count_by_the_time_of_their_answer() {
         let now = Instant::now();
         let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).unwrap();
         let span = Span {
@@ -142,23 +119,10 @@ mod tests {
             from: ago(10),
             until: now + Duration::from_secs(1000),
         };
-        let closed = Recorder::new(span);
-        closed.answered(ago(15));
-        let outcome = closed.into_outcome();
+        let recorder = Recorder::new(span);
+        recorder.answered(ago(15));
+        let outcome = recorder.into_outcome();
         assert_eq!((outcome.answered, outcome.latencies.count()), (1, 1));
-
-        let open = Recorder::new(span);
-        open.answered_due(ago(15));
-        open.answered_due(ago(5));
-        open.unanswered(ago(15));
-        open.unanswered(ago(5));
-        let outcome = open.into_outcome();
-        assert_eq!((outcome.answered, outcome.unanswered), (2, 1));
-        assert_eq!(
-            outcome.latencies.count(),
-            2,
-            "operations due before the measured time do not count"
-        );
     }
 
     #[test]
@@ -171,12 +135,10 @@ mod tests {
         });
         assert!(recorder.is_over());
         recorder.answered(now);
-        recorder.failed("one".to_owned());
-        recorder.failed("two".to_owned());
+        recorder.failed(WriteError::Call(Status::aborted("one")));
+        recorder.failed(WriteError::Call(Status::aborted("two")));
         let outcome = recorder.into_outcome();
-        assert_eq!(
-            (outcome.answered, outcome.errors, outcome.first_error.as_deref()),
-            (0, 2, Some("one"))
-        );
+        assert_eq!((outcome.answered, outcome.errors), (0, 2));
+        assert_eq!(outcome.first_error.unwrap().to_string(), "Aborted: one");
     }
 }

@@ -34,11 +34,6 @@ impl Span {
     pub fn measured(&self) -> Duration {
         self.until.duration_since(self.from)
     }
-
-    /// The length of the whole load, including the warm-up.
-    pub fn whole(&self) -> Duration {
-        self.until.duration_since(self.begin)
-    }
 }
 
 #[cfg(test)]
@@ -59,6 +54,5 @@ mod tests {
             assert_eq!(span.measures(at), expected, "{milliseconds}");
         }
         assert_eq!(span.measured(), Duration::from_secs(2));
-        assert_eq!(span.whole(), Duration::from_secs(3));
     }
 }

@@ -10,6 +10,7 @@ use raftlog_client::{SEQUENCES_MAX, Session};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use crate::{
+    connection::WriteError,
     recorder::{Outcome, Recorder, join},
     span::Span,
 };
@@ -59,7 +60,7 @@ async fn stream(session: Session, operation: Bytes, recorder: Arc<Recorder>) {
                         }
                     }
                 }
-                Err(error) => recorder.failed(error.to_string()),
+                Err(error) => recorder.failed(WriteError::Client(error)),
             }
             if recorder.is_over() {
                 return;

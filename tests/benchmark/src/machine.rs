@@ -2,10 +2,8 @@
 
 use std::{fs, io, path::Path};
 
-use serde::Serialize;
-
 /// The properties of this host that affect the results.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct Machine {
     cores: usize,
     cpu: String,

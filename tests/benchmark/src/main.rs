@@ -1,145 +1,111 @@
-//! Compares the performance of this system with other systems. It starts each of them with the same number of members, applies the
-//! same load, and writes a table, a JSON file and plots. Exit codes: 0 success, 1 a measurement failed or missed its
-//! target, 2 invalid usage.
+//! Measures this build next to another build, etcd and NATS in one run, and prints tables in Markdown. Each subcommand is a module of
+//! `cases`, and `rounds` repeats its measurements. Exit codes: 0 success, 1 a measurement failed or is below `--min-ratio`, 2 invalid usage.
 //!
-//! `cargo run --profile dist --bin benchmark`
+//! `cargo run --profile dist -p benchmark --features harness -- speed`
 
-mod arguments;
-mod disturbance;
-mod failure;
+mod cases;
+mod cluster;
+mod figures;
+mod flags;
 mod generator;
+mod go;
 mod machine;
-mod measure;
-mod plan;
-mod plot;
-mod report;
-mod run;
+mod peers;
+mod rounds;
 mod server;
 mod statistics;
-mod system;
-mod table;
-mod threads;
-mod trial;
 mod usage;
-mod wait;
 
-use std::{io::Write as _, net::SocketAddr, process::ExitCode};
+use std::process::ExitCode;
 
-use clap::Parser as _;
+use anyhow::{Context as _, Result, bail};
+use clap::Parser;
 use processes::stateless::Stateless;
-use raftlog_load::echo;
 use raftlog_process::signals::Signals;
-use tokio::net::TcpListener;
 
-use crate::{
-    arguments::{Arguments, Trial},
-    failure::Failure,
-    plan::Plan,
-    run::Run,
-};
+use crate::cases::{delivery, events, failover, history, speed};
 
-const USAGE: u8 = 2;
+/// Measure this build next to another build, etcd and NATS.
+#[derive(Debug, Parser)]
+#[command(name = "benchmark")]
+enum Command {
+    /// Commits per second, their latency, and the CPU time of each role
+    Speed(speed::Flags),
+    /// How reads by subject, memory and restarts depend on the length of a log with --retain-all
+    History(history::Flags),
+    /// The delay of many streams of server-sent events, and their effect on commits
+    Events(events::Flags),
+    /// How fast the executor http delivers a backlog
+    Delivery(delivery::Flags),
+    /// The time without commits after the leader is killed
+    Failover(failover::Flags),
+    /// Serve a state machine that only answers, at `STATE_MACHINE_LISTEN`
+    #[command(hide = true)]
+    ServeStateMachine,
+}
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    if let Some(Trial::ServeStateMachine) = arguments.trial {
-        return state_machine::run(Stateless::default());
-    }
-    let plan = match Plan::new(&arguments.selection) {
-        Ok(plan) => plan,
-        Err(why) => {
-            eprintln!("benchmark: {why}");
-            return ExitCode::from(USAGE);
-        }
+    let result = match Command::parse() {
+        Command::Speed(flags) => until_interrupted(speed::run(&flags)),
+        Command::History(flags) => until_interrupted(history::run(&flags)),
+        Command::Events(flags) => until_interrupted(events::run(&flags)),
+        Command::Delivery(flags) => until_interrupted(delivery::run(&flags)),
+        Command::Failover(flags) => until_interrupted(failover::run(&flags)),
+        Command::ServeStateMachine => return state_machine::run(Stateless::default()),
     };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            return fail(&Failure::new(format!(
-                "cannot start threads: {error}; see ulimit -u"
-            )));
+            eprintln!("benchmark: {error:#}");
+            ExitCode::FAILURE
         }
-    };
+    }
+}
+
+/// Runs `work` until it completes or a signal arrives. Dropping it kills all processes and removes their directories.
+fn until_interrupted(work: impl Future<Output = Result<()>>) -> Result<()> {
+    let runtime = tokio::runtime::Runtime::new().context("cannot start threads; see ulimit -u")?;
     let result = runtime.block_on(async {
-        match &arguments.trial {
-            None if arguments.tls || arguments.executors => {
-                until_interrupted(trial::variants::run(&arguments)).await
-            }
-            None => until_interrupted(measure(&arguments, plan)).await,
-            Some(Trial::ServeEcho { address }) => serve_echo(*address).await,
-            Some(Trial::Failover(arguments)) => until_interrupted(trial::failover::run(arguments)).await,
-            Some(Trial::Watch(arguments)) => until_interrupted(trial::watch::run(arguments)).await,
-            Some(Trial::Http(arguments)) => until_interrupted(Box::pin(trial::http::run(arguments))).await,
-            Some(Trial::Events(arguments)) => {
-                until_interrupted(Box::pin(trial::events::run(arguments))).await
-            }
-            Some(Trial::Memory(arguments)) => until_interrupted(trial::memory::run(arguments)).await,
-            Some(Trial::History(arguments)) => {
-                until_interrupted(Box::pin(trial::history::run(arguments))).await
-            }
-            Some(Trial::Delivery(arguments)) => {
-                until_interrupted(Box::pin(trial::delivery::run(arguments))).await
-            }
-            Some(Trial::AnswerLines) => trial::delivery::endpoint::answer_lines().map_err(Failure::new),
-            Some(Trial::Instructions(arguments)) => {
-                until_interrupted(Box::pin(trial::instructions::run(arguments))).await
-            }
-            Some(Trial::Results(arguments)) => {
-                until_interrupted(Box::pin(trial::results::run(arguments))).await
-            }
-            Some(Trial::Timers(arguments)) => {
-                until_interrupted(Box::pin(trial::timers::run(arguments))).await
-            }
-            Some(Trial::ServeStateMachine) => unreachable!("it has a runtime of its own"),
-            Some(Trial::Go(arguments)) => until_interrupted(Box::pin(trial::go::run(arguments))).await,
-            Some(Trial::Speed(arguments)) => until_interrupted(Box::pin(trial::speed::run(arguments))).await,
-            Some(Trial::Budget(arguments)) => until_interrupted(trial::budget::run(arguments)).await,
-            Some(Trial::Cores(load)) => until_interrupted(trial::cores::run(load)).await,
-            Some(Trial::Idle(arguments)) => until_interrupted(trial::idle::run(arguments)).await,
+        let mut signals = Signals::listen().context("cannot listen for signals")?;
+        tokio::select! {
+            result = work => result,
+            signal = signals.next() => bail!("stopped by {signal}"),
         }
     });
     // Does not wait for a thread that is in an fsync.
     runtime.shutdown_background();
-    result.map_or_else(|failure| fail(&failure), |()| ExitCode::SUCCESS)
+    result
 }
 
-fn fail(failure: &Failure) -> ExitCode {
-    eprintln!("benchmark: {failure}");
-    ExitCode::FAILURE
-}
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
 
-/// Runs `work` until it completes or a signal arrives. Dropping it kills all processes and removes their directories.
-async fn until_interrupted(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let signals = Signals::listen();
-    let mut signals = signals.map_err(|error| Failure::new(format!("cannot listen for signals: {error}")))?;
-    tokio::select! {
-        result = work => result,
-        signal = signals.next() => Err(Failure::new(format!("stopped by {signal}"))),
+    use super::*;
+
+    #[test]
+    fn definition_of_the_command_line_is_valid() {
+        Command::command().debug_assert();
     }
-}
 
-async fn measure(arguments: &Arguments, plan: Plan) -> Result<(), Failure> {
-    let output = &arguments.settings.directories.output;
-    let report = Run::new(arguments, plan)?.run().await?;
-    let plots = plot::write_all(&report, output)?;
-    let text = table::render(&report);
-    report::write(&output.join(format!("{}.md", report.name)), &text)?;
-    // A closed stdout is not an error.
-    let _ = std::io::stdout().write_all(text.as_bytes());
-    let files = ["json", "md"].map(|kind| format!("{}.{kind}", report.name));
-    let files: Vec<String> = files.into_iter().chain(plots).collect();
-    eprintln!("results written to {}: {}", output.display(), files.join(", "));
-    match report.failures.as_slice() {
-        [] => Ok(()),
-        [first, rest @ ..] => Err(Failure::new(format!("{first}; {} more failed", rest.len()))),
+    #[test]
+    fn invalid_usage_is_rejected() {
+        for arguments in [
+            "speed --clients 0",
+            "speed --payload 0",
+            "speed --payload 1048577",
+            "speed --members 10",
+            "speed --duration 0s",
+            "speed --duration 2h",
+            "speed --rounds 0",
+            "speed --cases none",
+            "speed --min-ratio 0.8",
+            "failover --members 2",
+            "history --operations 999",
+            "--unknown",
+        ] {
+            let words = std::iter::once("benchmark").chain(arguments.split(' '));
+            assert!(Command::try_parse_from(words).is_err(), "{arguments}");
+        }
     }
-}
-
-async fn serve_echo(address: SocketAddr) -> Result<(), Failure> {
-    let served = async {
-        let listener = TcpListener::bind(address).await?;
-        echo::serve(listener, std::future::pending()).await
-    };
-    let served: std::io::Result<()> = served.await;
-    served.map_err(|error| Failure::new(format!("cannot serve the echo at {address}: {error}")))
 }

@@ -2,10 +2,8 @@
 
 use std::fmt;
 
-use serde::Serialize;
-
 /// The median, minimum and maximum of a value over the rounds.
-#[derive(Clone, Copy, Debug, Default, Serialize, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Spread {
     pub(crate) median: f64,
     pub(crate) min: f64,
@@ -36,12 +34,10 @@ impl fmt::Display for Spread {
 }
 
 /// The quantiles of some values.
-#[derive(Clone, Copy, Debug, Default, Serialize, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Quantiles {
     pub(crate) p50: f64,
-    pub(crate) p90: f64,
     pub(crate) p99: f64,
-    pub(crate) max: f64,
 }
 
 impl Quantiles {
@@ -55,11 +51,17 @@ impl Quantiles {
         };
         Self {
             p50: quantile(50),
-            p90: quantile(90),
             p99: quantile(99),
-            max: quantile(100),
         }
     }
+}
+
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "53 bits are precise enough for printed figures"
+)]
+pub(crate) fn real(number: u64) -> f64 {
+    number as f64
 }
 
 /// Returns `a / b`, or `None` if it is undefined.
@@ -90,9 +92,7 @@ mod tests {
         let values: Vec<f64> = (1..=200).rev().map(f64::from).collect();
         let expected = Quantiles {
             p50: 100.0,
-            p90: 180.0,
             p99: 198.0,
-            max: 200.0,
         };
         assert_eq!(Quantiles::of(&values), expected);
         assert_eq!(Quantiles::of(&[]), Quantiles::default());

@@ -1,51 +1,52 @@
 //! Reads the CPU time and memory of processes from `/proc` (see proc(5)).
 
-use std::{fs, time::Duration};
+use std::{fs, iter::Sum, time::Duration};
+
+use anyhow::{Context as _, Result};
+
+use crate::statistics::real;
 
 /// CPU time and memory of one or more processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     /// Of all threads, including those that have ended.
     pub(crate) cpu: Duration,
-    /// Peak resident memory of the largest process.
-    pub(crate) peak_bytes_largest: u64,
-    /// Sum of the peaks of all processes.
-    pub(crate) peak_bytes_all: u64,
+    /// Sum of the peaks of resident memory.
+    peak_bytes: u64,
 }
 
 impl Usage {
-    /// Reads the usage of a process, given by its ID or as `self`.
-    pub(crate) fn of_process(id: &str) -> Result<Self, String> {
-        let read = |name: &str| {
-            let path = format!("/proc/{id}/{name}");
-            fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))
-        };
-        let (stat, status) = (read("stat")?, read("status")?);
-        let cpu = cpu_in(&stat, rustix::param::clock_ticks_per_second())
-            .ok_or_else(|| format!("/proc/{id}/stat contains no CPU time: {stat}"))?;
-        let peak = peak_in(&status).ok_or_else(|| format!("/proc/{id}/status contains no VmHWM"))?;
+    pub(crate) fn of_process(id: u32) -> Result<Self> {
+        let (stat, status) = (read(&format!("{id}/stat"))?, read(&format!("{id}/status"))?);
+        let cpu = cpu_in(&stat, rustix::param::clock_ticks_per_second());
         Ok(Self {
-            cpu,
-            peak_bytes_largest: peak,
-            peak_bytes_all: peak,
+            cpu: cpu.with_context(|| format!("/proc/{id}/stat contains no CPU time: {stat}"))?,
+            peak_bytes: peak_in(&status).with_context(|| format!("/proc/{id}/status contains no VmHWM"))?,
         })
     }
 
-    /// Adds up the usage of several processes.
-    pub(crate) fn sum(each: Vec<Self>) -> Self {
-        each.into_iter().fold(Self::default(), |sum, usage| Self {
+    pub(crate) fn peak_mebibytes(self) -> f64 {
+        real(self.peak_bytes) / real(1 << 20)
+    }
+}
+
+impl Sum for Usage {
+    fn sum<I: Iterator<Item = Self>>(each: I) -> Self {
+        each.fold(Self::default(), |sum, usage| Self {
             cpu: sum.cpu + usage.cpu,
-            peak_bytes_largest: sum.peak_bytes_largest.max(usage.peak_bytes_largest),
-            peak_bytes_all: sum.peak_bytes_all + usage.peak_bytes_all,
+            peak_bytes: sum.peak_bytes + usage.peak_bytes,
         })
     }
 }
 
 /// The CPU time of all processes on this host, including the time that a hypervisor took for other guests.
-pub(crate) fn of_machine() -> Result<Duration, String> {
-    let stat = fs::read_to_string("/proc/stat").map_err(|error| format!("/proc/stat: {error}"))?;
-    busy_in(&stat, rustix::param::clock_ticks_per_second())
-        .ok_or_else(|| "/proc/stat contains no CPU time".to_owned())
+pub(crate) fn of_machine() -> Result<Duration> {
+    busy_in(&read("stat")?, rustix::param::clock_ticks_per_second())
+        .context("/proc/stat contains no CPU time")
+}
+
+fn read(file: &str) -> Result<String> {
+    fs::read_to_string(format!("/proc/{file}")).with_context(|| format!("cannot read /proc/{file}"))
 }
 
 /// Parses the first line: user, nice, system, idle, I/O wait, interrupts, soft interrupts, stolen. User includes the time of guests.
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processor_time_is_parsed_after_any_process_name() {
+    fn cpu_time_is_parsed_after_any_process_name() {
         let stat = "7 (a) b) (c) S 1 7 7 0 -1 4194304 100 0 0 0 250 75 9 9 20 0 4 0 1000 1 1";
         assert_eq!(cpu_in(stat, 100), Some(Duration::from_millis(3250)));
         for bad in ["", "7 (a) S 1", "7 (a) S 1 7 7 0 -1 4194304 100 0 0 0 x 75"] {
@@ -122,10 +123,9 @@ mod tests {
 
     #[test]
     fn usage_of_this_process_is_available() {
-        let usage = Usage::of_process("self").unwrap();
-        assert!(usage.peak_bytes_largest > 100_000, "{usage:?}");
-        let sum = Usage::sum(vec![usage, usage]);
-        assert_eq!(sum.peak_bytes_largest, usage.peak_bytes_largest);
-        assert_eq!(sum.peak_bytes_all, 2 * usage.peak_bytes_all);
+        let usage = Usage::of_process(std::process::id()).unwrap();
+        assert!(usage.peak_bytes > 100_000, "{usage:?}");
+        let sum: Usage = [usage, usage].into_iter().sum();
+        assert_eq!(sum.peak_bytes, 2 * usage.peak_bytes);
     }
 }

@@ -1,5 +1,5 @@
 // Load writes to a running cluster from many goroutines, each of which waits for its own answer, and prints the result as JSON.
-// `benchmark go` starts the clusters and this.
+// It also times a pull consumer of JetStream. The benchmark starts the clusters and this.
 package main
 
 import (
@@ -7,51 +7,65 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"log"
 	"math/rand/v2"
 	"os"
-	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
 
 type result struct {
 	OperationsPerSecond float64 `json:"operations_per_second"`
-	P50Milliseconds     float64 `json:"p50_milliseconds"`
-	P99Milliseconds     float64 `json:"p99_milliseconds"`
-	Threads             int     `json:"threads"`
+	P50Milliseconds     float64 `json:"p50_milliseconds,omitempty"`
+	P99Milliseconds     float64 `json:"p99_milliseconds,omitempty"`
 }
 
+var (
+	client     = flag.String("client", "raftlog", "raftlog, raftlog-unary, etcd, nats or nats-consumer")
+	addresses  = flag.String("addresses", "", "HOST:PORT of each member, separated by commas; for raftlog, of the leader")
+	callers    = flag.Int("callers", 256, "number of goroutines")
+	payload    = flag.Int("payload", 256, "bytes of an operation")
+	warmUp     = flag.Duration("warm-up", time.Second, "time before the measurement")
+	duration   = flag.Duration("duration", 2*time.Second, "time of the measurement")
+	operations = flag.Int("operations", 20_000, "number of messages that nats-consumer receives")
+)
+
 func main() {
-	system := flag.String("system", "raftlog", "raftlog, raftlog-results, etcd or nats")
-	address := flag.String("address", "", "HOST:PORT of the leader")
-	callers := flag.Int("callers", 256, "number of goroutines")
-	payload := flag.Int("payload", 256, "bytes of an operation")
-	warmUp := flag.Duration("warm-up", time.Second, "time before the measurement")
-	duration := flag.Duration("duration", 2*time.Second, "time of the measurement")
 	flag.Parse()
 	log.SetFlags(0)
-	connect, isKnown := systems[*system]
-	if !isKnown || *address == "" || *callers < 1 || *payload < 1 || *duration <= 0 {
+	if *addresses == "" || *callers < 1 || *payload < 1 || *duration <= 0 || *operations < 1 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	write, err := connect(*address)
-	if err != nil {
-		log.Fatal(err)
-	}
-	operation := make([]byte, *payload)
-	for at := range operation {
-		operation[at] = byte('a' + rand.N(26))
-	}
-	measured, err := measure(write, operation, *callers, *warmUp, *duration)
+	measured, err := run(strings.Split(*addresses, ","))
 	if err == nil {
 		err = json.NewEncoder(os.Stdout).Encode(measured)
 	}
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+func run(members []string) (result, error) {
+	operation := make([]byte, *payload)
+	for at := range operation {
+		operation[at] = byte('a' + rand.N(26))
+	}
+	if *client == "nats-consumer" {
+		return consume(members, operation, *operations)
+	}
+	connect, isKnown := clients[*client]
+	if !isKnown {
+		return result{}, fmt.Errorf("there is no client %s: see --help", *client)
+	}
+	write, err := connect(members)
+	if err != nil {
+		return result{}, err
+	}
+	return measure(write, operation, *callers, *warmUp, *duration)
 }
 
 // measure counts the answers that arrive after the warm-up. Any failed write fails it.
@@ -87,6 +101,5 @@ func measure(write writer, operation []byte, callers int, warmUp, duration time.
 		OperationsPerSecond: float64(len(all)) / duration.Seconds(),
 		P50Milliseconds:     all[len(all)/2].Seconds() * 1e3,
 		P99Milliseconds:     all[len(all)*99/100].Seconds() * 1e3,
-		Threads:             runtime.GOMAXPROCS(0),
 	}, nil
 }

@@ -4,7 +4,6 @@
 //!
 //! `cargo run --release -p simulation --example wan`
 
-mod plot;
 mod regions;
 mod report;
 
@@ -72,9 +71,7 @@ fn run(flags: &Flags) -> Result<(), String> {
     let table = report.table();
     print!("{table}");
     write(&flags.output, "results.md", &table)?;
-    write(&flags.output, "results.json", &report.json())?;
-    let svg = plot::draw(&report).map_err(|error| format!("cannot draw the plot: {error}"))?;
-    write(&flags.output, "wan.svg", &svg)
+    write(&flags.output, "results.json", &report.json())
 }
 
 fn command(flags: &Flags) -> String {

@@ -69,7 +69,7 @@ impl Latency {
     }
 }
 
-pub(crate) fn milliseconds(span: Duration) -> f64 {
+fn milliseconds(span: Duration) -> f64 {
     span.as_secs_f64() * 1e3
 }
 

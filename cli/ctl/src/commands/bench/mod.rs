@@ -4,6 +4,7 @@ mod sessions;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use anyhow::{bail, ensure};
 use bytes::Bytes;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -48,19 +49,16 @@ pub(crate) struct BenchArgs {
 }
 
 /// Bounds the duration of a benchmark, and with it the memory for its measurements.
-fn measured_duration(text: &str) -> Result<Duration, String> {
-    let duration = duration(text)?;
-    if duration > Duration::from_hours(1) {
-        Err("must be at most 1h".to_owned())
-    } else {
-        Ok(duration)
-    }
+fn measured_duration(text: &str) -> anyhow::Result<Duration> {
+    let duration = duration(text).map_err(anyhow::Error::msg)?;
+    ensure!(duration <= Duration::from_hours(1), "must be at most 1h");
+    Ok(duration)
 }
 
-fn operation_size(text: &str) -> Result<usize, String> {
+fn operation_size(text: &str) -> anyhow::Result<usize> {
     match text.parse() {
         Ok(bytes @ 1..=OPERATION_BYTES_MAX) => Ok(bytes),
-        _ => Err(format!("must be 1 to {OPERATION_BYTES_MAX}")),
+        _ => bail!("must be 1 to {OPERATION_BYTES_MAX}"),
     }
 }
 
@@ -124,7 +122,7 @@ async fn measure_floor(arguments: &BenchArgs) -> Result<Floor, Failure> {
     let measured = floor::measure(arguments.size, MEMBERS, &directory).await;
     measured.map_err(|error| match error {
         floor::Error::Echo(_) => Failure::failed(error.to_string()),
-        floor::Error::Sync(_) => Failure::failed(format!("{error}; choose a directory with --data-dir")),
+        floor::Error::Fsync(_) => Failure::failed(format!("{error}; choose a directory with --data-dir")),
     })
 }
 
@@ -220,7 +218,7 @@ fn render(report: &Report) -> String {
             floor.sum,
             floor.client_echo,
             floor.node_echo,
-            floor::name_of_sync(MEMBERS),
+            floor::name_of_fsync(MEMBERS),
             floor.majority_sync
         ),
         format!("  p50 is {:.2} x the floor", report.p50_over_floor),
@@ -272,7 +270,6 @@ mod tests {
             latencies,
             answered: 5000,
             errors: 0,
-            unanswered: 0,
             first_error: None,
         };
         assert_eq!(

@@ -1,1 +1,0 @@
-../go/load/main.go

@@ -1,0 +1,135 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+const (
+	streamName    = "benchmark"
+	subjectPrefix = "benchmark."
+	// The number of subjects in the backlog of a consumer.
+	subjects = 1000
+	// As far ahead as a replicator executes.
+	acknowledgementsPendingMax = 65_536
+	publishedAtATime           = 256
+	pulledAtATime              = 1024
+)
+
+// natsLeader creates a stream with a replica on every member, and connects to its leader once all replicas are current.
+// The servers have the names nats1, nats2 and so on, in the order of members.
+func natsLeader(ctx context.Context, members []string) (jetstream.JetStream, error) {
+	first, err := natsConnect(members[0])
+	if err != nil {
+		return nil, err
+	}
+	defer first.Conn().Close()
+	stream, err := first.CreateStream(ctx, jetstream.StreamConfig{
+		Name:     streamName,
+		Subjects: []string{subjectPrefix + "*"},
+		Storage:  jetstream.FileStorage,
+		Replicas: len(members),
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(members) == 1 {
+		return natsConnect(members[0])
+	}
+	info, err := stream.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if info.Cluster == nil || len(info.Cluster.Replicas)+1 < len(members) {
+		return nil, errors.New("the stream lacks replicas")
+	}
+	for _, replica := range info.Cluster.Replicas {
+		if !replica.Current {
+			return nil, fmt.Errorf("the replica on %s is behind", replica.Name)
+		}
+	}
+	for at, member := range members {
+		if info.Cluster.Leader == "nats"+strconv.Itoa(at+1) {
+			return natsConnect(member)
+		}
+	}
+	return nil, errors.New("the stream has no leader")
+}
+
+func natsConnect(address string) (jetstream.JetStream, error) {
+	connection, err := nats.Connect(address)
+	if err != nil {
+		return nil, err
+	}
+	return jetstream.New(connection)
+}
+
+// consume times a durable pull consumer that only acknowledges each message of a backlog. It keeps no order.
+func consume(members []string, operation []byte, count int) (result, error) {
+	streams, err := eventually("JetStream to have a stream", members, natsLeader)
+	if err != nil {
+		return result{}, err
+	}
+	if err := publish(streams, operation, count); err != nil {
+		return result{}, fmt.Errorf("cannot fill the stream: %w", err)
+	}
+	consumer, err := streams.CreateConsumer(context.Background(), streamName, jetstream.ConsumerConfig{
+		Durable:       streamName,
+		AckPolicy:     jetstream.AckExplicitPolicy,
+		AckWait:       time.Hour,
+		MaxAckPending: acknowledgementsPendingMax,
+	})
+	if err != nil {
+		return result{}, err
+	}
+	began := time.Now()
+	messages, err := consumer.Messages(jetstream.PullMaxMessages(pulledAtATime))
+	if err != nil {
+		return result{}, err
+	}
+	defer messages.Stop()
+	for left := count; left > 0; left-- {
+		message, err := messages.Next(jetstream.NextMaxWait(patience))
+		switch {
+		case err != nil:
+		case left > 1:
+			err = message.Ack()
+		default:
+			// Its answer follows all earlier acknowledgements.
+			err = message.DoubleAck(context.Background())
+		}
+		if err != nil {
+			return result{}, err
+		}
+	}
+	return result{OperationsPerSecond: float64(count) / time.Since(began).Seconds()}, nil
+}
+
+func publish(streams jetstream.JetStream, operation []byte, count int) error {
+	for first := 0; first < count; first += publishedAtATime {
+		var pending []jetstream.PubAckFuture
+		for number := first; number < min(first+publishedAtATime, count); number++ {
+			answer, err := streams.PublishAsync(subjectPrefix+strconv.Itoa(number%subjects), operation)
+			if err != nil {
+				return err
+			}
+			pending = append(pending, answer)
+		}
+		for _, answer := range pending {
+			select {
+			case <-answer.Ok():
+			case err := <-answer.Err():
+				return err
+			case <-time.After(patience):
+				return errors.New("a message was not acknowledged")
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,126 @@
+//! An HTTP endpoint that counts operations and checks their order.
+
+use std::{
+    collections::HashMap,
+    net::Ipv4Addr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, bail};
+use axum::extract::{DefaultBodyLimit, State};
+use bytes::Bytes;
+use http::{HeaderMap, StatusCode};
+use serde::Deserialize;
+use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::timeout};
+
+use crate::server::TIMEOUT;
+
+/// How an endpoint answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Behaviour {
+    pub(super) latency: Duration,
+    /// It answers 500 for this subject.
+    pub(super) failing: Option<&'static str>,
+}
+
+/// Holds back all requests until it is opened, so that a backlog can be built first. Ends when it is dropped.
+pub(super) struct Endpoint {
+    pub(super) url: String,
+    shared: Arc<Shared>,
+    _server: JoinSet<()>,
+}
+
+struct Shared {
+    behaviour: Behaviour,
+    is_open: watch::Sender<bool>,
+    received: watch::Sender<Received>,
+}
+
+#[derive(Default)]
+struct Received {
+    /// Without repeats, and without those that came after a later one of their subject.
+    operations: u64,
+    /// The last index of each subject.
+    last: HashMap<String, u64>,
+}
+
+#[derive(Deserialize)]
+struct Event<'a> {
+    subject: &'a str,
+    raftlogindex: &'a str,
+}
+
+impl Endpoint {
+    pub(super) async fn start(behaviour: Behaviour) -> Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let url = format!("http://{}/", listener.local_addr()?);
+        let shared = Arc::new(Shared {
+            behaviour,
+            is_open: watch::Sender::new(false),
+            received: watch::Sender::default(),
+        });
+        let router = axum::Router::new()
+            .fallback(receive)
+            .layer(DefaultBodyLimit::disable())
+            .with_state(Arc::clone(&shared));
+        let mut server = JoinSet::new();
+        server.spawn(async { drop(axum::serve(listener, router).await) });
+        Ok(Self {
+            url,
+            shared,
+            _server: server,
+        })
+    }
+
+    /// Opens the endpoint, and returns the time until this many operations have arrived, each in the order of its subject.
+    pub(super) async fn time_for(&self, operations: u64) -> Result<Duration> {
+        let mut received = self.shared.received.subscribe();
+        let began = Instant::now();
+        self.shared.is_open.send_replace(true);
+        loop {
+            let now = received.borrow_and_update().operations;
+            if now >= operations {
+                return Ok(began.elapsed());
+            }
+            if timeout(TIMEOUT, received.changed()).await.is_err() {
+                bail!(
+                    "only {now} of {operations} operations arrived in order; run with --keep and see the logs"
+                );
+            }
+        }
+    }
+}
+
+async fn receive(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Bytes) -> StatusCode {
+    // The sender lives as long as `shared`.
+    let _ = shared.is_open.subscribe().wait_for(|is_open| *is_open).await;
+    let Behaviour { latency, failing } = shared.behaviour;
+    let due = tokio::time::Instant::now() + latency;
+    let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let events = match (header("ce-subject"), header("ce-raftlogindex")) {
+        (Some(subject), Some(raftlogindex)) => vec![Event {
+            subject,
+            raftlogindex,
+        }],
+        _ => match serde_json::from_slice(&body) {
+            Ok(events) => events,
+            Err(_) => return StatusCode::BAD_REQUEST,
+        },
+    };
+    if !latency.is_zero() {
+        tokio::time::sleep_until(due).await;
+    }
+    if events.iter().any(|event| Some(event.subject) == failing) {
+        return StatusCode::INTERNAL_SERVER_ERROR;
+    }
+    shared.received.send_modify(|received| {
+        for event in events {
+            let index = event.raftlogindex.parse::<u64>().unwrap_or_default();
+            let last = received.last.entry(event.subject.to_owned()).or_default();
+            received.operations += u64::from(index > *last);
+            *last = index.max(*last);
+        }
+    });
+    StatusCode::OK
+}

@@ -1,0 +1,7 @@
+//! The subcommands. Each has its flags, and a [`Benchmark`](crate::rounds::Benchmark) with its cases.
+
+pub(crate) mod delivery;
+pub(crate) mod events;
+pub(crate) mod failover;
+pub(crate) mod history;
+pub(crate) mod speed;

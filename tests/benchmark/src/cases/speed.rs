@@ -1,0 +1,274 @@
+//! Measures callers that each wait for their own answer, and share one connection to the leader. A failed operation fails the run.
+
+use std::{
+    ffi::OsString,
+    net::Ipv4Addr,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Error, Result, ensure};
+use bytes::Bytes;
+use clap::{Args, ValueEnum, value_parser};
+use futures::future::{BoxFuture, FutureExt as _};
+use raftlog_client::{Append, Client, NewOperation, WaitFor};
+use raftlog_load::{Connection, UnaryClient, WriteError, closed};
+use state_machine::Listen;
+
+use crate::{
+    cluster::{Cluster, NODE, REPLICATOR, ServerFlags},
+    figures::{P50, P99, RATE, Sample},
+    flags::{Common, Sizes, Times, operation, word},
+    generator::on_one_thread,
+    go,
+    peers::{self, Fsync},
+    rounds::{self, Benchmark},
+    server::{Port, Servers, flag},
+    statistics::real,
+    usage::{self, Usage},
+};
+
+#[derive(Debug, Args)]
+pub(crate) struct Flags {
+    /// What to measure
+    #[arg(
+        long,
+        value_name = "CASE,...",
+        value_delimiter = ',',
+        value_enum,
+        default_value = "sdk,unary"
+    )]
+    cases: Vec<Case>,
+    /// Number of callers, each with one operation at a time
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..=4096))]
+    clients: u16,
+    /// Fail if the rate of a case is below this share of the baseline's, by the median of the rounds
+    #[arg(long, value_name = "RATIO", requires = "baseline")]
+    min_ratio: Option<f64>,
+    #[command(flatten)]
+    sizes: Sizes,
+    #[command(flatten)]
+    times: Times,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Case {
+    /// The Rust SDK, which sends concurrent calls in one request
+    Sdk,
+    /// The same, waiting until a trivial state machine has executed each operation
+    Executed,
+    /// A bare gRPC call for each operation, from Rust
+    Unary,
+    /// The Go SDK, which sends concurrent calls in one request
+    GoSdk,
+    /// A bare gRPC call for each operation, from Go
+    GoUnary,
+    /// Put of etcd's Go client; needs etcd on PATH
+    Etcd,
+    /// Publish of JetStream's Go client, with an fsync before each acknowledgement; needs nats-server 2.12 or newer on PATH
+    Nats,
+}
+
+pub(crate) async fn run(flags: &Flags) -> Result<()> {
+    let figures = rounds::run(flags, &flags.cases, &flags.common).await?;
+    flags.min_ratio.map_or(Ok(()), |least| figures.check_rates(least))
+}
+
+impl Benchmark for Flags {
+    type Case = Case;
+
+    fn name(&self, case: Case) -> String {
+        word(&case)
+    }
+
+    fn is_peer(&self, case: Case) -> bool {
+        matches!(case, Case::Etcd | Case::Nats)
+    }
+
+    fn comparisons(&self) -> Vec<(Case, Case)> {
+        let own = [Case::Sdk, Case::Unary, Case::GoSdk, Case::GoUnary];
+        let with_peers = own.map(|own| [(own, Case::Etcd), (own, Case::Nats)]);
+        with_peers.concat()
+    }
+
+    async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
+        let mut servers = Servers::new(&self.common, self.sizes.members).await?;
+        let all = servers.members().collect();
+        match case {
+            Case::Etcd => {
+                peers::start_etcd(&mut servers)?;
+                self.go("etcd", all).fastest(&mut servers).await
+            }
+            Case::Nats => {
+                peers::start_nats(&mut servers, Fsync::Always)?;
+                self.go("nats", all).fastest(&mut servers).await
+            }
+            Case::GoSdk | Case::GoUnary => {
+                let mut cluster = Cluster::start(servers, programs, ServerFlags::default()).await?;
+                let client = if case == Case::GoSdk {
+                    "raftlog"
+                } else {
+                    "raftlog-unary"
+                };
+                let load = self.go(client, vec![cluster.leader().await?]);
+                load.fastest(&mut cluster.servers).await
+            }
+            Case::Executed => {
+                // The path of a unix socket has to be short.
+                let sockets = tempfile::tempdir()?;
+                let flags = start_state_machines(&mut servers, sockets.path())?;
+                self.rust(case, Cluster::start(servers, programs, flags).await?)
+                    .await
+            }
+            Case::Sdk | Case::Unary => {
+                let cluster = Cluster::start(servers, programs, ServerFlags::default()).await?;
+                self.rust(case, cluster).await
+            }
+        }
+    }
+}
+
+impl Flags {
+    fn go(&self, client: &'static str, members: Vec<u16>) -> go::Load {
+        let flags = vec![
+            flag("callers", self.clients),
+            flag("payload", self.sizes.payload),
+            flag("warm-up", format_args!("{}us", self.times.warm_up.as_micros())),
+            flag("duration", format_args!("{}us", self.times.duration.as_micros())),
+        ];
+        go::Load {
+            client,
+            members,
+            flags,
+        }
+    }
+
+    /// Measures a Rust client. The work for each operation includes the warm-up.
+    async fn rust(&self, case: Case, mut cluster: Cluster) -> Result<Sample> {
+        let leader = cluster.leader().await?;
+        let before = Work::so_far(&cluster, leader).await?;
+        let load = async {
+            let connection: Arc<dyn Connection> = match case {
+                Case::Unary => {
+                    let port = cluster.servers.port(Port::Clients, leader);
+                    Arc::new(UnaryClient::connect((Ipv4Addr::LOCALHOST, port).into()).await?)
+                }
+                Case::Executed => Arc::new(UntilExecuted(cluster.client()?)),
+                _ => Arc::new(cluster.client()?),
+            };
+            let (operation, span) = (operation(self.sizes.payload), self.times.span());
+            let outcome = closed::run(&[connection], self.clients.into(), &operation, span, |_| {}).await;
+            Ok((outcome, span))
+        };
+        let (outcome, span) = on_one_thread(load).await?;
+        cluster.servers.check()?;
+        if let Some(error) = outcome.first_error {
+            return Err(error).context("an operation failed");
+        }
+        ensure!(
+            outcome.answered > 0,
+            "no operation was answered: raise --duration"
+        );
+        let latency = outcome.latencies.summary();
+        let mut sample = vec![
+            (RATE, outcome.per_second(&span)),
+            (P50, latency.p50 / 1e3),
+            (P99, latency.p99 / 1e3),
+        ];
+        sample.extend(Work::so_far(&cluster, leader).await?.since(&before));
+        Ok(sample)
+    }
+}
+
+/// Starts a process of a trivial state machine for each member, and returns the flags of their replicators.
+fn start_state_machines(servers: &mut Servers, sockets: &Path) -> Result<ServerFlags> {
+    let mut flags = ServerFlags::default();
+    for member in servers.members() {
+        let listen = Listen::Unix(sockets.join(member.to_string()));
+        let words: [OsString; 3] = [
+            format!("STATE_MACHINE_LISTEN={listen}").into(),
+            std::env::current_exe()?.into(),
+            "serve-state-machine".into(),
+        ];
+        servers.start(format!("machine{member}"), Path::new("env"), words)?;
+        let executor = vec![flag("executor", "state-machine"), flag("state-machine", listen)];
+        flags.replicators.push(executor);
+    }
+    Ok(flags)
+}
+
+/// Calls `append`, because a `submit` that waits for the execution does not share a request.
+struct UntilExecuted(Client);
+
+impl Connection for UntilExecuted {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), WriteError>> {
+        let append = Append::new([NewOperation::new(operation)]).wait_for(WaitFor::Executed);
+        async move { self.0.append(append).await.map(drop).map_err(WriteError::Append) }.boxed()
+    }
+}
+
+/// The counters of a cluster and of its host at a moment.
+struct Work {
+    at: Instant,
+    operations: u64,
+    /// Of the leader.
+    fsyncs: u64,
+    client: Usage,
+    leader: Usage,
+    nodes: Usage,
+    replicators: Usage,
+    /// The CPU time of processes that are no part of the measurement.
+    others: Duration,
+}
+
+impl Work {
+    async fn so_far(cluster: &Cluster, leader: u16) -> Result<Self> {
+        let servers = &cluster.servers;
+        let metrics = processes::http::get(servers.port(Port::NodeHttp, leader), "/metrics").await;
+        let metrics = metrics.map_err(Error::msg)?.body;
+        let fsyncs = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(r#"raftlog_node_disk_seconds_count{op="write"} "#));
+        let client = Usage::of_process(std::process::id())?;
+        Ok(Self {
+            at: Instant::now(),
+            operations: cluster.committed().await?,
+            fsyncs: fsyncs.context("the leader counts no fsyncs")?.parse()?,
+            client,
+            leader: servers.usage(&format!("{NODE}{leader}"))?,
+            nodes: servers.usage(NODE)?,
+            replicators: servers.usage(REPLICATOR)?,
+            others: usage::of_machine()?.saturating_sub(client.cpu + servers.usage("")?.cpu),
+        })
+    }
+
+    fn since(&self, before: &Self) -> Sample {
+        let operations = real(self.operations.saturating_sub(before.operations).max(1));
+        let cpu = |role: fn(&Self) -> Usage| {
+            role(self).cpu.saturating_sub(role(before).cpu).as_secs_f64() * 1e6 / operations
+        };
+        let leader = cpu(|work| work.leader);
+        let fsyncs = real(self.fsyncs.saturating_sub(before.fsyncs).max(1));
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let available = (self.at - before.at).as_secs_f64() * real(cores as u64);
+        let others = self.others.saturating_sub(before.others).as_secs_f64();
+        vec![
+            ("µs of the client per operation", cpu(|work| work.client)),
+            ("µs of the leader per operation", leader),
+            (
+                "µs of all followers per operation",
+                cpu(|work| work.nodes) - leader,
+            ),
+            (
+                "µs of all replicators per operation",
+                cpu(|work| work.replicators),
+            ),
+            ("operations per fsync of the leader", operations / fsyncs),
+            ("peak MiB of the leader", self.leader.peak_mebibytes()),
+            ("% of the CPUs for other processes", 100.0 * others / available),
+        ]
+    }
+}

@@ -1,0 +1,103 @@
+//! Repeats the cases of a subcommand, and prints their figures.
+//!
+//! A round measures each case once, on a new cluster. With a baseline, both builds follow each other directly, and the one that goes first
+//! alternates, so that a host that gets slower or faster favours neither.
+
+use std::{
+    io::Write as _,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use processes::binaries::workspace;
+use test_support::cargo;
+
+use crate::{
+    figures::{Build, Figures, Sample},
+    flags::Common,
+    machine::Machine,
+};
+
+/// The measurements of a subcommand.
+pub(crate) trait Benchmark {
+    type Case: Copy;
+
+    /// The name of a case in the tables.
+    fn name(&self, case: Self::Case) -> String;
+
+    /// Whether a case measures another system, and so has no baseline.
+    fn is_peer(&self, _: Self::Case) -> bool {
+        false
+    }
+
+    /// Pairs of cases whose ratios are reported if both were measured.
+    fn comparisons(&self) -> Vec<(Self::Case, Self::Case)> {
+        Vec::new()
+    }
+
+    /// Measures a case once, with the binaries in the directory `programs`.
+    async fn measure(&self, case: Self::Case, programs: &Path) -> Result<Sample>;
+}
+
+/// Runs all rounds, prints the tables, and returns their figures.
+pub(crate) async fn run<B: Benchmark>(benchmark: &B, cases: &[B::Case], flags: &Common) -> Result<Figures> {
+    let programs = flags.programs.clone().map_or_else(build_servers, Ok)?;
+    let mut builds = vec![(Build::This, programs.as_path())];
+    builds.extend(flags.baseline.as_deref().map(|path| (Build::Baseline, path)));
+    let mut figures = Figures::default();
+    for round in 1..=flags.rounds {
+        for &case in cases {
+            let name = benchmark.name(case);
+            for &(build, programs) in &builds {
+                if build == Build::Baseline && benchmark.is_peer(case) {
+                    continue;
+                }
+                let what = format!("round {round} of {}, {name}{}", flags.rounds, build.suffix());
+                let sample = Box::pin(benchmark.measure(case, programs)).await;
+                let sample = sample.with_context(|| what.clone())?;
+                eprintln!("{what}: {sample:.2?}");
+                figures.add(&name, build, sample);
+            }
+        }
+        builds.reverse();
+    }
+    let comparisons = benchmark.comparisons().into_iter();
+    let comparisons: Vec<_> = comparisons
+        .map(|(case, base)| (benchmark.name(case), benchmark.name(base)))
+        .collect();
+    let command: Vec<String> = std::env::args().skip(1).collect();
+    let mut text = format!(
+        "{}\nMedian (min..max) of {} rounds. Ratios are taken within each round.\n{}\nbenchmark {}\n",
+        figures.tables(&comparisons),
+        flags.rounds,
+        Machine::describe(&flags.directory).summary(),
+        command.join(" ")
+    );
+    if cfg!(debug_assertions) {
+        text.push_str("The load generator is a debug build: run with --release or --profile dist.\n");
+    }
+    // A closed stdout is not an error.
+    let _ = std::io::stdout().write_all(text.as_bytes());
+    Ok(figures)
+}
+
+/// Builds raft-node and raft-replicator with the profile `dist`, and returns their directory.
+fn build_servers() -> Result<PathBuf> {
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let target = workspace().join(target);
+    let status = cargo::command()
+        // Without packages, which would have different features, and be compiled again.
+        .args([
+            "build",
+            "--profile=dist",
+            "--bin=raft-node",
+            "--bin=raft-replicator",
+        ])
+        .arg("--target-dir")
+        .arg(&target)
+        .current_dir(workspace())
+        .status()
+        .context("cannot run cargo; give a directory with raft-node with --programs")?;
+    ensure!(status.success(), "cargo cannot build raft-node ({status})");
+    Ok(target.join("dist"))
+}
