@@ -6,7 +6,7 @@
 //! - [`network`] gives every pod a separate host on a network that can be cut ([`links`]) and delayed ([`relay`]).
 //! - [`containers`] builds images and runs them. [`volume`] mounts disks that can be filled and frozen.
 //! - [`s3`] runs a real S3 server. [`released`] has the binaries of earlier versions.
-//! - [`streams`] submits as fast as possible, for the measurements in `benches/`.
+//! - [`streams`] submits as fast as possible, for the tests of memory.
 //! - [`machines`] runs state machines next to replicators: [`key_value`] stores and [`ledger`]s, each with clients and a
 //!   checker.
 //! - [`load`] submits in sessions and records every acknowledgement, and [`readers`] reads. [`history`],

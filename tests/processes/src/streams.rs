@@ -1,4 +1,4 @@
-//! Clients that submit by streams, each in its own session, for measurements. Acknowledgements are counted, but not
+//! Clients that submit by streams, each in its own session. Acknowledgements are counted, but not
 //! recorded.
 
 use crate::address::Address;
