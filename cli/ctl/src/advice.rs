@@ -2,7 +2,14 @@
 
 use std::net::SocketAddr;
 
+use raftlog_health::Advice;
 use raftlog_net::address::raft_cluster;
+
+/// The advice in findings.
+pub(crate) const IN_FINDINGS: Advice = Advice {
+    without_answer: demo,
+    of_the_operator,
+};
 
 /// The hint at `raftctl demo`, as the end of a sentence. It is empty unless all endpoints are on this host, where a demo would listen.
 pub(crate) fn demo(endpoints: &[&str]) -> &'static str {

@@ -12,22 +12,25 @@ mod commands;
 mod common;
 mod console;
 mod credentials;
-mod diagnosis;
 mod executor_status;
 mod failure;
-mod feature_status;
+#[cfg(test)]
+#[path = "../../../common/health/src/tests/fixture.rs"]
+#[allow(dead_code, reason = "the tests of its own crate use the rest")]
+mod fixture;
 mod flags;
 mod kubectl;
 mod listening;
+mod location;
 mod logged_operation;
 mod output;
 mod parking;
 #[cfg(test)]
 mod printed_commands;
-mod released;
 mod replicators;
 mod run;
 mod saved_clusters;
+mod status_json;
 mod survey;
 mod text;
 mod traced;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use raftlog_client::{Client, Error, Options};
+use raftlog_health::{Situation, member, words};
 use raftlog_proto::{
     reason,
     v1::{
@@ -18,7 +19,6 @@ use crate::{
     attributes,
     cluster_status::{self, EVENT_STORE_LEVEL},
     common::Common,
-    diagnosis::Situation,
     failure::{Failure, REFUSED},
     flags::duration,
     output::Output,
@@ -156,7 +156,10 @@ impl Targets {
         let mut targets = Self::executing(client, &situation);
         if let Some(node) = arguments.node {
             targets.nodes = vec![node];
-        } else if situation.members.iter().all(|view| view.executor.is_none())
+        } else if situation
+            .members
+            .iter()
+            .all(|view| member::executor(view).is_none())
             && targets.executes_on_leader().await
         {
             targets.nodes = vec![LEADER];
@@ -166,8 +169,7 @@ impl Targets {
 
     /// The replicators that execute, as far as the members tell.
     fn executing(client: Client, situation: &Situation<'_>) -> Self {
-        let latest = situation.leading().or(situation.members.first().copied());
-        let members = latest.iter().flat_map(|view| &view.members);
+        let members = situation.configuration.iter();
         let mut members: Vec<u32> = members.map(|member| member.node).collect();
         members.sort_unstable();
         members.dedup();
@@ -279,7 +281,7 @@ impl Targets {
         };
         let lines = effects.iter().map(|effect| match describe(effect.operations) {
             sentence if effect.on_leader => sentence,
-            sentence => format!("Node {}: {}", effect.node, crate::diagnosis::continued(&sentence)),
+            sentence => format!("Node {}: {}", effect.node, words::continued(&sentence)),
         });
         let lines: Vec<String> = lines.collect();
         Output::stdout().result(
@@ -343,7 +345,7 @@ pub(crate) async fn find(
 /// Whether the members say that only the leader's replicator executes.
 pub(crate) fn is_on_leader(situation: &Situation<'_>) -> bool {
     let members = situation.members.iter();
-    let mut executors = members.filter_map(|view| view.executor.as_ref()).peekable();
+    let mut executors = members.filter_map(|view| member::executor(view)).peekable();
     executors.peek().is_some() && executors.all(|executor| executor.on_leader)
 }
 

@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use raftlog_client::{Endpoint, Options};
-use raftlog_proto::v1::GetLogStatusResponse;
+use raftlog_health::{Observation, member};
+use raftlog_proto::v1::{GetLogStatusResponse, NodeStatus};
 use tokio::task::JoinSet;
 
 use crate::{
-    cluster_status::{self, EVENT_STORE_LEVEL, NodeView, View},
+    cluster_status::{self, EVENT_STORE_LEVEL},
     common::{Common, Endpoints, Origin},
     failure::Failure,
     text,
@@ -48,8 +49,8 @@ pub(crate) async fn find_any(common: &Common, limit: Duration) -> Result<Vec<End
 }
 
 /// The addresses of the nodes that answer, and serve the logs of their replicators.
-pub(crate) fn serving_nodes(nodes: &[NodeView]) -> Vec<Endpoint> {
-    let serves = |view: &View| !view.cluster_id.is_empty() && view.feature_level_max >= EVENT_STORE_LEVEL;
+pub(crate) fn serving_nodes(nodes: &[Observation]) -> Vec<Endpoint> {
+    let serves = |view: &NodeStatus| view.cluster_id != 0 && view.feature_level_max >= EVENT_STORE_LEVEL;
     let serving = nodes
         .iter()
         .filter(|node| node.through.is_none() && node.status.as_ref().is_some_and(serves));
@@ -74,10 +75,10 @@ async fn search(common: &Common, limit: Duration, may_use_nodes: bool) -> Result
         let nodes = cluster_status::fetch(&client, patience, common.origin).await;
         let named = named(&nodes);
         let mut clusters = nodes.iter().filter_map(|node| node.status.as_ref());
-        if let Some(view) = clusters.find(|view| !view.cluster_id.is_empty()) {
+        if let Some(view) = clusters.find(|view| view.cluster_id != 0) {
             let serving = Some(serving_nodes(&nodes)).filter(|serving| may_use_nodes && !serving.is_empty());
             // Seen from here, the address of a replicator may belong to another cluster.
-            let cluster = serving.as_ref().map(|_| view.cluster_id.as_str());
+            let cluster = serving.as_ref().map(|_| view.cluster_id);
             if !named.endpoints.is_empty() && !answering(common, &named.endpoints, cluster).await?.is_empty()
             {
                 return Ok(named);
@@ -87,13 +88,13 @@ async fn search(common: &Common, limit: Duration, may_use_nodes: bool) -> Result
             }
             // Earlier versions do not report them. Or their host names are unknown here, as those of containers and pods, and their ports are
             // forwarded.
-            let local = answering(common, &default_replicators()?, Some(&view.cluster_id)).await?;
+            let local = answering(common, &default_replicators()?, Some(view.cluster_id)).await?;
             return match (local.is_empty(), named.endpoints.is_empty()) {
                 (false, _) => Ok(local.into()),
                 (true, false) => Ok(named),
                 (true, true) => Err(Failure::failed(format!(
                     "the nodes of cluster {} do not report the addresses of their replicators: give --replicators HOST:PORT,...",
-                    view.cluster_id
+                    text::id(view.cluster_id)
                 ))),
             };
         }
@@ -113,7 +114,7 @@ async fn search(common: &Common, limit: Duration, may_use_nodes: bool) -> Result
 }
 
 /// The replicators that the nodes report, without repetition.
-fn named(nodes: &[NodeView]) -> Replicators {
+fn named(nodes: &[Observation]) -> Replicators {
     let mut found = Replicators::default();
     for node in nodes {
         let Some(view) = &node.status else {
@@ -124,7 +125,7 @@ fn named(nodes: &[NodeView]) -> Replicators {
             ));
             continue;
         };
-        match Endpoint::parse(&view.replicator_address) {
+        match Endpoint::parse(member::replicator_address(view)) {
             Ok(replicator) if found.endpoints.contains(&replicator) => {}
             Ok(replicator) => found.endpoints.push(replicator),
             Err(_) => found.missing.push(format!(
@@ -146,21 +147,20 @@ fn default_replicators() -> Result<Vec<Endpoint>, Failure> {
 async fn answering(
     common: &Common,
     replicators: &[Endpoint],
-    cluster: Option<&str>,
+    cluster: Option<u64>,
 ) -> Result<Vec<Endpoint>, Failure> {
     let log = common.log_of(replicators.to_vec(), Options::default())?;
     let mut requests = JoinSet::new();
-    for (place, replicator) in replicators.iter().cloned().enumerate() {
+    for (position, replicator) in replicators.iter().cloned().enumerate() {
         let log = log.clone();
         requests.spawn(async move {
             let status = log.status_of(&replicator, ANSWER_TIMEOUT).await;
-            (place, replicator, status)
+            (position, replicator, status)
         });
     }
     let mut answers = requests.join_all().await;
-    answers.sort_by_key(|(place, ..)| *place);
-    let is_member =
-        |status: GetLogStatusResponse| cluster.is_none_or(|cluster| text::id(status.cluster_id) == cluster);
+    answers.sort_by_key(|(position, ..)| *position);
+    let is_member = |status: GetLogStatusResponse| cluster.is_none_or(|cluster| status.cluster_id == cluster);
     let members = answers
         .into_iter()
         .filter_map(|(_, replicator, status)| status.is_ok_and(is_member).then_some(replicator));
@@ -170,14 +170,14 @@ async fn answering(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_status::tests::{healthy, unreachable};
+    use crate::fixture::{healthy, replicator, unreachable};
 
     #[test]
     fn nodes_name_their_replicators() {
         let mut nodes = [healthy(1), healthy(2), healthy(3), unreachable(4)];
         let addresses = ["r1:6001", "r1:6001", ""];
         for (node, address) in nodes.iter_mut().zip(addresses) {
-            node.status.as_mut().unwrap().replicator_address = address.to_owned();
+            replicator(node.status.as_mut().unwrap()).client_address = address.to_owned();
         }
         let found = named(&nodes);
         assert_eq!(found.endpoints, [Endpoint::parse("r1:6001").unwrap()]);

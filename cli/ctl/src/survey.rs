@@ -13,13 +13,13 @@ use raftlog_client::{
     Client, Endpoint, Options,
     probe::{Cause, Confirmation, LeaderCall},
 };
-use raftlog_proto::v1::{Member, NotReadyKind};
+use raftlog_health::{Hidden, NoStatus, Observation, Silence, Situation, member};
+use raftlog_proto::v1::{Member, NodeStatus};
 use tokio::task::JoinSet;
 
 use crate::{
-    cluster_status::{self, Hidden, NoStatus, NodeView, Silence, View},
+    cluster_status,
     common::{Common, Origin},
-    diagnosis::{Situation, fails_to_reach},
     failure::Failure,
 };
 
@@ -38,7 +38,7 @@ pub(crate) struct Survey {
 
 /// What is known so far.
 struct Gathered {
-    nodes: Vec<NodeView>,
+    nodes: Vec<Observation>,
     /// No member answers at the address that it advertises, so the errors at those addresses say nothing about members.
     is_outside: bool,
     /// Numbers of the nodes that another member has just failed to reach for raftctl.
@@ -56,7 +56,7 @@ impl Survey {
     }
 
     /// A view of each endpoint, and of each other member.
-    pub(crate) async fn endpoints(&self) -> Vec<NodeView> {
+    pub(crate) async fn endpoints(&self) -> Vec<Observation> {
         let mut gathered = self.gather().await;
         if let Some((leader, follower)) = gathered.doubtful_leader() {
             match self.confirm(&follower).await {
@@ -80,7 +80,7 @@ impl Survey {
     }
 
     /// Like [`Survey::endpoints`], for commands that count nodes: a node appears once.
-    pub(crate) async fn nodes(&self) -> Vec<NodeView> {
+    pub(crate) async fn nodes(&self) -> Vec<Observation> {
         cluster_status::distinct(self.endpoints().await)
     }
 
@@ -110,7 +110,11 @@ impl Survey {
                     let member = silent.iter().find(|member| member.member_id == status.member_id);
                     let mut nodes = gathered.nodes.iter_mut();
                     if let Some(node) = member.and_then(|member| nodes.find(|node| lacks(node, member))) {
-                        node.receive(status, &through);
+                        *node = Observation {
+                            is_found: node.is_found,
+                            through: Some(through.to_string()),
+                            ..Observation::answered(node.endpoint.clone(), status)
+                        };
                     }
                 }
                 Err(error) if error.cause == Cause::MemberSilent => gathered.fail(node, error.message),
@@ -143,14 +147,19 @@ impl Gathered {
         let mut current = situation.members.iter().copied();
         let asked = situation
             .leading()
-            .or_else(|| current.find(|view| !view.has_reason(NotReadyKind::Removed)))?;
+            .or_else(|| current.find(|view| !member::is_removed(view)))?;
         // Where the advertised addresses are in use, one that leads to another node is a mistake to report.
-        let is_misplaced = |node: &NodeView| !self.is_outside && silence(node) == Some(Silence::OtherNode);
+        let is_misplaced =
+            |node: &Observation| !self.is_outside && node.silence() == Some(Silence::OtherNode);
         let is_silent = |member: &&Member| {
             let mut nodes = self.nodes.iter();
             nodes.any(|node| lacks(node, member) && !is_misplaced(node))
         };
-        let silent = asked.members.iter().filter(is_silent).cloned().collect();
+        let silent = member::configuration(asked)
+            .iter()
+            .filter(is_silent)
+            .cloned()
+            .collect();
         Some((self.endpoint_of(asked)?, silent))
     }
 
@@ -161,7 +170,7 @@ impl Gathered {
         let follower = situation
             .members
             .iter()
-            .find(|view| view.leader == Some(leader))?;
+            .find(|view| member::leader(view) == Some(leader))?;
         Some((leader, self.endpoint_of(follower)?))
     }
 
@@ -173,14 +182,15 @@ impl Gathered {
     }
 
     /// Whether a member says that it cannot reach this one.
-    fn is_reported(&self, node: &NodeView) -> bool {
+    fn is_reported(&self, node: &Observation) -> bool {
         node.unreachable_member.as_ref().is_some_and(|member| {
             let mut views = self.nodes.iter().filter_map(|node| node.status.as_ref());
-            self.down.contains(&member.node) || views.any(|view| fails_to_reach(view, member))
+            self.down.contains(&member.node)
+                || views.any(|view| member::fails_to_reach(view, member.member_id))
         })
     }
 
-    fn endpoint_of(&self, view: &View) -> Option<Endpoint> {
+    fn endpoint_of(&self, view: &NodeStatus) -> Option<Endpoint> {
         let node = self
             .nodes
             .iter()
@@ -188,7 +198,7 @@ impl Gathered {
         Endpoint::parse(node.through.as_ref().unwrap_or(&node.endpoint)).ok()
     }
 
-    fn silent(&mut self, number: u32) -> impl Iterator<Item = &mut NodeView> {
+    fn silent(&mut self, number: u32) -> impl Iterator<Item = &mut Observation> {
         let nodes = self.nodes.iter_mut();
         nodes.filter(move |node| node.unreachable_node == Some(number))
     }
@@ -207,7 +217,7 @@ impl Gathered {
     fn quote_reports(&mut self) {
         let views = self.nodes.iter().filter_map(|node| node.status.as_ref());
         let reports = views.flat_map(|view| {
-            view.unreachable_members.iter().map(|it| {
+            view.unreachable.iter().map(|it| {
                 let why = format!("node {} fails at {}: {}", view.node, it.peer_address, it.message);
                 (it.node, why)
             })
@@ -228,11 +238,11 @@ impl Gathered {
     fn hide_others(&mut self) {
         let situation = Situation::new(&self.nodes);
         let is_outside = self.is_outside || self.nodes.iter().any(|node| node.hidden.is_some());
-        let judge = |node: &NodeView| {
+        let judge = |node: &Observation| {
             if node.unreachable_member.is_none() || node.hidden.is_some() {
                 node.hidden
             } else if situation.leading().is_some() {
-                let is_misplaced = !is_outside && silence(node) == Some(Silence::OtherNode);
+                let is_misplaced = !is_outside && node.silence() == Some(Silence::OtherNode);
                 (situation.answers_leader(node) && !is_misplaced).then_some(Hidden::AnswersLeader)
             } else {
                 (is_outside && !self.is_reported(node)).then_some(Hidden::Unknown)
@@ -246,22 +256,18 @@ impl Gathered {
 }
 
 /// Whether the view stands for that member, and has no status.
-fn lacks(node: &NodeView, member: &Member) -> bool {
+fn lacks(node: &Observation, member: &Member) -> bool {
     match &node.unreachable_member {
         Some(listed) => listed.member_id == member.member_id,
         None => node.unreachable_node == Some(member.node) && node.endpoint == member.client_address,
     }
 }
 
-fn silence(node: &NodeView) -> Option<Silence> {
-    node.unreachable.as_ref().map(|error| error.kind)
-}
-
 /// Whether a node answers at the address that it advertises. That of a load balancer, which other members advertise too, does not count.
-fn is_at_own_address(node: &NodeView) -> bool {
+fn is_at_own_address(node: &Observation) -> bool {
     node.status.as_ref().is_some_and(|view| {
         let shares_it =
             |member: &Member| member.client_address == view.client_address && member.node != view.node;
-        node.endpoint == view.client_address && !view.members.iter().any(shares_it)
+        node.endpoint == view.client_address && !member::configuration(view).iter().any(shares_it)
     })
 }

@@ -4,21 +4,21 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use raftlog_client::{Endpoint, OperationLog, Options};
+use raftlog_health::{Finding, Observation, Situation, findings, member, notes};
 use raftlog_proto::v1::GetLogStatusResponse;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{
+    advice,
     attributes::Attributes,
-    cluster_status::NodeView,
     common::Common,
-    diagnosis::{Finding, Location, Situation, dead_letters, findings, locate, notes},
     failure::Failure,
     flags::duration,
+    location::{Location, dead_letters, locate},
     output::Output,
     parking, replicators,
     survey::Survey,
-    text,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -70,7 +70,7 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
             Some(location)
         }
     };
-    let findings = findings(&situation);
+    let findings = findings(&situation, advice::IN_FINDINGS);
     let summary = findings.is_empty().then(|| situation.summary());
     let explanation = Explanation {
         summary,
@@ -93,12 +93,12 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
 /// The logs of the replicators that answer, and the attributes of the operation if one of them has it.
 async fn read(
     common: &Common,
-    nodes: &[NodeView],
+    nodes: &[Observation],
     index: u64,
     timeout: Duration,
 ) -> Result<(Vec<GetLogStatusResponse>, Option<Attributes>), Failure> {
     let named = nodes.iter().filter_map(|node| {
-        let address = &node.status.as_ref()?.replicator_address;
+        let address = member::replicator_address(node.status.as_ref()?);
         Endpoint::parse(address).ok()
     });
     let replicators = match &common.replicators {
@@ -118,7 +118,7 @@ async fn read(
     let cluster = Situation::new(nodes).clusters.first().copied();
     let holder = logs.iter().find(|(_, status)| {
         (status.first_index..=status.commit_index).contains(&index)
-            && cluster.is_none_or(|cluster| cluster == text::id(status.cluster_id))
+            && cluster.is_none_or(|cluster| cluster == status.cluster_id)
     });
     let operation = match holder {
         Some((replicator, _)) => log.operation_of(replicator, index, timeout).await.ok(),
@@ -162,8 +162,14 @@ fn render(explanation: &Explanation) -> String {
 
 /// The names of the problems, or the state of the operation.
 fn raw(explanation: &Explanation) -> String {
-    let operation = explanation.operation.iter().map(|location| location.state.name());
-    let problems = explanation.findings.iter().map(|finding| finding.problem);
+    let operation = explanation
+        .operation
+        .iter()
+        .map(|location| location.state.name().to_owned());
+    let problems = explanation
+        .findings
+        .iter()
+        .map(|finding| finding.problem.to_string());
     operation.chain(problems).collect::<Vec<_>>().join("\n")
 }
 

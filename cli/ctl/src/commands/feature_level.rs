@@ -4,16 +4,16 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, Subcommand};
 use raftlog_client::Options;
+use raftlog_health::{Situation, member};
 use serde::Serialize;
 
 use crate::{
     cluster_status::EVENT_STORE_LEVEL,
     common::Common,
-    diagnosis::{self, Situation},
     failure::{Failure, REFUSED},
-    feature_status::LevelWait,
     flags::duration,
     output::{Output, table},
+    status_json::{self, Object, known},
     survey::Survey,
     text,
 };
@@ -45,7 +45,7 @@ struct Levels {
     /// Why the level is below what a member supports, in one line.
     held_back: Option<String>,
     /// The same from the leader, for scripts.
-    feature_level_wait: Option<LevelWait>,
+    feature_level_wait: Option<Object>,
     members: Vec<MemberLevels>,
 }
 
@@ -89,18 +89,18 @@ pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result
 async fn fetch(survey: &Survey) -> Option<Levels> {
     let nodes = survey.nodes().await;
     let situation = Situation::new(&nodes);
-    let leader = situation.leading().map(|leader| &leader.features);
+    let leader = situation.leading();
     // The later of these know better.
     let silent = nodes
         .iter()
         .filter_map(|node| Some((node.unreachable_node?, (0, 0, None))));
-    let followers = leader.into_iter().flat_map(|leader| &leader.followers).map(|it| {
+    let followers = leader.into_iter().flat_map(member::followers).map(|it| {
         (
             it.node,
             (
                 it.feature_level_min,
                 it.feature_level_max,
-                it.replicator_feature_level,
+                known(it.replicator_feature_level),
             ),
         )
     });
@@ -110,7 +110,7 @@ async fn fetch(survey: &Survey) -> Option<Levels> {
             (
                 it.feature_level_min.max(1),
                 it.feature_level_max.max(1),
-                it.features.replicator_feature_level,
+                member::replicator_feature_level(it),
             ),
         )
     });
@@ -123,10 +123,14 @@ async fn fetch(survey: &Survey) -> Option<Levels> {
             feature_level_max: max,
             replicator_feature_level: replicator,
         });
+    let feature_level = situation.feature_level()?;
     Some(Levels {
-        feature_level: situation.feature_level()?,
-        held_back: diagnosis::holdback(&situation),
-        feature_level_wait: leader.and_then(|leader| leader.feature_level_wait.clone()),
+        feature_level,
+        held_back: situation
+            .holdback(feature_level)
+            .map(|holdback| holdback.to_string()),
+        feature_level_wait: leader
+            .and_then(|leader| leader.feature_level_wait.as_ref().map(status_json::level_wait)),
         members: members.collect(),
     })
 }

@@ -6,12 +6,13 @@ use std::{
 };
 
 use clap::Args;
+use raftlog_health::{Finding, Impact, Observation, Problem, Situation, member, words};
+use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
 use crate::{
-    cluster_status::{NodeView, View},
+    advice,
     common::{Common, Origin},
-    diagnosis::{self, Finding, Impact, Situation},
     failure::Failure,
     flags::duration,
     output::Output,
@@ -150,10 +151,10 @@ fn render(health: &Health) -> String {
 }
 
 /// Whether the endpoints are addresses of this host for nodes that have other addresses, as in the health check of a container.
-fn is_local_check(nodes: &[NodeView]) -> bool {
+fn is_local_check(nodes: &[Observation]) -> bool {
     let mut given = nodes.iter().filter(|node| !node.is_found);
     given.all(|node| {
-        let has_other_address = |view: &View| !is_loopback(&view.client_address);
+        let has_other_address = |view: &NodeStatus| !is_loopback(&view.client_address);
         is_loopback(&node.endpoint) && node.status.as_ref().is_none_or(has_other_address)
     })
 }
@@ -165,41 +166,35 @@ fn is_loopback(address: &str) -> bool {
 }
 
 /// Judges only the nodes at the endpoints: a node must not be restarted because another member is down, or an executor fails.
-fn evaluate_locally(nodes: &[NodeView]) -> Health {
+fn evaluate_locally(nodes: &[Observation]) -> Health {
     let given = nodes.iter().filter(|node| !node.is_found);
-    let own: Vec<u32> = given
-        .filter_map(|node| {
-            node.status
-                .as_ref()
-                .map(|view| view.node)
-                .or(node.unreachable_node)
-        })
-        .collect();
+    let own: Vec<u32> = given.filter_map(Observation::number).collect();
     judge(nodes, |finding| match finding.impact {
         Impact::Unavailable => true,
         // After a restart, the node would use the certificate that it has refused.
-        _ if finding.problem == diagnosis::SECURITY_FILES => false,
+        _ if finding.problem == Problem::SecurityFiles => false,
         Impact::Degraded => finding.nodes.is_empty() || finding.nodes.iter().any(|node| own.contains(node)),
         Impact::Execution | Impact::Notice => false,
     })
 }
 
 /// Evaluates the responses of all members.
-fn evaluate(nodes: &[NodeView]) -> Health {
+fn evaluate(nodes: &[Observation]) -> Health {
     judge(nodes, |finding| finding.impact != Impact::Notice)
 }
 
-fn judge(nodes: &[NodeView], is_problem: impl Fn(&Finding) -> bool) -> Health {
-    let views: Vec<&View> = nodes.iter().filter_map(|node| node.status.as_ref()).collect();
+fn judge(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -> Health {
+    let ready = nodes
+        .iter()
+        .filter_map(|node| node.status.as_ref())
+        .filter(|view| view.ready);
     let situation = Situation::new(nodes);
-    let findings = diagnosis::findings(&situation);
+    let findings = raftlog_health::findings(&situation, advice::IN_FINDINGS);
     let lines = |are_problems: bool| -> Vec<String> {
         let chosen = findings
             .iter()
             .filter(|finding| is_problem(finding) == are_problems);
-        chosen
-            .map(|finding| diagnosis::continued(&finding.cause))
-            .collect()
+        chosen.map(|finding| words::continued(&finding.cause)).collect()
     };
     let problems = lines(true);
     Health {
@@ -207,46 +202,32 @@ fn judge(nodes: &[NodeView], is_problem: impl Fn(&Finding) -> bool) -> Health {
         available: situation.is_available(),
         leader: situation.leader,
         term: situation.term,
-        ready: views.iter().filter(|view| view.ready).count(),
+        ready: ready.clone().count(),
         asked: nodes.len(),
         unchecked: nodes.iter().filter(|node| node.hidden.is_some()).count(),
         problems,
         remarks: lines(false),
-        notes: diagnosis::notes(&situation)
+        notes: raftlog_health::notes(&situation)
             .iter()
-            .map(|note| diagnosis::continued(note))
+            .map(|note| words::continued(note))
             .collect(),
-        unreachable_members: unreachable_members(&views),
+        unreachable_members: ready.flat_map(member::failed_connections).collect(),
         findings,
     }
 }
 
-fn unreachable_members(views: &[&View]) -> Vec<String> {
-    let ready = views.iter().filter(|view| view.ready);
-    let lines = ready.flat_map(|view| {
-        let members = view.unreachable_members.iter();
-        members.map(|member| {
-            format!(
-                "node {} cannot reach node {} at {}: {}",
-                view.node, member.node, member.peer_address, member.message
-            )
-        })
-    });
-    lines.collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use raftlog_proto::v1::NotReadyKind;
+    use raftlog_health::{Hidden, Silence};
+    use raftlog_proto::v1::{Leader, NotReadyKind, Role, UnreachableMember};
 
     use super::*;
-    use crate::cluster_status::tests::{healthy, unreachable};
-    use crate::cluster_status::{Hidden, Silence, UnreachableMember};
-    use crate::diagnosis::tests::{
-        changed, executor, failure, found, leaderless, not_ready, out_of_reach, with,
+    use crate::fixture::{
+        changed, contact, executor, failure, found, healthy, leaderless, not_ready, out_of_reach,
+        unreachable, with,
     };
 
-    fn recovering(node: u32) -> NodeView {
+    fn recovering(node: u32) -> Observation {
         not_ready(node, NotReadyKind::Recovering, "waits for a snapshot")
     }
 
@@ -255,9 +236,13 @@ mod tests {
         let full = |node| changed(node, |view| view.disk_full = true);
         let stalled = |node| changed(node, |view| view.disk_stalled = true);
         let deposed = changed(2, |view| {
-            (view.role, view.leader, view.term) = ("leader", Some(2), 2);
+            (view.role, view.term) = (Role::Leader.into(), 2);
+            view.leader = Some(Leader {
+                node: 2,
+                ..Leader::default()
+            });
         });
-        let foreign = changed(5, |view| view.cluster_id = "0d".to_owned());
+        let foreign = changed(5, |view| view.cluster_id = 0x0d);
         let failing = executor(5, |view| view.failure = Some(failure(7)));
         let removed = not_ready(5, NotReadyKind::Removed, "was removed");
         let (led, none) = (Some(1), None);
@@ -344,8 +329,11 @@ mod tests {
         let hidden = |node| found(node, Silence::Failed, "its name cannot be resolved");
         let led = |contacts: [u64; 4], failing: &[u32]| {
             let leader = changed(1, |view| {
-                view.last_contacts = (2..).zip(contacts).collect();
-                view.unreachable_members = failing.iter().copied().map(out_of_reach).collect();
+                view.progress = (2..)
+                    .zip(contacts)
+                    .map(|(node, time)| contact(node, time))
+                    .collect();
+                view.unreachable = failing.iter().copied().map(out_of_reach).collect();
             });
             [leader].into_iter().chain((2..=5).map(hidden)).collect()
         };
@@ -355,7 +343,7 @@ mod tests {
             let others = [(1, leader)]
                 .into_iter()
                 .chain(others)
-                .map(|(node, known)| NodeView {
+                .map(|(node, known)| Observation {
                     hidden: Some(known),
                     ..hidden(node)
                 });
@@ -413,14 +401,14 @@ mod tests {
 
     #[test]
     fn learners_do_not_count_for_the_majority() {
-        let learner = |node| changed(node, |view| view.role = "learner");
-        let nodes = [healthy(1), healthy(2), unreachable(3), learner(4), learner(5)];
+        let learner = |node| changed(node, |view| view.set_role(Role::Learner));
+        let nodes = [healthy(1), healthy(2), unreachable(3), learner(6), learner(7)];
         assert!(!evaluate(&nodes).available, "two of five voters");
     }
 
     #[test]
     fn nodes_of_another_cluster_do_not_count_for_the_majority() {
-        let foreign = |node| changed(node, |view| view.cluster_id = "0d".to_owned());
+        let foreign = |node| changed(node, |view| view.cluster_id = 0x0d);
         let nodes = [healthy(1), healthy(2), foreign(3), foreign(4), unreachable(5)];
         assert!(!evaluate(&nodes).available, "two of five voters");
     }
@@ -428,9 +416,9 @@ mod tests {
     #[test]
     fn members_that_cannot_be_reached_are_named_and_do_not_affect_the_health() {
         let nodes = with(vec![changed(1, |view| {
-            view.unreachable_members = vec![UnreachableMember {
+            view.unreachable = vec![UnreachableMember {
                 node: 6,
-                member_id: "6".to_owned(),
+                member_id: 6,
                 peer_address: "old:5001".to_owned(),
                 message: "connection refused".to_owned(),
             }];

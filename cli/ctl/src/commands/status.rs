@@ -5,16 +5,17 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::BinaryBytes;
 use raftlog_client::Endpoint;
+use raftlog_health::{Hidden, Observation, Situation, member, words};
+use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
 use crate::{
-    cluster_status::{Hidden, NodeView, View},
     common::Common,
-    diagnosis::{self, Situation},
-    executor_status::ExecutorView,
+    executor_status::remark,
     failure::Failure,
     flags::duration,
     output::{Output, fitting_table, table, terminal_width},
+    status_json::{self, Object, role},
     survey::Survey,
     text,
 };
@@ -28,7 +29,7 @@ pub(crate) struct StatusArgs {
 
 #[derive(Serialize)]
 struct Status {
-    nodes: Vec<NodeView>,
+    nodes: Vec<Object>,
     /// About the feature level, the history and the clocks of the cluster; one line each.
     notes: Vec<String>,
 }
@@ -37,18 +38,20 @@ struct Status {
 pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), Failure> {
     let nodes = Survey::new(common, arguments.timeout)?.endpoints().await;
     let has_answer = nodes.iter().any(|node| node.status.is_some());
-    let notes = notes(&nodes);
-    let status = Status { nodes, notes };
+    let status = Status {
+        nodes: nodes.iter().map(status_json::node).collect(),
+        notes: notes(&nodes),
+    };
     Output::stdout().result(
         common.output,
         &status,
         || match terminal_width() {
-            Some(width) => [&[render_for_terminal(&status.nodes, width)], &status.notes[..]]
+            Some(width) => [&[render_for_terminal(&nodes, width)], &status.notes[..]]
                 .concat()
                 .join("\n"),
-            None => render(&status.nodes),
+            None => render(&nodes),
         },
-        || raw(&status.nodes),
+        || raw(&nodes),
     )?;
     if has_answer {
         Ok(())
@@ -62,15 +65,13 @@ pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), F
     }
 }
 
-fn notes(nodes: &[NodeView]) -> Vec<String> {
+fn notes(nodes: &[Observation]) -> Vec<String> {
     let situation = Situation::new(nodes);
-    let findings = diagnosis::feature_findings(&situation).into_iter();
+    let findings = raftlog_health::feature_findings(&situation).into_iter();
     let sentences = findings
         .map(|finding| finding.cause)
-        .chain(diagnosis::notes(&situation));
-    sentences
-        .map(|sentence| diagnosis::continued(&sentence))
-        .collect()
+        .chain(raftlog_health::notes(&situation));
+    sentences.map(|sentence| words::continued(&sentence)).collect()
 }
 
 /// The columns for a terminal. Those that may be left out follow in [`EXPENDABLE`].
@@ -108,7 +109,7 @@ const EXPENDABLE: [&str; 9] = [
 
 /// Renders a table that fits the terminal. Reasons follow below it, for full disks first, then for nodes that are not ready or have a
 /// remark.
-fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
+fn render_for_terminal(nodes: &[Observation], width: usize) -> String {
     let (mut rows, mut full_disks, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for node in nodes {
         let Some(view) = &node.status else {
@@ -142,16 +143,16 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
         rows.push(vec![
             view.node.to_string(),
             node.endpoint.clone(),
-            view.role.to_owned(),
+            role(view).to_owned(),
             view.term.to_string(),
-            number(view.leader.map(u64::from)),
+            number(member::leader(view).map(u64::from)),
             view.first_index.to_string(),
             view.commit_index.to_string(),
             view.last_index.to_string(),
             view.persisted_index.to_string(),
-            number(view.executed_index),
+            number(member::executed_index(view)),
             BinaryBytes(view.snapshot_bytes).to_string(),
-            disk_use(view),
+            member::disk_percent(view).map_or_else(|| "-".to_owned(), |percent| format!("{percent}%")),
             tls(view),
             number(Some(view.feature_level.into()).filter(|&level| level > 0)),
             text::levels(view.feature_level_min, view.feature_level_max),
@@ -168,7 +169,7 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
 }
 
 /// Renders the table for scripts, whose columns and lines never change. The notes follow the reason of the first node that answers.
-fn render(nodes: &[NodeView]) -> String {
+fn render(nodes: &[Observation]) -> String {
     let mut notes = notes(nodes);
     let rows = nodes.iter().map(|node| match &node.status {
         Some(view) => row(node, view, &std::mem::take(&mut notes)),
@@ -192,17 +193,17 @@ fn render(nodes: &[NodeView]) -> String {
     table(&titles, rows.collect())
 }
 
-fn row(node: &NodeView, view: &View, notes: &[String]) -> Vec<String> {
+fn row(node: &Observation, view: &NodeStatus, notes: &[String]) -> Vec<String> {
     vec![
         view.node.to_string(),
         node.endpoint.clone(),
-        view.role.to_owned(),
+        role(view).to_owned(),
         view.term.to_string(),
-        number(view.leader.map(u64::from)),
+        number(member::leader(view).map(u64::from)),
         view.commit_index.to_string(),
         view.last_index.to_string(),
         view.persisted_index.to_string(),
-        number(view.executed_index),
+        number(member::executed_index(view)),
         number(Some(view.feature_level.into()).filter(|&level| level > 0)),
         text::levels(view.feature_level_min, view.feature_level_max),
         yes_or_no(view.ready),
@@ -212,29 +213,12 @@ fn row(node: &NodeView, view: &View, notes: &[String]) -> Vec<String> {
     ]
 }
 
-fn remark(view: &View) -> String {
-    view.executor
-        .as_ref()
-        .map(ExecutorView::remark)
-        .unwrap_or_default()
-}
-
 /// The use of TLS between members and for clients.
-fn tls(view: &View) -> String {
+fn tls(view: &NodeStatus) -> String {
     if view.tls_peers == view.tls_clients {
         view.tls_peers.clone()
     } else {
         format!("{}/{}", view.tls_peers, view.tls_clients)
-    }
-}
-
-/// The used part of the volume with the node's data.
-fn disk_use(view: &View) -> String {
-    let used = view.disk_bytes.saturating_sub(view.disk_free_bytes);
-    let percent = u128::from(used) * 100;
-    match percent.checked_div(view.disk_bytes.into()) {
-        Some(percent) => format!("{percent}%"),
-        None => "-".to_owned(),
     }
 }
 
@@ -247,7 +231,7 @@ fn yes_or_no(is_ready: bool) -> String {
 }
 
 /// The role of a node without a status.
-fn silent_role(node: &NodeView) -> &'static str {
+fn silent_role(node: &Observation) -> &'static str {
     match node.hidden {
         None => "unreachable",
         Some(Hidden::Leads | Hidden::HeardByFollower) => "leader",
@@ -255,7 +239,7 @@ fn silent_role(node: &NodeView) -> &'static str {
     }
 }
 
-fn unreachable_row(node: &NodeView) -> Vec<String> {
+fn unreachable_row(node: &Observation) -> Vec<String> {
     let (ready, reason) = match node.hidden {
         None => ("no", node.error().to_owned()),
         Some(hidden) => ("-", format!("out of sight: {}", hidden.describe())),
@@ -281,11 +265,11 @@ fn unreachable_row(node: &NodeView) -> Vec<String> {
 }
 
 /// The number and role of each node that answered.
-fn raw(nodes: &[NodeView]) -> String {
+fn raw(nodes: &[Observation]) -> String {
     let lines: Vec<String> = nodes
         .iter()
         .filter_map(|node| node.status.as_ref())
-        .map(|view| format!("{} {}", view.node, view.role))
+        .map(|view| format!("{} {}", view.node, role(view)))
         .collect();
     lines.join("\n")
 }
@@ -293,7 +277,7 @@ fn raw(nodes: &[NodeView]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_status::tests::{healthy, unreachable};
+    use crate::fixture::{healthy, unreachable};
 
     #[test]
     fn table_lists_all_endpoints() {

@@ -1,17 +1,18 @@
 //! Gathers the state of a cluster for the page.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use raftlog_console::{Cluster, Details, Finding, Member, Operation, Source};
+use raftlog_health::{Impact, Observation, Situation, member};
+use raftlog_proto::v1::NodeStatus;
 
 use super::{operations::Operations, reads::Reads};
 use crate::{
-    attributes,
-    cluster_status::{NodeView, View},
+    advice, attributes,
     common::Common,
-    diagnosis::{self, Impact, Situation, State},
     failure::Failure,
-    parking,
+    location::{State, locate},
+    parking, status_json,
     survey::Survey,
     text,
 };
@@ -39,7 +40,7 @@ impl Gatherer {
         })
     }
 
-    async fn nodes(&self) -> Vec<NodeView> {
+    async fn nodes(&self) -> Vec<Observation> {
         self.survey.nodes().await
     }
 }
@@ -56,26 +57,26 @@ impl Source for Gatherer {
         );
         let situation = Situation::new(&nodes);
         add_states(&self.common, &mut operations, &situation).await;
-        let findings = diagnosis::findings(&situation);
+        let findings = raftlog_health::findings(&situation, advice::IN_FINDINGS);
         let unavailable =
             findings.iter().any(|finding| finding.impact != Impact::Notice) && !situation.is_available();
         let findings = findings.into_iter().map(|finding| Finding {
-            problem: finding.problem.to_owned(),
+            problem: finding.problem.to_string(),
             cause: finding.cause,
             consequence: finding.consequence,
             next: finding.next,
         });
-        let contacts = contacts(&situation);
+
         let is_behind_one_address = self.common.endpoints.len() == 1 && nodes.len() > 1;
         let members = nodes.iter().map(|node| {
             let own = is_behind_one_address
                 .then(|| own_address(node, &situation))
                 .flatten();
-            member(node, own.unwrap_or(&node.endpoint).clone(), &contacts)
+            member(node, own.unwrap_or(&node.endpoint).clone(), &situation)
         });
         Cluster {
             name: self.common.name.clone(),
-            id: situation.clusters.first().map(|&id| id.to_owned()),
+            id: situation.clusters.first().copied().map(text::id),
             unavailable,
             leader: situation.leader,
             term: situation.term,
@@ -93,7 +94,7 @@ impl Source for Gatherer {
         let places = self.operations.places(&nodes).await.unwrap_or_default();
         let read = self.operations.content(&places, index).await;
         let situation = Situation::new(&nodes);
-        let mut location = diagnosis::locate(index, &situation, &[], None);
+        let mut location = locate(index, &situation, &[], None);
         // Without places, the page may not read operations.
         if !places.is_empty() && location.is_in_doubt(&situation) {
             let listing = parking::find(&self.common, &situation, vec![index], ANSWER_TIMEOUT).await;
@@ -131,8 +132,10 @@ impl Source for Gatherer {
 }
 
 async fn add_states(common: &Common, operations: &mut [Operation], situation: &Situation<'_>) {
-    let locate = |operation: &Operation| diagnosis::locate(operation.index, situation, &[], None);
-    let locations: Vec<_> = operations.iter().map(locate).collect();
+    let locations = operations
+        .iter()
+        .map(|operation| locate(operation.index, situation, &[], None));
+    let locations: Vec<_> = locations.collect();
     let unknown = locations.iter().filter(|it| it.state == State::OutcomeUnknown);
     let unknown: Vec<u64> = unknown.map(|it| it.index).collect();
     // The leader's replicator knows what earlier leaders have done. Members that may be down would hold up the page.
@@ -152,32 +155,21 @@ async fn add_states(common: &Common, operations: &mut [Operation], situation: &S
     }
 }
 
-/// Milliseconds since each member has answered the leader, by member ID.
-fn contacts(situation: &Situation<'_>) -> BTreeMap<String, u64> {
-    let contacts = situation
-        .leading()
-        .into_iter()
-        .flat_map(|view| &view.last_contacts);
-    contacts
-        .map(|(&member, &milliseconds)| (text::id(member), milliseconds))
-        .collect()
-}
-
 /// An address that stays with a member while a load balancer changes its backend. The page tells members apart by their addresses.
-fn own_address<'a>(node: &'a NodeView, situation: &Situation<'_>) -> Option<&'a String> {
+fn own_address<'a>(node: &'a Observation, situation: &Situation<'_>) -> Option<&'a String> {
     let (client, peer) = match (&node.status, &node.unreachable_member) {
         (Some(view), _) => (&view.client_address, &view.peer_address),
         (None, member) => member.as_ref().map(|it| (&it.client_address, &it.peer_address))?,
     };
-    let listed = situation.members.first()?.members.iter();
+    let listed = member::configuration(situation.members.first()?).iter();
     let is_shared = listed.filter(|member| member.client_address == *client).count() > 1;
     Some(if is_shared { peer } else { client })
 }
 
-fn member(node: &NodeView, address: String, contacts: &BTreeMap<String, u64>) -> Member {
+fn member(node: &Observation, address: String, situation: &Situation<'_>) -> Member {
     match &node.status {
         Some(view) => Member {
-            contact_milliseconds: contacts.get(&view.member_id).copied(),
+            contact_milliseconds: situation.last_contact(view.member_id),
             ..answering(address, view)
         },
         None => Member {
@@ -193,13 +185,13 @@ fn member(node: &NodeView, address: String, contacts: &BTreeMap<String, u64>) ->
     }
 }
 
-fn answering(address: String, view: &View) -> Member {
+fn answering(address: String, view: &NodeStatus) -> Member {
     Member {
         address,
         error: None,
         hidden: false,
         node: Some(view.node),
-        role: view.role.to_owned(),
+        role: status_json::role(view).to_owned(),
         term: view.term,
         contact_milliseconds: None,
         ready: view.ready,
@@ -207,17 +199,10 @@ fn answering(address: String, view: &View) -> Member {
         last: view.last_index,
         persisted: view.persisted_index,
         committed: view.commit_index,
-        executed: view.executed_index,
-        executes: !view.leaves_execution(),
-        skipped: view
-            .executor
-            .as_ref()
-            .map_or(0, |executor| executor.skipped_operations),
-        parked: view
-            .executor
-            .as_ref()
-            .and_then(|executor| executor.parked.as_ref())
-            .map_or(0, |parked| parked.operations),
+        executed: member::executed_index(view),
+        executes: !member::leaves_execution(view),
+        skipped: member::executor(view).map_or(0, |executor| executor.skipped_operations),
+        parked: member::parking(view).map_or(0, |parked| parked.operations),
         committed_batches: view.committed_batches,
         commit_microseconds: view.commit_microseconds,
         disk_bytes: view.disk_bytes,

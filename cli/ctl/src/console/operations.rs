@@ -8,11 +8,12 @@ use std::{
 
 use raftlog_client::{Endpoint, Error, OperationLog, Options, Selection};
 use raftlog_console::Operation;
+use raftlog_health::{Observation, member};
 use raftlog_proto::v1::LoggedOperation;
 use tokio::task::JoinSet;
 
 use super::gatherer::ANSWER_TIMEOUT;
-use crate::{attributes, cluster_status::NodeView, common::Common, failure::Failure, replicators, text};
+use crate::{attributes, common::Common, failure::Failure, replicators, text};
 
 /// The variable with the path of a file that says why the page may not read operations, or is empty. The operator maintains it.
 const REFUSAL_FILE: &str = "RAFTCTL_UI_REFUSAL_FILE";
@@ -49,7 +50,7 @@ impl Operations {
     }
 
     /// Finds the replicators that answer. If there are none, returns the reason, such as a missing permission.
-    pub(super) async fn places(&self, nodes: &[NodeView]) -> Result<Places, String> {
+    pub(super) async fn places(&self, nodes: &[Observation]) -> Result<Places, String> {
         // Each refused call would be a line in the audit log.
         let refusal = std::env::var_os(REFUSAL_FILE).and_then(|path| std::fs::read_to_string(path).ok());
         if let Some(refusal) = refusal.filter(|refusal| !refusal.is_empty()) {
@@ -168,10 +169,10 @@ fn listed(operation: &LoggedOperation) -> Operation {
 }
 
 /// The connected replicators that the nodes report.
-fn named(nodes: &[NodeView]) -> Vec<Endpoint> {
+fn named(nodes: &[Observation]) -> Vec<Endpoint> {
     let views = nodes.iter().filter_map(|node| node.status.as_ref());
-    let connected = views.filter(|view| view.executed_index.is_some());
+    let connected = views.filter(|view| member::replicator(view).is_some());
     connected
-        .filter_map(|view| Endpoint::parse(&view.replicator_address).ok())
+        .filter_map(|view| Endpoint::parse(member::replicator_address(view)).ok())
         .collect()
 }

@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use raftlog_client::{Endpoint, OperationLog, Options};
+use raftlog_health::Observation;
 use tokio::{sync::Mutex, time::timeout};
 
 use super::{gatherer::ANSWER_TIMEOUT, operations::Places};
-use crate::{cluster_status::NodeView, common::Common};
+use crate::common::Common;
 
 pub(super) struct Reads {
     common: Common,
@@ -24,7 +25,7 @@ impl Reads {
 
     /// Reads beyond the last operation, so that the answer has no content: the leader confirms that there are no more. `None` without an
     /// answer in time, and for the first read, which also connects.
-    pub(super) async fn measure(&self, nodes: &[NodeView], places: &Places) -> Option<Duration> {
+    pub(super) async fn measure(&self, nodes: &[Observation], places: &Places) -> Option<Duration> {
         let committed = nodes
             .iter()
             .filter_map(|node| Some(node.status.as_ref()?.commit_index));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use raftlog_health::member;
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::{
     ExecutorFailure, ExecutorStatus, FeatureLevelWait, NodeStatus, ReplicatorStatus, SnapshotFailure,
@@ -187,10 +188,6 @@ fn without_indexes(status: &NodeStatus) -> NodeStatus {
         member.in_flight_bytes = 0;
         member.clock_offset_micros = None;
     }
-    let connected = status
-        .replicator
-        .as_ref()
-        .is_some_and(|replicator| replicator.connected);
     let executor = status
         .replicator
         .as_ref()
@@ -215,10 +212,11 @@ fn without_indexes(status: &NodeStatus) -> NodeStatus {
         term: status.term,
         leader: status.leader.clone(),
         configuration: status.configuration.clone(),
-        ready: status.ready && connected,
+        ready: status.ready && member::replicator(status).is_some(),
         was_removed: status.was_removed,
         disk_full: status.disk_full,
         log_full: status.log_full,
+        lacks_room: status.lacks_room,
         snapshot_failure: status
             .snapshot_failure
             .as_ref()

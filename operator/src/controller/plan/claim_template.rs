@@ -2,11 +2,11 @@
 //! the new StatefulSet adopts them.
 
 use kube::ResourceExt as _;
+use raftlog_health::Raft;
 
 use super::step::Step;
 use super::{Desired, Verdict};
 use crate::controller::view::Observed;
-use crate::controller::view::raft::Raft;
 use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{Resource, pod};
 

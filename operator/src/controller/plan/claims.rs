@@ -2,11 +2,13 @@
 //! scaling it by hand would otherwise delete the data of voters. PVCs inherit no labels of the RaftCluster: deployment tools may delete an
 //! object with their label that has no owner and that their source does not have.
 
+use raftlog_health::Raft;
+
 use super::Desired;
 use super::step::Step;
 use crate::controller::view::Observed;
 use crate::controller::view::claim::ClaimView;
-use crate::controller::view::raft::{Raft, hex};
+use crate::controller::view::raft::hex;
 use crate::crd::spec::Retention;
 use crate::quantity::bytes;
 use crate::resources::meta::shared_owner;

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use kube::ResourceExt as _;
+use raftlog_health::Raft;
 use serde_json::{Value, json};
 
 use super::{Desired, Plan, Trouble, labels};
 use crate::controller::view::Observed;
-use crate::controller::view::raft::Raft;
 use crate::controller::view::stateful_set::Origin;
 use crate::crd::RaftCluster;
 use crate::resources::fields::FieldRecord;
@@ -159,7 +159,7 @@ fn retains_all(last: Option<bool>, cluster: &RaftCluster, observed: &Observed) -
     }
     let mut variables = cluster.spec.env.iter();
     let is_by_variable = variables.any(|variable| RETAIN_ALL_VARIABLES.contains(&variable.name.as_str()));
-    let mut nodes = observed.pods.values().filter_map(|pod| pod.node.as_ref());
+    let mut nodes = observed.statuses();
     let is_remembered = !is_by_variable && nodes.any(|status| status.retain_all);
     let last = last.or(is_remembered.then_some(true))?;
     Some(last && !retention.drops())

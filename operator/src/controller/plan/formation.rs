@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_health::Raft;
 use raftlog_proto::v1::{BootstrapRequest, Member, NodeStatus};
 
 use super::step::Step;
 use super::{Desired, Trouble, Verdict};
 use crate::controller::view::Observed;
-use crate::controller::view::raft::{Raft, hex};
+use crate::controller::view::raft::hex;
 use crate::resources::names::{self, CLIENT_PORT, PEER_PORT};
 use crate::resources::record::Formation;
 use kube::ResourceExt as _;
@@ -136,7 +137,7 @@ fn bootstrap(desired: &Desired<'_>, formation: &Formation, observed: &Observed, 
         let status = observed.pods.get(node)?.node.as_ref()?;
         (status.cluster_id == 0 && hex(status.member_id) == *id).then_some((*node, status))
     });
-    let mut formed = observed.pods.values().filter_map(|pod| pod.node.as_ref());
+    let mut formed = observed.statuses();
     let other =
         formed.find(|status| status.cluster_id != 0 && hex(status.cluster_id) != formation.cluster_id);
     match (listed, raft.leader) {

@@ -1,9 +1,10 @@
 //! Labels the leader's pod, which the leader's Service selects, and restores labels by which Services and the StatefulSet select pods.
 
+use raftlog_health::Raft;
+
 use super::Desired;
 use super::step::Step;
 use crate::controller::view::Observed;
-use crate::controller::view::raft::Raft;
 use crate::resources::meta::{Component, FOLLOWER, LEADER, selector};
 
 /// The new leader is labelled first, so that the Service always has a pod. Without a leader, roles stay: any pod forwards requests.

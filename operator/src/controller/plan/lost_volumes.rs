@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use raftlog_health::Raft;
+
 use super::step::Step;
 use super::{Desired, Verdict};
 use crate::controller::view::Observed;
 use crate::controller::view::claim::{ClaimView, LostMachine};
 use crate::controller::view::pod::PodView;
-use crate::controller::view::raft::Raft;
 
 /// The shortest time, also for objects that were stored under another schema: a Kubernetes node may restart.
 const REPLACE_AFTER_MIN: Duration = Duration::from_mins(5);

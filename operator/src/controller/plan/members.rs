@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use raftlog_health::Raft;
 use raftlog_proto::v1::{
     ChangeMembershipRequest, Member, MembershipChange, NodeStatus, membership_change::Change,
 };
@@ -11,7 +12,6 @@ use super::step::Step;
 use super::{Desired, Trouble, Verdict};
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::raft::Raft;
 use crate::resources::names;
 use kube::ResourceExt as _;
 

@@ -21,11 +21,12 @@ pub mod tls;
 
 use std::time::Duration;
 
+use raftlog_health::Raft;
 use serde_json::{Value, json};
 
 use self::step::Step;
 use super::view::Observed;
-use super::view::raft::Raft;
+use super::view::raft::raft_of;
 use super::view::stateful_set::Origin;
 use crate::crd::RaftCluster;
 use crate::crd::status::Images;
@@ -165,7 +166,7 @@ impl Verdict {
 
 /// Plans the next actions.
 pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
-    let raft = Raft::new(&observed.pods, desired.patience());
+    let raft = raft_of(&observed.pods, desired.patience());
     fields::hold(desired, observed, &raft).unwrap_or_else(|| converge(desired, observed, raft))
 }
 

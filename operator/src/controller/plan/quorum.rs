@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_health::{Raft, newest_configuration};
+
 use super::Trouble;
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::raft::{Raft, hex};
+use crate::controller::view::raft::hex;
 
 /// An election may take this long.
 const ELECTION_SECONDS: u64 = 30;
@@ -60,11 +62,7 @@ fn voters(observed: &Observed) -> BTreeMap<u32, String> {
     if !last.is_empty() {
         return last;
     }
-    let nodes = observed.pods.values().filter_map(|pod| pod.node.as_ref());
-    let latest = nodes
-        .filter(|status| status.cluster_id != 0)
-        .filter_map(|status| status.configuration.as_ref())
-        .max_by_key(|configuration| configuration.version);
+    let latest = newest_configuration(observed.statuses());
     let members = latest.map_or(&[][..], |configuration| &configuration.members);
     let voters = members.iter().filter(|member| member.voter);
     voters

@@ -2,11 +2,12 @@
 //! that do not vote at once, then unready voters by deletion, then ready voters by eviction, and the leader last. A pod
 //! whose restart would delete a volume that the cluster needs is held back.
 
+use raftlog_health::Raft;
+
 use super::step::Step;
 use super::{Desired, Verdict, terminating};
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::raft::Raft;
 use crate::resources::disruption_budget;
 
 /// A pod that is not ready for this time is not merely between two probes.

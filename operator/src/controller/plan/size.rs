@@ -1,8 +1,9 @@
 //! The number of pods: that of the spec, but never fewer than the cluster's members need.
 
+use raftlog_health::Raft;
+
 use super::Desired;
 use crate::controller::view::Observed;
-use crate::controller::view::raft::Raft;
 use crate::resources::names::PODS_MAX;
 
 pub(super) fn pods(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> u32 {

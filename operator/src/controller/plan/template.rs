@@ -1,13 +1,13 @@
 //! Chooses the template of pods: that of the spec, unless its rollout failed or has to wait for its turn. An earlier
 //! template is used only if its images support the cluster's feature level.
 
+use raftlog_health::Raft;
 use raftlog_proto::v1::NodeStatus;
 use serde_json::{Value, json};
 
 use super::{Desired, Trouble, tls};
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::raft::Raft;
 use crate::controller::view::stateful_set::Origin;
 use crate::crd::spec::RaftClusterSpec;
 use crate::crd::status::Images;

@@ -1,10 +1,11 @@
 //! Protects volumes whose PVC is in Terminating. Kubernetes deletes such a volume as soon as its pod is gone, and that cannot be undone.
 
+use raftlog_health::Raft;
+
 use super::{Desired, Trouble, Verdict};
 use crate::controller::view::Observed;
 use crate::controller::view::claim::ClaimView;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::raft::Raft;
 
 /// Reason: a PVC is in Terminating.
 pub const VOLUME_TERMINATING: &str = "VolumeTerminating";
@@ -25,10 +26,7 @@ pub fn is_needed(node: u32, desired: &Desired<'_>, observed: &Observed, raft: &R
         return observed.is_formed() || observed.claims.values().any(|claim| claim.cluster_id.is_some());
     }
     let is_gone = |node| observed.is_terminating(node);
-    let holders = raft
-        .voters()
-        .filter(|voter| !is_gone(voter.node) && raft.is_caught_up(voter.member_id));
-    holders.count() <= raft.voters().count() / 2
+    !raft.is_majority(|voter| !is_gone(voter.node) && raft.is_caught_up(voter.member_id))
         || desired.history_lost_with(observed, raft, is_gone).is_some()
 }
 
@@ -45,8 +43,7 @@ pub(super) fn wait(held: &[u32], observed: &Observed) -> Verdict {
 
 /// Reports that these outdated pods cannot restart even when all members have caught up.
 pub(super) fn trouble(held: &[u32], observed: &Observed, raft: &Raft<'_>) -> Option<Trouble> {
-    let staying = raft.voters().filter(|voter| !observed.is_terminating(voter.node));
-    if raft.leader.is_none() || staying.count() > raft.voters().count() / 2 {
+    if raft.leader.is_none() || raft.is_majority(|voter| !observed.is_terminating(voter.node)) {
         return None;
     }
     let (claim, pod) = held.iter().find_map(|node| held_by_pod(*node, observed))?;

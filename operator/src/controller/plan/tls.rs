@@ -1,11 +1,11 @@
 //! Which clusters have certificates, and the next TLS mode between their nodes.
 
+use raftlog_health::Raft;
 use raftlog_tls::Mode;
 
 use super::{Desired, restore, template};
 use crate::authority::mode;
 use crate::controller::view::Observed;
-use crate::controller::view::raft::Raft;
 use crate::controller::view::tls::{members, needs_certificates, target};
 use crate::resources::bootstrap::Stage;
 use crate::resources::pod::{self, PinnedSettings, revision};

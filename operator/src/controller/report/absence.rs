@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use raftlog_health::Raft;
+
 use super::conditions::degraded::NODE_MISSING;
 use crate::controller::plan::Desired;
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::raft::Raft;
 use crate::crd::status::RaftClusterStatus;
 
 /// A node is reported after it has been missing for this time.
@@ -118,6 +119,7 @@ mod tests {
 
     use super::*;
     use crate::controller::fixture::World;
+    use crate::controller::view::raft::raft_of;
     use crate::crd::status::MemberStatus;
 
     struct Tracker {
@@ -138,7 +140,7 @@ mod tests {
         /// Updates the tracker `seconds` after its start; returns the missing node, and whether another update is due soon.
         fn at(&mut self, seconds: u64, world: &World) -> (Option<u32>, bool) {
             let desired = world.desired();
-            let raft = Raft::new(&world.observed.pods, desired.patience());
+            let raft = raft_of(&world.observed.pods, desired.patience());
             let now = self.start + Duration::from_secs(seconds);
             let missing = self
                 .absence
@@ -248,7 +250,7 @@ mod tests {
         for (name, change, expected) in cases {
             let mut world = long_running(3);
             change(&mut world);
-            let raft = Raft::new(&world.observed.pods, world.desired().patience());
+            let raft = raft_of(&world.observed.pods, world.desired().patience());
             assert_eq!(runs(2, &world.observed.pods[&2], &raft), expected, "{name}");
         }
     }

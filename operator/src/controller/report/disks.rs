@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_proto::v1::NodeStatus;
+use raftlog_health::member;
 
 use crate::controller::view::pod::PodView;
 use crate::crd::status::{DiskStatus, MemberStatus, RaftClusterStatus};
@@ -19,7 +19,7 @@ pub const DISK_FILLING: &str = "DiskFilling";
 pub fn disks(pods: &BTreeMap<u32, PodView>, last: &RaftClusterStatus) -> BTreeMap<u32, DiskStatus> {
     let of_pod = |(node, pod): (&u32, &PodView)| {
         let last = last_disk(&last.members, *node);
-        let used = pod.node.as_ref().and_then(used_percent);
+        let used = pod.node.as_ref().and_then(member::disk_percent).map(i64::from);
         let disk = used.map(|used_percent| {
             let threshold = if last.is_some_and(|last| last.filling) {
                 RELIEVED_PERCENT
@@ -41,14 +41,6 @@ fn last_disk(members: &[MemberStatus], node: u32) -> Option<DiskStatus> {
         .iter()
         .filter(|member| member.node == node)
         .find_map(|member| member.disk)
-}
-
-/// Used bytes in percent, rounded down; none if the node does not report them.
-fn used_percent(status: &NodeStatus) -> Option<i64> {
-    let all = u128::from(status.disk_bytes);
-    let used = all.saturating_sub(u128::from(status.disk_free_bytes));
-    let percent = (used * 100).checked_div(all)?;
-    i64::try_from(percent).ok()
 }
 
 /// The use of the fullest volume, as the status shows it.
@@ -126,25 +118,6 @@ mod tests {
             let next = status(disks.get(&2).copied());
             assert_eq!(new_warning(&last, &next).is_some(), is_new, "{free:?}");
             last = next;
-        }
-    }
-
-    #[test]
-    fn the_use_of_any_volume_is_a_percentage() {
-        for (all, free, expected) in [
-            (0, 0, None),
-            (0, 7, None),
-            (u64::MAX, 0, Some(100)),
-            (u64::MAX, u64::MAX, Some(0)),
-            (10, 11, Some(0)),
-            (1_000, 1, Some(99)),
-        ] {
-            let status = NodeStatus {
-                disk_bytes: all,
-                disk_free_bytes: free,
-                ..NodeStatus::default()
-            };
-            assert_eq!(used_percent(&status), expected, "{free} of {all}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use raftlog_proto::v1::ExecutionPace;
+use raftlog_health::member;
 
 use super::debounce::Debounce;
 use crate::controller::view::pod::PodView;
@@ -27,23 +27,15 @@ impl Lag {
 }
 
 fn is_behind(pod: &PodView) -> bool {
-    let Some(status) = &pod.node else { return false };
-    let replicator = status
-        .replicator
-        .as_ref()
-        .filter(|replicator| replicator.connected);
-    replicator.is_some_and(|replicator| {
-        let pace = replicator.backlog.unwrap_or_default().pace();
-        matches!(pace, ExecutionPace::Behind | ExecutionPace::Stalled)
-            || status.commit_index.saturating_sub(replicator.executed_index) > LAG_OPERATIONS
-    })
+    let status = pod.node.as_ref();
+    status.is_some_and(|status| member::lag(status, LAG_OPERATIONS).is_some())
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use raftlog_proto::v1::{ExecutionBacklog, ReplicatorStatus};
+    use raftlog_proto::v1::{ExecutionBacklog, ExecutionPace, ExecutorStatus, ReplicatorStatus};
 
     use super::*;
     use crate::controller::fixture::World;
@@ -64,6 +56,25 @@ mod tests {
                 });
             });
             assert_eq!(is_behind(&world.observed.pods[&2]), expected, "{pace:?}");
+        }
+    }
+
+    #[test]
+    fn a_follower_is_not_blamed_for_what_the_leader_has_to_execute() {
+        let mut world = World::formed(3);
+        for (node, expected) in [(1, true), (2, false)] {
+            world.status(node, |status| {
+                status.commit_index = 5_000;
+                status.replicator = Some(ReplicatorStatus {
+                    connected: true,
+                    executor: Some(ExecutorStatus {
+                        on_leader: true,
+                        ..ExecutorStatus::default()
+                    }),
+                    ..ReplicatorStatus::default()
+                });
+            });
+            assert_eq!(is_behind(&world.observed.pods[&node]), expected, "node {node}");
         }
     }
 

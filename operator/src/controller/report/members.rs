@@ -1,5 +1,6 @@
 //! The members of a cluster in its status.
 
+use raftlog_health::member;
 use raftlog_proto::v1::{Member, NodeStatus, Role};
 
 use super::conditions::Context;
@@ -25,10 +26,11 @@ pub(super) fn members(context: &Context<'_>, last_members: &[MemberStatus]) -> V
 }
 
 fn current(context: &Context<'_>, member: &Member) -> MemberStatus {
-    let pod = context.observed.pods.get(&member.node).filter(|pod| {
-        let status = pod.node.as_ref();
-        status.is_some_and(|status| status.member_id == member.member_id)
-    });
+    let pod = context
+        .observed
+        .pods
+        .get(&member.node)
+        .filter(|pod| pod.status_of(member).is_some());
     let status = pod.and_then(|pod| pod.node.as_ref());
     MemberStatus {
         node: member.node,
@@ -66,9 +68,7 @@ pub(super) fn remembered(
 /// The state of a pod's executor, if its replicator or its container reports it. A reported failure stays in the status: a
 /// restarted operator reads it there.
 fn executor(pod: Option<&PodView>, failing: Option<&FailingExecutor>) -> Option<ExecutorState> {
-    let replicator = pod.and_then(|pod| pod.node.as_ref()?.replicator.as_ref());
-    let connected = replicator.filter(|replicator| replicator.connected);
-    let current = connected.and_then(|replicator| replicator.executor.as_ref());
+    let current = pod.and_then(|pod| member::executor(pod.node.as_ref()?));
     let failing = failing.filter(|failing| failing.fails || failing.reported);
     let failure = failing.map(FailingExecutor::status);
     if current.is_none() && failure.is_none() {

@@ -8,6 +8,7 @@ use kube::api::{Patch, PatchParams};
 use kube::core::DynamicObject;
 use kube::runtime::events::EventType;
 use kube::{Api, Client, Resource as _, ResourceExt as _};
+use raftlog_health::Situation;
 use serde_json::json;
 
 use super::absence::Absence;
@@ -28,7 +29,7 @@ use crate::controller::observe::listener::Key;
 use crate::controller::observe::stored::{self, Refusal, raft_clusters};
 use crate::controller::plan::{Desired, Plan};
 use crate::controller::view::Observed;
-use crate::controller::view::raft::Raft;
+use crate::controller::view::raft::{observations, raft_of};
 use crate::crd::status::RaftClusterStatus;
 use crate::resources::meta::MANAGER;
 
@@ -111,19 +112,21 @@ impl Reporter {
         last: &RaftClusterStatus,
     ) {
         let (now, clock) = (Instant::now(), Timestamp::now());
-        let raft = Raft::new(&observed.pods, desired.patience());
+        let raft = raft_of(&observed.pods, desired.patience());
         let disks = disks::disks(&observed.pods, last);
-        let stalled = self.stall.update(&observed.pods, &raft, now);
+        let nodes = observations(&observed.pods, &raft);
+        let situation = Situation::new(&nodes);
         let context = Context {
             now: clock,
             desired,
             observed,
             raft: &raft,
+            situation: &situation,
             plan,
             failures,
             watch_failure,
             lagging: self.lag.update(&observed.pods, now),
-            stalled: stalled.as_deref(),
+            is_stalled: self.stall.update(&situation, now),
             disks: &disks,
             missing: self.absence.update(desired, observed, &raft, last, now),
             failing: self.executors.update(&observed.pods, last, now, clock),

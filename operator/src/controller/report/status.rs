@@ -27,8 +27,9 @@ pub fn status(context: &Context<'_>, last: &RaftClusterStatus, now: Timestamp) -
     let wanted = context.observed.pods.range(..=context.desired.replicas());
     let wanted_ready = wanted.filter(|(_, pod)| pod.is_ready()).count();
     let (leader_node, leader) = context.raft.leader.unzip();
-    let cluster_id = pods()
-        .filter_map(|pod| pod.node.as_ref())
+    let cluster_id = context
+        .observed
+        .statuses()
         .find(|status| status.cluster_id != 0)
         .map(|status| hex(status.cluster_id));
     let level = context.observed.feature_levels().level;
@@ -184,7 +185,7 @@ mod tests {
     use crate::controller::fixture::World;
     use crate::controller::report::disks;
     use crate::controller::report::executors::FailingExecutors;
-    use crate::controller::view::raft::Raft;
+    use crate::controller::view::raft::{observations, raft_of};
 
     fn first_status(world: &World) -> RaftClusterStatus {
         next_status(world, &RaftClusterStatus::default())
@@ -193,16 +194,19 @@ mod tests {
     fn next_status(world: &World, last: &RaftClusterStatus) -> RaftClusterStatus {
         let desired = world.desired();
         let mut executors = FailingExecutors::default();
+        let raft = raft_of(&world.observed.pods, desired.patience());
+        let nodes = observations(&world.observed.pods, &raft);
         let context = Context {
             now: Timestamp::UNIX_EPOCH,
             desired: &desired,
             observed: &world.observed,
-            raft: &Raft::new(&world.observed.pods, desired.patience()),
+            raft: &raft,
+            situation: &raftlog_health::Situation::new(&nodes),
             plan: &world.plan(),
             failures: &Failures::default(),
             watch_failure: None,
             lagging: None,
-            stalled: None,
+            is_stalled: false,
             missing: None,
             disks: &disks::disks(&world.observed.pods, last),
             failing: executors.update(&world.observed.pods, last, Instant::now(), Timestamp::UNIX_EPOCH),

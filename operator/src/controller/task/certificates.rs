@@ -14,7 +14,7 @@ use crate::controller::observe::dialer::Dial;
 use crate::controller::plan::{Desired, tls::uses_secrets};
 use crate::controller::report::metrics::ClusterLabel;
 use crate::controller::view::Observed;
-use crate::controller::view::raft::Raft;
+use crate::controller::view::raft::raft_of;
 use crate::controller::view::tls::{Certificates, members};
 use crate::crd::RaftCluster;
 use crate::crd::tls::ClientTls;
@@ -118,7 +118,7 @@ impl Task {
                 .map(|config_map| authorities_of(&config_map))
                 .unwrap_or_default()
         };
-        let raft = Raft::new(&observed.pods, desired.patience());
+        let raft = raft_of(&observed.pods, desired.patience());
         Ok(Circumstances {
             cluster,
             now,

@@ -36,7 +36,7 @@ use super::supervisor::Work;
 use super::view::Observed;
 use super::view::observer::Observer;
 use super::view::pod::PodView;
-use super::view::raft::Raft;
+use super::view::raft::raft_of;
 use super::view::results::{Comparisons, ResultWatch};
 use crate::crd::RaftCluster;
 use crate::crd::status::{Images, RaftClusterStatus};
@@ -301,7 +301,7 @@ impl Task {
         {
             return WHILE_UNSEEN;
         }
-        let raft = Raft::new(&observed.pods, desired.patience());
+        let raft = raft_of(&observed.pods, desired.patience());
         let has_leader = raft.leader.is_some();
         let lost_seconds = self
             .losses

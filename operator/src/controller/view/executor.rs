@@ -1,6 +1,7 @@
 //! The failure of a pod's executor, as its replicator and the container of its state machine report it.
 
-use raftlog_proto::v1::{ExecutorStatus, NodeStatus};
+use raftlog_health::member;
+use raftlog_proto::v1::NodeStatus;
 
 use super::pod::PodView;
 use crate::text::excerpt;
@@ -37,7 +38,7 @@ pub fn failure(pod: &PodView) -> Option<Failure> {
         return None;
     }
     let status = pod.node.as_ref();
-    let executor = status.and_then(reported_executor);
+    let executor = status.and_then(member::executor);
     let failure = executor.and_then(|executor| executor.failure.as_ref());
     // A crashed state machine reports no operation: the next operation is the likely cause.
     let index = failure
@@ -79,21 +80,8 @@ pub fn failure(pod: &PodView) -> Option<Failure> {
 
 /// Whether the pod's replicator is connected and its state machine, if any, is ready.
 pub fn can_execute(pod: &PodView) -> bool {
-    let connected = pod
-        .node
-        .as_ref()
-        .and_then(|status| status.replicator.as_ref())
-        .is_some_and(|replicator| replicator.connected);
+    let connected = pod.node.as_ref().and_then(member::replicator).is_some();
     connected && !pod.deleting && pod.state_machine.as_ref().is_none_or(|machine| machine.ready)
-}
-
-/// The executor of a node's replicator, while that is connected.
-pub fn reported_executor(status: &NodeStatus) -> Option<&ExecutorStatus> {
-    let replicator = status.replicator.as_ref()?;
-    replicator
-        .connected
-        .then_some(replicator.executor.as_ref())
-        .flatten()
 }
 
 /// The first committed operation that is not executed.

@@ -1,5 +1,6 @@
 //! Learns feature levels from the statuses of nodes.
 
+use raftlog_health::member;
 use raftlog_proto::v1::NodeStatus;
 
 use super::Observed;
@@ -30,7 +31,7 @@ impl Observed {
     }
 
     fn learn_cluster_level(&self, levels: &mut FeatureLevels) {
-        let nodes = self.pods.values().filter_map(|pod| pod.node.as_ref());
+        let nodes = self.statuses();
         let formed = nodes.filter(|status| status.cluster_id != 0 && status.feature_level > 0);
         let mut ids = formed.clone().map(|status| hex(status.cluster_id));
         if ids.clone().all(|id| id != levels.cluster_id)
@@ -75,9 +76,8 @@ impl Observed {
 
 /// The highest level that a container supports, if its node reports it.
 fn highest(container: Container, status: &NodeStatus) -> Option<u32> {
-    let level = match container {
-        Container::Node => status.feature_level_max,
-        Container::Replicator => status.replicator.as_ref()?.feature_level_max,
-    };
-    (level > 0).then_some(level)
+    match container {
+        Container::Node => Some(status.feature_level_max).filter(|level| *level > 0),
+        Container::Replicator => member::replicator_feature_level(status),
+    }
 }

@@ -1,23 +1,15 @@
 //! Where the history of members begins, and whose volume has operations that no other has.
 
+use raftlog_health::{Raft, member::history_from};
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::Observed;
-use super::raft::{Raft, hex};
-
-/// The first operation that a node's replicator has, if it reports it.
-fn reported_first_index(status: &NodeStatus) -> Option<u64> {
-    let replicator = status.replicator.as_ref()?;
-    (replicator.connected && replicator.first_index > 0).then_some(replicator.first_index)
-}
+use super::raft::hex;
 
 impl Observed {
     /// The first operation of a member's history: as it reports it, or else as the last status has it.
     pub fn first_index(&self, member: &Member) -> Option<u64> {
-        let status = self
-            .status_at(member)
-            .filter(|status| status.member_id == member.member_id);
-        status.and_then(reported_first_index).or_else(|| {
+        self.status_of(member).and_then(history_from).or_else(|| {
             let (id, mut last) = (hex(member.member_id), self.last_status.members.iter());
             u64::try_from(last.find(|last| last.member_id == id)?.first_index?).ok()
         })

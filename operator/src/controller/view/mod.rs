@@ -11,12 +11,13 @@ pub mod pod;
 pub mod raft;
 pub mod restore;
 pub mod results;
-pub mod space;
 pub mod state_machine;
 pub mod stateful_set;
 pub mod tls;
 
 use std::collections::BTreeMap;
+
+use raftlog_proto::v1::{Member, NodeStatus};
 
 use self::claim::ClaimView;
 use self::pod::PodView;
@@ -75,6 +76,23 @@ pub struct Observed {
 }
 
 impl Observed {
+    /// The pods whose nodes respond, with their statuses.
+    pub fn responding(&self) -> impl Iterator<Item = (&PodView, &NodeStatus)> + Clone {
+        self.pods
+            .values()
+            .filter_map(|pod| Some((pod, pod.node.as_ref()?)))
+    }
+
+    /// The statuses of the nodes that respond.
+    pub fn statuses(&self) -> impl Iterator<Item = &NodeStatus> + Clone {
+        self.responding().map(|(_, status)| status)
+    }
+
+    /// The status of a member, if it responds.
+    pub fn status_of(&self, member: &Member) -> Option<&NodeStatus> {
+        self.pods.get(&member.node)?.status_of(member)
+    }
+
     /// The defaults of the pods in use, or else the recorded ones, or else those of a new cluster.
     pub fn pod_defaults(&self) -> PodDefaults {
         let in_use = self.stateful_set.as_ref().map(|set| set.pod_defaults);
@@ -124,7 +142,7 @@ impl Observed {
 
     /// Whether the cluster is formed, as far as its nodes or its last status report.
     pub fn is_formed(&self) -> bool {
-        let mut nodes = self.pods.values().filter_map(|pod| pod.node.as_ref());
+        let mut nodes = self.statuses();
         !self.last_status.members.is_empty() || nodes.any(|status| status.cluster_id != 0)
     }
 }

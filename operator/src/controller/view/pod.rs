@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use raftlog_proto::v1::NodeStatus;
+use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::container::{Problem, container_problem, seconds_since};
 use super::files::FilesMark;
@@ -117,12 +117,11 @@ impl PodView {
         }
     }
 
-    /// Whether its node serves clients. The node's own status comes first: Kubernetes notices late that a host is cut off.
-    pub fn serves(&self) -> bool {
-        match &self.node {
-            Some(status) => status.ready,
-            None => self.is_ready(),
-        }
+    /// The status of its node, if that is this member. With another volume, it is another member.
+    pub fn status_of(&self, member: &Member) -> Option<&NodeStatus> {
+        self.node
+            .as_ref()
+            .filter(|status| status.member_id == member.member_id)
     }
 
     /// Whether only its state machine keeps it from being ready. Its node serves nevertheless.

@@ -10,6 +10,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use raftlog_client::ResultComparison;
+use raftlog_health::{Raft, member};
 use raftlog_proto::v1::result_log_client::ResultLogClient;
 use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
 use tokio::sync::Semaphore;
@@ -18,7 +19,6 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use super::pod::PodView;
-use super::raft::Raft;
 use crate::controller::observe::dialer::Dialer;
 use crate::resources::names::REPLICATOR_PORT;
 use crate::text::excerpt;
@@ -135,8 +135,7 @@ impl ResultWatch {
         }
         let replicators = members.iter().filter_map(|node| {
             let pod = pods.get(node)?;
-            let status = pod.node.as_ref()?.replicator.as_ref();
-            let status = status.filter(|replicator| replicator.connected)?;
+            let status = member::replicator(pod.node.as_ref()?)?;
             Some((*node, (address(pod.ip.as_deref()?)?, status.executed_index)))
         });
         let replicators: BTreeMap<_, _> = replicators.collect();
@@ -291,6 +290,7 @@ mod tests {
 
     use super::*;
     use crate::controller::fixture::{CLUSTER_ID, World};
+    use crate::controller::view::raft::raft_of;
 
     #[test]
     fn only_new_results_are_compared() {
@@ -336,7 +336,7 @@ mod tests {
         }
         let mut watch = ResultWatch::new(Comparisons::new(Family::default()), Dialer::default());
         let mut asked = |world: &World| {
-            let raft = Raft::new(&world.observed.pods, Duration::ZERO);
+            let raft = raft_of(&world.observed.pods, Duration::ZERO);
             let question = watch.question(&world.observed.pods, &raft);
             question.map_or_else(Vec::new, |question| {
                 assert_eq!((question.cluster_id, question.members.len()), (CLUSTER_ID, 3));

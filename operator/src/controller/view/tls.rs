@@ -1,10 +1,10 @@
 //! The certificates of a cluster, and what its nodes report about them.
 
+use raftlog_health::Raft;
 use raftlog_proto::v1::NodeStatus;
 use raftlog_tls::Mode;
 
 use super::Observed;
-use super::raft::Raft;
 use crate::authority::{CertificateSet, Member, Reported, Seconds, mode};
 use crate::crd::RaftCluster;
 use crate::crd::tls::{ClientTls, PeerTls};

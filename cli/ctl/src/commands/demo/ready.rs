@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use raftlog_client::Options;
+use raftlog_health::member;
+use raftlog_proto::v1::NodeStatus;
 
 use super::{page, plan};
 use crate::{
-    cluster_status::{self, EVENT_STORE_LEVEL, View},
+    cluster_status::{self, EVENT_STORE_LEVEL},
     failure::Failure,
 };
 
@@ -32,7 +34,8 @@ pub(super) async fn wait(options: &plan::Options<'_>) -> String {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let nodes = cluster_status::fetch_given(&client, ANSWER_TIMEOUT).await;
-        let all = |holds: fn(&View) -> bool| nodes.iter().all(|node| node.status.as_ref().is_some_and(holds));
+        let all =
+            |holds: fn(&NodeStatus) -> bool| nodes.iter().all(|node| node.status.as_ref().is_some_and(holds));
         if !all(|view| view.ready) {
             continue;
         }
@@ -52,7 +55,9 @@ pub(super) async fn executed(options: &plan::Options<'_>, index: u64) {
     };
     loop {
         let nodes = cluster_status::fetch_given(&client, ANSWER_TIMEOUT).await;
-        let mut executed = nodes.iter().map(|node| node.status.as_ref()?.executed_index);
+        let mut executed = nodes
+            .iter()
+            .map(|node| member::executed_index(node.status.as_ref()?));
         if executed.all(|executed| executed >= Some(index)) {
             return;
         }

@@ -155,8 +155,9 @@ async fn verify(common: &Common, timeout: Duration, bar: &ProgressBar) -> Result
 async fn nodes(common: &Common, options: Options, timeout: Duration) -> Result<Vec<Endpoint>, Failure> {
     let client = common.client(options)?;
     let nodes = cluster_status::fetch_distinct(&client, timeout, common.origin).await;
-    let is_compared =
-        |node: &&cluster_status::NodeView| node.unreachable_member.is_none() || common.replicators.is_none();
+    let is_compared = |node: &&raftlog_health::Observation| {
+        node.unreachable_member.is_none() || common.replicators.is_none()
+    };
     let endpoints = nodes
         .iter()
         .filter(is_compared)

@@ -3,6 +3,7 @@ use std::time::{Duration, Instant};
 use super::*;
 use crate::controller::plan::lost_volumes::Losses;
 use crate::controller::view::claim::LostMachine;
+use crate::controller::view::raft::raft_of;
 
 /// The Kubernetes node of a member is gone, or has been silent for some time.
 fn lose(world: &mut World, node: u32, silent_seconds: Option<i64>) {
@@ -162,7 +163,7 @@ fn a_volume_is_lost_only_while_a_leader_and_a_current_view_confirm_it() {
         // The operator did not run meanwhile.
         (231, &lost, true, Some(0)),
     ] {
-        let raft = Raft::new(&world.observed.pods, Duration::from_secs(3));
+        let raft = raft_of(&world.observed.pods, Duration::from_secs(3));
         let now = start + Duration::from_secs(seconds);
         let lost_seconds = losses.update(&world.observed, &raft, is_current, now);
         assert_eq!(lost_seconds.get(&2).copied(), expected, "after {seconds} s");

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::Context;
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::space;
+
 use crate::crd::state_machine::StateMachine;
 
 /// Reason of Available: no leader is known.
@@ -19,13 +19,9 @@ impl Context<'_> {
         self.has_majority() && self.refusal().is_none()
     }
 
+    /// A disputed leader is not enough: the Services lead to all pods, also to those of another cluster.
     fn has_majority(&self) -> bool {
-        let leader_is_ready = self.raft.leader.is_some_and(|(_, status)| status.ready);
-        let ready = self.raft.voters().filter(|member| {
-            let pod = self.observed.pods.get(&member.node);
-            pod.is_some_and(PodView::serves)
-        });
-        leader_is_ready && ready.count() > self.raft.voters().count() / 2
+        self.raft.leader.is_some() && self.situation.has_ready_majority()
     }
 
     pub(super) fn available(&self) -> ConditionState {
@@ -34,8 +30,7 @@ impl Context<'_> {
             let message = "a leader and a majority of voters are ready";
             return available(true, "LeaderAndMajority", message);
         }
-        let refusal_is_the_cause =
-            self.has_majority() || space::majority_needs_disk_space(&self.observed.pods, self.raft);
+        let refusal_is_the_cause = self.has_majority() || self.situation.majority_needs_disk_space();
         if let Some((reason, message)) = self.refusal().filter(|_| refusal_is_the_cause) {
             return available(false, reason, &message);
         }

@@ -44,7 +44,7 @@ impl Context<'_> {
             .or_else(|| self.lost_volume())
             .or_else(|| self.failing_pod())
             .or_else(|| self.missing_node())
-            .or_else(|| self.lack_of_room())
+            .or_else(|| self.lack_of_space())
             .or_else(|| self.failing_snapshots())
             .or_else(|| self.unusable_certificate())
             .or_else(|| self.not_restored(RESTORE_SKIPPED))

@@ -1,6 +1,7 @@
 //! Condition `FeatureLevelPending`: a member supports a higher feature level than the cluster has, and why the leader does not raise it.
 
 use kube::ResourceExt as _;
+use raftlog_health::Holdback;
 use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
 
 use super::Context;
@@ -10,26 +11,24 @@ use crate::text::excerpt;
 
 impl Context<'_> {
     pub(super) fn feature_level_pending(&self) -> ConditionState {
-        let Some((node, leader)) = self.raft.leader else {
-            let message = "only a leader knows whether the feature level can be raised";
-            return ConditionState::unknown(FEATURE_LEVEL_PENDING, "NoLeader", message);
-        };
         let level = self.observed.feature_levels().level;
-        let mut nodes = self.observed.pods.values().filter_map(|pod| pod.node.as_ref());
-        // A leader of an old version does not know that there is a higher level.
-        let is_old =
-            leader.feature_level_max <= level && nodes.any(|status| status.feature_level_max > level);
-        let of_old_leader = is_old.then(|| FeatureLevelWait {
-            kind: FeatureLevelWaitKind::OldNode.into(),
-            node,
-            ..FeatureLevelWait::default()
-        });
-        let Some(wait) = leader.feature_level_wait.as_ref().or(of_old_leader.as_ref()) else {
-            let message =
-                format!("the cluster is at feature level {level}, the highest that its nodes support");
-            return ConditionState::new(FEATURE_LEVEL_PENDING, false, "HighestLevel", message);
+        let (reason, why) = match (self.situation.leading(), self.situation.holdback(level)) {
+            (None, _) | (_, Some(Holdback::NoLeader)) => {
+                let message = "only a leader knows whether the feature level can be raised";
+                return ConditionState::unknown(FEATURE_LEVEL_PENDING, "NoLeader", message);
+            }
+            (_, None) => {
+                let message =
+                    format!("the cluster is at feature level {level}, the highest that its nodes support");
+                return ConditionState::new(FEATURE_LEVEL_PENDING, false, "HighestLevel", message);
+            }
+            (_, Some(Holdback::OldLeader(node))) => self.cause(&FeatureLevelWait {
+                kind: FeatureLevelWaitKind::OldNode.into(),
+                node,
+                ..FeatureLevelWait::default()
+            }),
+            (_, Some(Holdback::Wait(wait))) => self.cause(wait),
         };
-        let (reason, why) = self.cause(wait);
         let message = format!("the cluster is at feature level {level}: {why}");
         ConditionState::new(FEATURE_LEVEL_PENDING, true, reason, message)
     }

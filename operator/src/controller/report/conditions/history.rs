@@ -1,7 +1,7 @@
 //! Condition `HistoryIncomplete`: the cluster is meant to keep every operation, and a member does not, or lacks early operations.
 
 use kube::ResourceExt as _;
-use raftlog_proto::v1::NodeStatus;
+use raftlog_health::member;
 
 use super::Context;
 use crate::controller::report::condition::{ConditionState, HISTORY_INCOMPLETE};
@@ -10,23 +10,18 @@ use crate::resources::names;
 impl Context<'_> {
     pub(super) fn history_incomplete(&self) -> ConditionState {
         let state = |is, reason, message: &str| ConditionState::new(HISTORY_INCOMPLETE, is, reason, message);
-        let mut nodes = self.observed.pods.values().filter_map(|pod| pod.node.as_ref());
-        let is_wanted = self.desired.retains_all() || nodes.any(|status| settings(status).any(|all| all));
+        let mut nodes = self.observed.statuses();
+        let is_wanted = self.desired.retains_all()
+            || nodes.any(|status| status.retain_all || member::replicator_retains_all(status) == Some(true));
         if !is_wanted {
             let message = "spec.replicator.retention.all is not true: old operations are dropped";
             return state(false, "NotRetained", message);
         }
-        let drops = |status: &NodeStatus| settings(status).any(|all| !all);
-        let pods = self.observed.pods.values();
-        let dropping: Vec<&str> = pods
-            .filter(|pod| pod.node.as_ref().is_some_and(drops))
-            .map(|pod| pod.name.as_str())
-            .collect();
+        let dropping = self.pods_with(|status| !member::retains_all(status));
         if !dropping.is_empty() {
             let message = format!(
-                "node or replicator runs without --retain-all, and may drop operations, in {}: set spec.replicator.retention.all, and \
-                 wait for its rollout",
-                dropping.join(", ")
+                "node or replicator runs without --retain-all, and may drop operations, in {dropping}: set spec.replicator.retention.all, and \
+                 wait for its rollout"
             );
             return state(true, "SettingsDiffer", &message);
         }
@@ -72,15 +67,4 @@ impl Context<'_> {
         self.desired
             .history_lost_with(self.observed, self.raft, |other| other == node)
     }
-}
-
-/// Whether the node, and its replicator if that is connected, have --retain-all.
-fn settings(status: &NodeStatus) -> impl Iterator<Item = bool> {
-    let replicator = status
-        .replicator
-        .as_ref()
-        .filter(|replicator| replicator.connected);
-    [status.retain_all]
-        .into_iter()
-        .chain(replicator.map(|replicator| replicator.retain_all))
 }

@@ -22,6 +22,8 @@ mod tls;
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use raftlog_health::{Raft, Situation};
+use raftlog_proto::v1::NodeStatus;
 
 use super::condition::{ConditionState, EXECUTOR_FAILING};
 use super::executors::FailingExecutor;
@@ -33,7 +35,6 @@ use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::{Desired, Plan};
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::raft::Raft;
 use crate::crd::status::DiskStatus;
 
 /// Everything that conditions depend on.
@@ -47,6 +48,8 @@ pub struct Context<'a> {
     pub observed: &'a Observed,
     /// The leader's view of the cluster.
     pub raft: &'a Raft<'a>,
+    /// What clients get from the cluster.
+    pub situation: &'a Situation<'a>,
     /// The next step.
     pub plan: &'a Plan,
     /// Steps that fail.
@@ -55,8 +58,8 @@ pub struct Context<'a> {
     pub watch_failure: Option<&'a str>,
     /// The pod whose replicator lags.
     pub lagging: Option<&'a str>,
-    /// The pods for whose stalled disks writes have waited for a while.
-    pub stalled: Option<&'a str>,
+    /// Whether writes have waited for stalled disks for a while.
+    pub is_stalled: bool,
     /// The number of a node that has been missing for a while.
     pub missing: Option<u32>,
     /// Use of volumes by node number.
@@ -95,6 +98,14 @@ impl Context<'_> {
     /// Pods of the nodes that the spec asks for.
     fn wanted_pods(&self) -> impl Iterator<Item = (u32, Option<&PodView>)> {
         (1..=self.desired.replicas()).map(|node| (node, self.observed.pods.get(&node)))
+    }
+
+    /// The names of the pods whose nodes report this, as a list.
+    fn pods_with(&self, holds: impl Fn(&NodeStatus) -> bool) -> String {
+        let pods = self.observed.responding().filter(|(_, status)| holds(status));
+        pods.map(|(pod, _)| pod.name.as_str())
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     fn progressing(&self) -> ConditionState {

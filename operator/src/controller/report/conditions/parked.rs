@@ -1,10 +1,10 @@
 //! Condition `OperationsParked`: an executor has set operations aside, so that a failing subject does not stop the others.
 
 use kube::ResourceExt as _;
+use raftlog_health::member;
 
 use super::Context;
 use crate::controller::report::condition::{ConditionState, OPERATIONS_PARKED};
-use crate::controller::view::executor::reported_executor;
 
 /// The reason while nothing more can be parked, so that execution waits.
 pub const PARKING_FULL: &str = "ParkingFull";
@@ -12,22 +12,19 @@ pub const PARKING_FULL: &str = "ParkingFull";
 impl Context<'_> {
     /// The message has no counts, which would change the status with every operation.
     pub(super) fn operations_parked(&self) -> ConditionState {
-        let pods = self.observed.pods.values();
-        let executors: Vec<_> = pods
-            .filter_map(|pod| Some((&pod.name, reported_executor(pod.node.as_ref()?)?)))
-            .collect();
-        if executors.is_empty() {
+        if self
+            .observed
+            .statuses()
+            .all(|status| member::executor(status).is_none())
+        {
             return ConditionState::unknown(
                 OPERATIONS_PARKED,
                 "NotReported",
                 "no replicator reports its executor",
             );
         }
-        let holding: Vec<_> = executors
-            .iter()
-            .filter_map(|(pod, executor)| Some((pod.as_str(), executor.parking.as_ref()?)))
-            .filter(|(_, parking)| parking.operations > 0)
-            .collect();
+        let mut holding = self.situation.parking();
+        holding.retain(|(_, parking)| parking.operations > 0 || parking.full);
         if holding.is_empty() {
             return ConditionState::new(
                 OPERATIONS_PARKED,
@@ -46,10 +43,15 @@ impl Context<'_> {
         } else {
             ("Retrying", "they are retried")
         };
-        let pods: Vec<&str> = holding.iter().map(|(pod, _)| *pod).collect();
+        let pods = self.pods_with(|status| holding.iter().any(|(node, _)| *node == status.node));
+        if holding.iter().all(|(_, parking)| parking.operations == 0) {
+            let message = format!(
+                "an operation is too large to be parked in {pods}; execution waits: raise retry.parkedMax"
+            );
+            return ConditionState::new(OPERATIONS_PARKED, true, reason, message);
+        }
         let message = format!(
-            "operations are parked in {}; {state}: see kubectl raft parked {} list",
-            pods.join(", "),
+            "operations are parked in {pods}; {state}: see kubectl raft parked {} list",
             self.desired.cluster.name_any()
         );
         ConditionState::new(OPERATIONS_PARKED, true, reason, message)

@@ -17,13 +17,7 @@ impl Context<'_> {
         if self.raft.leader.is_none() {
             return state(true, "NoLeader", "no leader is known: there may be no quorum");
         }
-        // A new leader has no responses of its followers yet: pods that respond to the operator count as well.
-        let live = self.raft.voters().filter(|member| {
-            let pod = self.observed.pods.get(&member.node);
-            let responds = pod.is_some_and(|pod| pod.node.is_some() || pod.serves());
-            responds || self.raft.is_live(member.member_id)
-        });
-        let (voters, live) = (self.raft.voters().count(), live.count());
+        let (voters, live) = (self.situation.voters, self.situation.working_voters());
         if voters == 1 && self.desired.replicas() > 1 {
             let message = "only one member votes until the others have caught up: if its volume is lost, so are the data";
             return state(true, "SingleVoter", message);
@@ -33,7 +27,7 @@ impl Context<'_> {
                 "a single replica tolerates no failure: set spec.replicas to 3 to tolerate one failure";
             return state(false, "SingleReplica", message);
         }
-        let majority = voters / 2 + 1;
+        let majority = self.situation.majority();
         let at_risk = live <= majority && live < voters;
         if let Some((machine, pods)) = self
             .fullest_machine()
@@ -66,8 +60,7 @@ impl Context<'_> {
     fn is_forming(&self) -> bool {
         let mut claims = self.observed.claims.values();
         let annotated = claims.any(|claim| claim.cluster_id.is_some());
-        let pods = self.observed.pods.values();
-        let mut nodes = pods.filter_map(|pod| pod.node.as_ref()).peekable();
+        let mut nodes = self.observed.statuses().peekable();
         !annotated || (nodes.peek().is_some() && nodes.all(|status| status.last_log_index <= 1))
     }
 }

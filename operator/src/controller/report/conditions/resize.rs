@@ -135,12 +135,11 @@ impl Context<'_> {
         let Some((_, leader)) = self.raft.leader.filter(|_| !self.raft.is_changing()) else {
             return false;
         };
-        let status_of = |voter: &Member| {
-            let status = self.observed.pods.get(&voter.node)?.node.as_ref();
-            status.filter(|status| status.member_id == voter.member_id)
-        };
         let is_full = |voter: &Member| {
-            status_of(voter).is_some_and(|status| status.disk_full) && self.raft.is_live(voter.member_id)
+            self.observed
+                .status_of(voter)
+                .is_some_and(|status| status.disk_full)
+                && self.raft.is_live(voter.member_id)
         };
         let takes_part = |voter: &Member| {
             let pod = self.observed.pods.get(&voter.node);
@@ -153,7 +152,10 @@ impl Context<'_> {
         };
         // The others have to commit the change of members, which follows the last entry.
         let has_log = |voter: &&Member| {
-            let is_stalled = status_of(voter).is_some_and(|status| status.disk_stalled);
+            let is_stalled = self
+                .observed
+                .status_of(voter)
+                .is_some_and(|status| status.disk_stalled);
             let has_last = self.raft.match_log_index(voter.member_id) >= leader.last_log_index;
             !is_full(voter) || (has_last && !is_stalled)
         };

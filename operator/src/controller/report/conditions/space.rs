@@ -1,11 +1,13 @@
 //! Full disks and logs, volumes that are filling, and snapshots that fail, as parts of the conditions Available and Degraded.
 
+use raftlog_health::Writes;
+use raftlog_health::member::{self, Lack};
+
 use super::Context;
 use super::degraded::degraded;
 use crate::controller::report::condition::ConditionState;
 use crate::controller::report::disks::{self, DISK_FILLING};
-use crate::controller::view::pod::PodView;
-use crate::controller::view::space::{self, Lack};
+
 use crate::text::excerpt;
 
 /// Reason: disks are full.
@@ -23,28 +25,32 @@ const SNAPSHOT_ATTEMPTS_MIN: u64 = 3;
 impl Context<'_> {
     /// Why the cluster commits no submissions, as reason and message, if that is because of disks or logs.
     pub(super) fn refusal(&self) -> Option<(&'static str, String)> {
-        let Some(lack) = space::refusal(&self.observed.pods, self.raft) else {
-            let pods = self.stalled?;
-            return Some((
-                DISK_STALLED,
-                format!("submissions wait, as the disk completes no writes in {pods}: check the volumes"),
-            ));
+        let writes = match self.situation.writes() {
+            // Nodes of different clusters are the more urgent problem.
+            _ if self.situation.clusters.len() > 1 => return None,
+            _ if self.situation.majority_needs_disk_space() => Writes::NoSpace(Some(Lack::Disk)),
+            writes => writes,
         };
-        Some(match lack {
-            Lack::Disk => (
+        let (reason, why) = match writes {
+            Writes::NoSpace(Some(Lack::Disk)) => (DISK_FULL, self.full_disks()),
+            Writes::NoSpace(Some(Lack::Log)) => (LOG_FULL, self.full_logs()),
+            Writes::NoSpace(None) => (
                 DISK_FULL,
-                format!("submissions are refused, as {}", self.full_disks()),
+                "the leader reports that the disks or logs of too many members are full: raise spec.storage.size, or see ExecutorFailing".into(),
             ),
-            Lack::Log => (
-                LOG_FULL,
-                format!("submissions are refused, as {}", self.full_logs()),
-            ),
-        })
+            Writes::Stalled if self.is_stalled => {
+                let pods = self.pods_with(|status| status.disk_stalled);
+                let message = format!("submissions wait, as the disk completes no writes in {pods}: check the volumes");
+                return Some((DISK_STALLED, message));
+            }
+            _ => return None,
+        };
+        Some((reason, format!("submissions are refused, as {why}")))
     }
 
     /// Any full disk or log, whether submissions are refused or not.
-    pub(super) fn lack_of_room(&self) -> Option<ConditionState> {
-        let lacks = self.nodes().filter_map(|(_, status)| space::lack(status));
+    pub(super) fn lack_of_space(&self) -> Option<ConditionState> {
+        let lacks = self.observed.statuses().filter_map(member::lack);
         Some(match lacks.min()? {
             Lack::Disk => degraded(DISK_FULL, self.full_disks()),
             Lack::Log => degraded(LOG_FULL, self.full_logs()),
@@ -52,7 +58,7 @@ impl Context<'_> {
     }
 
     fn full_disks(&self) -> String {
-        let pods = self.pods_that_lack(Lack::Disk);
+        let pods = self.pods_with(|status| member::lack(status) == Some(Lack::Disk));
         match self.next_replacement() {
             Some(next) => format!(
                 "the disk is full in {pods}, and the volumes cannot grow (see StorageResizeUnsupported): {next}"
@@ -65,28 +71,15 @@ impl Context<'_> {
     }
 
     fn full_logs(&self) -> String {
-        let pods = self.pods_that_lack(Lack::Log);
+        let pods = self.pods_with(|status| member::lack(status) == Some(Lack::Log));
         format!(
             "the log has reached its maximum size in {pods}: the replicator has to execute more operations, see ExecutorFailing and \
              ExecutionLagging"
         )
     }
 
-    fn pods_that_lack(&self, lack: Lack) -> String {
-        let lacking = self
-            .nodes()
-            .filter(|(_, status)| space::lack(status) == Some(lack));
-        let names: Vec<&str> = lacking.map(|(pod, _)| pod.name.as_str()).collect();
-        names.join(", ")
-    }
-
-    fn nodes(&self) -> impl Iterator<Item = (&PodView, &raftlog_proto::v1::NodeStatus)> {
-        let pods = self.observed.pods.values();
-        pods.filter_map(|pod| Some((pod, pod.node.as_ref()?)))
-    }
-
     pub(super) fn failing_snapshots(&self) -> Option<ConditionState> {
-        self.nodes().find_map(|(pod, status)| {
+        self.observed.responding().find_map(|(pod, status)| {
             let failure = status.snapshot_failure.as_ref();
             let failure = failure.filter(|failure| failure.attempts >= SNAPSHOT_ATTEMPTS_MIN)?;
             let message = format!(

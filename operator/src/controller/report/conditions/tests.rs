@@ -23,6 +23,7 @@ use crate::controller::report::disks;
 use crate::controller::report::executors::FailingExecutors;
 use crate::controller::view::claim::LostMachine;
 use crate::controller::view::container::Problem;
+use crate::controller::view::raft::{observations, raft_of};
 use crate::controller::view::results::Results;
 use crate::controller::view::state_machine::StateMachineView;
 use crate::controller::view::tls::Certificates;
@@ -37,7 +38,7 @@ fn states(
     lagging: Option<&str>,
 ) -> Vec<ConditionState> {
     let desired = world.desired();
-    let raft = Raft::new(&world.observed.pods, desired.patience());
+    let raft = raft_of(&world.observed.pods, desired.patience());
     let (mut absence, start) = (Absence::default(), Instant::now());
     let mut missing = |seconds| {
         let now = start + Duration::from_secs(seconds);
@@ -51,18 +52,20 @@ fn states(
     };
     missing(0);
     let mut stall = crate::controller::report::stall::Stall::default();
-    assert_eq!(stall.update(&world.observed.pods, &raft, start), None);
-    let stalled = stall.update(&world.observed.pods, &raft, start + Duration::from_mins(1));
+    let nodes = observations(&world.observed.pods, &raft);
+    let situation = Situation::new(&nodes);
+    assert!(!stall.update(&situation, start));
     conditions(&Context {
         now: Timestamp::UNIX_EPOCH,
         desired: &desired,
         observed: &world.observed,
         raft: &raft,
+        situation: &situation,
         plan: &world.plan(),
         failures,
         watch_failure,
         lagging,
-        stalled: stalled.as_deref(),
+        is_stalled: stall.update(&situation, start + Duration::from_mins(1)),
         missing: missing(60),
         disks: &disks::disks(&world.observed.pods, &RaftClusterStatus::default()),
         failing: FailingExecutors::default().update(
@@ -1076,7 +1079,12 @@ fn members_that_lack_history_or_drop_it_are_reported() {
             "in demo-2:",
         ),
         (
-            |world| world.status(2, |status| status.replicator.as_mut().unwrap().retain_all = false),
+            |world| {
+                world.status(2, |status| {
+                    let replicator = status.replicator.as_mut().unwrap();
+                    (replicator.feature_level_max, replicator.retain_all) = (3, false);
+                });
+            },
             Some(true),
             "SettingsDiffer",
             "in demo-1:",
@@ -1113,6 +1121,8 @@ fn parked_operations_are_reported_with_the_worst_state() {
         (Some((3, 0, false)), Some(true), "Retrying"),
         (Some((3, 1, false)), Some(true), "GivenUp"),
         (Some((3, 1, true)), Some(true), "ParkingFull"),
+        // The first operation is too large.
+        (Some((0, 0, true)), Some(true), "ParkingFull"),
     ] {
         let mut world = ready_world(3);
         world.retain_from(2, 1);
@@ -1136,4 +1146,192 @@ fn parked_operations_are_reported_with_the_worst_state() {
             "{state:?}"
         );
     }
+}
+
+#[test]
+fn submissions_need_space_on_the_leader_and_on_a_majority() {
+    let cases: [(&str, Change, Option<&str>); 10] = [
+        ("space everywhere", |_| {}, None),
+        (
+            "the leader's disk",
+            |world| world.status(1, |status| status.disk_full = true),
+            Some("DiskFull"),
+        ),
+        (
+            "the leader's log",
+            |world| world.status(1, |status| status.log_full = true),
+            Some("LogFull"),
+        ),
+        (
+            "one follower's disk",
+            |world| world.status(2, |status| status.disk_full = true),
+            None,
+        ),
+        (
+            "the disks of a majority",
+            |world| {
+                for node in 3..=5 {
+                    world.status(node, |status| status.disk_full = true);
+                }
+            },
+            Some("DiskFull"),
+        ),
+        (
+            "a follower's disk while two others are down",
+            |world| {
+                world.status(2, |status| status.disk_full = true);
+                world.disconnect(4);
+                world.disconnect(5);
+            },
+            Some("DiskFull"),
+        ),
+        (
+            "a follower's log while two others do not keep up",
+            |world| {
+                world.status(2, |status| status.log_full = true);
+                for progress in &mut world.leader().unwrap().progress {
+                    progress.caught_up = progress.node < 4;
+                }
+            },
+            Some("LogFull"),
+        ),
+        (
+            "two disks, while a follower responds only to the leader",
+            |world| {
+                (2..=3).for_each(|node| world.status(node, |status| status.disk_full = true));
+                world.pod(4).node = None;
+            },
+            None,
+        ),
+        (
+            "all disks, without a leader and with the data of another cluster",
+            |world| {
+                (1..=5).for_each(|node| world.status(node, |status| status.disk_full = true));
+                world.status(1, |status| status.set_role(Role::Follower));
+                world.status(5, |status| status.cluster_id += 1);
+            },
+            None,
+        ),
+        (
+            "no leader",
+            |world| {
+                world.status(1, |status| {
+                    status.disk_full = true;
+                    status.set_role(Role::Follower);
+                });
+            },
+            None,
+        ),
+    ];
+    for (name, change, expected) in cases {
+        let mut world = World::formed(5);
+        change(&mut world);
+        let stalled = find(&world, &Failures::default(), STALLED);
+        let refusal = stalled
+            .message
+            .starts_with("submissions are refused")
+            .then_some(stalled.reason.as_str());
+        assert_eq!(refusal, expected, "{name}");
+    }
+}
+
+#[test]
+fn availability_is_that_of_raftctl() {
+    let cases: [(&str, Change, &str); 4] = [
+        (
+            "only the leader knows that it refuses",
+            |world| world.status(1, |status| status.lacks_room = true),
+            "DiskFull",
+        ),
+        (
+            "one disk is full, and another stalls",
+            |world| {
+                world.status(2, |status| status.disk_full = true);
+                world.status(3, |status| status.disk_stalled = true);
+            },
+            "DiskStalled",
+        ),
+        (
+            "the leader's replicator is away",
+            |world| world.status(1, |status| status.ready = false),
+            "LeaderAndMajority",
+        ),
+        (
+            "the followers only run",
+            |world| {
+                for node in [2, 3] {
+                    (world.pod(node).node, world.pod(node).ready) = (None, false);
+                }
+            },
+            "NoMajority",
+        ),
+    ];
+    for (name, change, reason) in cases {
+        let mut world = ready_world(3);
+        change(&mut world);
+        assert_eq!(
+            find(&world, &Failures::default(), "Available").reason,
+            reason,
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_full_disk_is_not_blamed_for_a_missing_majority() {
+    let mut world = ready_world(5);
+    world.status(2, |status| status.disk_full = true);
+    (3..=5).for_each(|node| world.disconnect(node));
+    assert_eq!(find(&world, &Failures::default(), STALLED).is, Some(false));
+}
+
+#[test]
+fn a_pod_that_responds_is_not_always_a_live_voter() {
+    let cases: [(&str, Change, bool); 3] = [
+        (
+            "it has lost its volume",
+            |world| world.status(3, |status| (status.cluster_id, status.member_id) = (0, 203)),
+            true,
+        ),
+        (
+            "it is cut off from the leader",
+            |world| world.status(3, |status| status.leader = None),
+            true,
+        ),
+        (
+            "it is about to be formed",
+            |world| world.status(3, |status| status.cluster_id = 0),
+            false,
+        ),
+    ];
+    for (name, change, expected) in cases {
+        let mut world = ready_world(3);
+        world.leader().unwrap().progress[1].last_contact_milliseconds = 60_000;
+        change(&mut world);
+        assert_eq!(
+            find(&world, &Failures::default(), "QuorumAtRisk").is,
+            Some(expected),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn copies_of_what_the_leader_has_parked_are_not_named() {
+    let mut world = ready_world(3);
+    for node in 1..=3 {
+        world.retain_from(node, 1);
+        world.status(node, |status| {
+            status.replicator.as_mut().unwrap().executor = Some(ExecutorStatus {
+                on_leader: true,
+                parking: Some(raftlog_proto::v1::ParkingStatus {
+                    operations: 1,
+                    ..Default::default()
+                }),
+                ..ExecutorStatus::default()
+            });
+        });
+    }
+    let message = find(&world, &Failures::default(), "OperationsParked").message;
+    assert!(message.contains("parked in demo-0;"), "{message}");
 }

@@ -6,7 +6,7 @@ use crate::authority::Seconds;
 use crate::authority::certificate::DAY;
 use crate::controller::observe::access::Applied;
 use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, ConditionState};
-use crate::controller::view::pod::PodView;
+
 use crate::crd::access::Permission;
 use crate::resources::access::anonymous;
 use crate::resources::meta::RENEW;
@@ -18,12 +18,11 @@ const WARNED_BEFORE: Seconds = 30 * DAY;
 impl Context<'_> {
     /// The node reports the file, and the certificate that it uses instead.
     pub(super) fn unusable_certificate(&self) -> Option<ConditionState> {
-        let problem = |pod: &PodView| {
-            let problem = excerpt(&pod.node.as_ref()?.security_problem);
-            (!problem.is_empty()).then_some(problem)
-        };
-        let mut pods = self.observed.pods.values();
-        let (pod, problem) = pods.find_map(|pod| Some((pod, problem(pod)?)))?;
+        let mut problems = self
+            .observed
+            .responding()
+            .map(|(pod, status)| (pod, excerpt(&status.security_problem)));
+        let (pod, problem) = problems.find(|(_, problem)| !problem.is_empty())?;
         let tls = self.desired.cluster.spec.tls.as_ref();
         let secret = tls.map_or("", |tls| &tls.secret_name);
         let way_out = if secret.is_empty() {

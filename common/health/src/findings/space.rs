@@ -1,22 +1,27 @@
 //! Full disks and logs, which keep writes waiting.
 
+use raftlog_proto::v1::NodeStatus;
+
+use super::{Finding, Impact, Problem};
 use crate::{
-    cluster_status::View,
-    diagnosis::{
-        finding::{Finding, Impact},
-        situation::{Situation, Writes},
-        words,
-    },
+    situation::{Situation, Writes},
+    words,
 };
 
-const DISK_FULL: &str = "disk-full";
 /// Problems that a full disk causes on its node, and whose advice would be wrong there.
-const CAUSED_BY_FULL_DISKS: [&str; 3] = ["no-leader-disks-stalled", "disk-stalled", "execution-stalled"];
+const CAUSED_BY_FULL_DISKS: [Problem; 3] = [
+    Problem::NoLeaderDisksStalled,
+    Problem::DiskStalled,
+    Problem::ExecutionStalled,
+];
 
 /// Moves the finding about full disks to the front, and removes the findings that it explains.
-pub(crate) fn put_full_disks_first(findings: &mut Vec<Finding>) {
-    findings.sort_by_key(|finding| finding.problem != DISK_FULL);
-    let Some(first) = findings.first().filter(|first| first.problem == DISK_FULL) else {
+pub(super) fn put_full_disks_first(findings: &mut Vec<Finding>) {
+    findings.sort_by_key(|finding| finding.problem != Problem::DiskFull);
+    let Some(first) = findings
+        .first()
+        .filter(|first| first.problem == Problem::DiskFull)
+    else {
         return;
     };
     let full = first.nodes.clone();
@@ -26,13 +31,9 @@ pub(crate) fn put_full_disks_first(findings: &mut Vec<Finding>) {
     });
 }
 
-pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
-    let affected = |has_problem: fn(&View) -> bool| -> Vec<u32> {
-        let views = situation.members.iter().filter(|view| has_problem(view));
-        views.map(|view| view.node).collect()
-    };
-    let full = affected(|view| view.disk_full);
-    let stalled = affected(|view| view.disk_stalled);
+pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+    let full = situation.nodes_with(|view| view.disk_full);
+    let stalled = situation.nodes_with(|view| view.disk_stalled);
     let mut findings = Vec::new();
     if !full.is_empty() {
         findings.push(disk_full(situation, full));
@@ -46,19 +47,23 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
             .iter()
             .filter_map(|view| log_growth(situation, view)),
     );
-    if situation.writes() == Writes::NoRoom
+    if is_refused(situation)
         && !findings
             .iter()
             .any(|finding| finding.impact == Impact::Unavailable)
     {
-        findings.push(no_room());
+        findings.push(no_space());
     }
     findings
 }
 
-/// The impact of a problem that is the cause if writes are in this state.
-fn impact(situation: &Situation<'_>, caused: Writes) -> Impact {
-    if situation.writes() == caused {
+/// Whether the leader refuses submissions for lack of space.
+fn is_refused(situation: &Situation<'_>) -> bool {
+    matches!(situation.writes(), Writes::NoSpace(_))
+}
+
+fn impact(stops_writes: bool) -> Impact {
+    if stops_writes {
         Impact::Unavailable
     } else {
         Impact::Degraded
@@ -66,9 +71,9 @@ fn impact(situation: &Situation<'_>, caused: Writes) -> Impact {
 }
 
 /// The consequence of a full disk or log, which the leader refuses with `reason`.
-fn without_room(situation: &Situation<'_>, reason: &str) -> String {
+fn without_space(situation: &Situation<'_>, reason: &str) -> String {
     match situation.writes() {
-        Writes::NoRoom => {
+        Writes::NoSpace(_) => {
             format!("Submissions are refused with {reason} until the leader and a majority have room")
         }
         Writes::Continue => "The other voters have room, so writes continue without it".to_owned(),
@@ -76,10 +81,10 @@ fn without_room(situation: &Situation<'_>, reason: &str) -> String {
     }
 }
 
-/// The members without room cannot be reached from here.
-fn no_room() -> Finding {
+/// The members without space cannot be reached from here.
+fn no_space() -> Finding {
     Finding {
-        problem: "no-room",
+        problem: Problem::NoRoom,
         impact: Impact::Unavailable,
         nodes: Vec::new(),
         cause: "The leader reports that the disks or logs of too many members are full".to_owned(),
@@ -88,16 +93,9 @@ fn no_room() -> Finding {
     }
 }
 
-/// Whether there is no leader, and a majority of the voters answers, but only together with voters whose disks are full.
-fn leaves_no_majority(situation: &Situation<'_>) -> bool {
-    let (working, majority) = (situation.working_voters(), situation.majority());
-    let full = situation.voters_here().filter(|view| view.disk_full).count();
-    situation.writes() == Writes::NoLeader && working >= majority && working - full < majority
-}
-
 fn disk_full(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
     let verb = words::either(nodes.len(), "The disk of {} is full", "The disks of {} are full");
-    let (impact, consequence) = if leaves_no_majority(situation) {
+    let (impact, consequence) = if situation.leader.is_none() && situation.majority_needs_disk_space() {
         (
             Impact::Unavailable,
             "No majority of the voters has free space, so writes are refused. Until a majority can store a vote and an entry, there is \
@@ -106,12 +104,12 @@ fn disk_full(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
         )
     } else {
         (
-            impact(situation, Writes::NoRoom),
-            without_room(situation, "DISK_FULL"),
+            impact(is_refused(situation)),
+            without_space(situation, "DISK_FULL"),
         )
     };
     Finding {
-        problem: DISK_FULL,
+        problem: Problem::DiskFull,
         impact,
         cause: verb.replace("{}", &words::nodes(&nodes)),
         nodes,
@@ -129,8 +127,8 @@ fn disk_stalled(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
         "The disks of {} complete",
     );
     Finding {
-        problem: "disk-stalled",
-        impact: impact(situation, Writes::Stalled),
+        problem: Problem::DiskStalled,
+        impact: impact(situation.writes() == Writes::Stalled),
         cause: format!("{} nothing", disks.replace("{}", &words::nodes(&nodes))),
         nodes,
         consequence: if situation.writes() == Writes::Stalled {
@@ -144,7 +142,7 @@ fn disk_stalled(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
 }
 
 /// A full log, or a log that grows because there are no snapshots.
-fn log_growth(situation: &Situation<'_>, view: &View) -> Option<Finding> {
+fn log_growth(situation: &Situation<'_>, view: &NodeStatus) -> Option<Finding> {
     let failure = view.snapshot_failure.as_ref();
     if !view.log_full && failure.is_none() {
         return None;
@@ -156,7 +154,7 @@ fn log_growth(situation: &Situation<'_>, view: &View) -> Option<Finding> {
     };
     let (problem, cause) = if view.log_full {
         (
-            "log-full",
+            Problem::LogFull,
             format!(
                 "Node {} takes no new entries: its log is full, as {why}",
                 view.node
@@ -164,14 +162,14 @@ fn log_growth(situation: &Situation<'_>, view: &View) -> Option<Finding> {
         )
     } else {
         (
-            "snapshots-fail",
+            Problem::SnapshotsFail,
             format!("Node {} cannot shorten its log, as {why}", view.node),
         )
     };
     let (impact, consequence) = if view.log_full {
         (
-            impact(situation, Writes::NoRoom),
-            without_room(situation, "BACKPRESSURE"),
+            impact(is_refused(situation)),
+            without_space(situation, "BACKPRESSURE"),
         )
     } else {
         (

@@ -1,22 +1,20 @@
 //! Members that cannot be reached from here, and are not down.
 
+use super::{Finding, Impact, Problem};
 use crate::{
-    cluster_status::{Hidden, NodeView},
-    diagnosis::{
-        finding::{Finding, Impact},
-        situation::Situation,
-        words,
-    },
+    observation::{Hidden, Observation},
+    situation::Situation,
+    words,
 };
 
 /// Endpoints that do not answer, although their members work.
-pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     let given = situation.nodes.iter().filter(|node| !node.is_found);
     let working = given.filter(|node| node.through.is_some() || node.hidden.is_some());
-    let finding = |node: &NodeView| {
-        let number = number(node)?;
+    let finding = |node: &Observation| {
+        let number = node.number()?;
         Some(Finding {
-            problem: "wrong-endpoint",
+            problem: Problem::WrongEndpoint,
             impact: Impact::Degraded,
             nodes: vec![number],
             cause: format!(
@@ -32,9 +30,9 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
 
 /// Says what was not checked, or only through another member. Each is a sentence without its period.
 pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
-    let note = |is_meant: &dyn Fn(&NodeView) -> bool, end: &str| {
+    let note = |is_meant: &dyn Fn(&Observation) -> bool, end: &str| {
         let meant = situation.nodes.iter().filter(|node| is_meant(node));
-        let numbers: Vec<u32> = meant.filter_map(number).collect();
+        let numbers: Vec<u32> = meant.filter_map(Observation::number).collect();
         let names = words::sentence(&words::nodes(&numbers));
         (!numbers.is_empty()).then(|| format!("{names} cannot be reached from here, and {end}"))
     };
@@ -49,11 +47,4 @@ pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
         .into_iter()
         .filter_map(|hidden| note(&|node| node.hidden == Some(hidden), hidden.describe()));
     relayed.into_iter().chain(hidden).collect()
-}
-
-fn number(node: &NodeView) -> Option<u32> {
-    node.status
-        .as_ref()
-        .map(|view| view.node)
-        .or(node.unreachable_node)
 }

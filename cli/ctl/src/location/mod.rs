@@ -1,13 +1,17 @@
-//! The place and state of an operation.
+//! Finds out how far an operation has come, and on which nodes.
 
-use raftlog_proto::v1::{ExecutionOutcome, GetLogStatusResponse, ParkedState};
+pub(crate) mod dead_letters;
+#[cfg(test)]
+mod tests;
+
+use raftlog_health::{Situation, member, words};
+use raftlog_proto::v1::{ExecutionOutcome, GetLogStatusResponse, NodeStatus, ParkedState};
 use serde::Serialize;
 
+use self::dead_letters::Letter;
 use crate::{
     attributes::Attributes,
-    cluster_status::View,
-    diagnosis::{dead_letters::Letter, situation::Situation, words},
-    executor_status::ExecutorView,
+    executor_status,
     parking::{Listing, Parked},
     text,
 };
@@ -63,7 +67,7 @@ impl State {
     }
 }
 
-/// The place of an operation.
+/// Where an operation is.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) index: u64,
@@ -102,18 +106,18 @@ impl Location {
     /// executed index.
     pub(crate) fn is_in_doubt(&self, situation: &Situation<'_>) -> bool {
         let members = || situation.members.iter();
-        let mut parking = members().filter_map(|view| view.executor.as_ref()?.parked.as_ref());
+        let mut parking = members().filter_map(|view| member::parking(view));
         let may_be_parked = parking.any(|parked| parked.operations > 0 && parked.first_index <= self.index);
         let is_open =
             self.state == State::OutcomeUnknown || !self.unknown_on.is_empty() || self.dead_letter.is_some();
-        may_be_parked || is_open && members().any(|view| view.may_skip())
+        may_be_parked || is_open && members().any(|view| may_skip(view))
     }
 
     /// Adds the word of the replicators that were asked.
     pub(crate) fn add_listing(&mut self, listing: &Listing, situation: &Situation<'_>) {
         let index = self.index;
         for &(_, node, outcome) in listing.outcomes.iter().filter(|(of, ..)| *of == index) {
-            self.add_outcome((node, outcome), listing.on_leader);
+            self.add_outcome(node, outcome, listing.on_leader);
             self.text = describe(self, situation, index);
         }
         let parked = listing.parked.iter().filter(|parked| parked.index == index);
@@ -121,7 +125,7 @@ impl Location {
     }
 
     /// Adds a final outcome that a replicator has on disk. If only the leader's replicator executes, it corrects the other members.
-    fn add_outcome(&mut self, (node, outcome): (u32, ExecutionOutcome), on_leader: bool) {
+    fn add_outcome(&mut self, node: u32, outcome: ExecutionOutcome, on_leader: bool) {
         let is_skipped = outcome == ExecutionOutcome::Skipped;
         match outcome {
             ExecutionOutcome::Executed | ExecutionOutcome::Skipped | ExecutionOutcome::Dropped => {}
@@ -166,7 +170,7 @@ impl Location {
             situation
                 .members
                 .iter()
-                .any(|view| view.node == node && view.leaves_execution())
+                .any(|view| view.node == node && member::leaves_execution(view))
         };
         let is_open = |node: &u32| !self.parked_on.contains(node) && !leaves(*node);
         self.executed_on.retain(is_open);
@@ -200,28 +204,22 @@ pub(crate) fn locate(
 ) -> Location {
     let logs: Vec<&GetLogStatusResponse> = logs.iter().filter(|log| is_of(log, situation)).collect();
     let members = &situation.members;
-    let numbers = |holds: &dyn Fn(&View) -> bool| -> Vec<u32> {
-        members
-            .iter()
-            .filter(|view| holds(view))
-            .map(|view| view.node)
-            .collect()
-    };
-    let with = |outcome| numbers(&|view| view.outcome(index) == Some(outcome));
+    let with = |outcome| situation.nodes_with(|view| outcome_of(view, index) == Some(outcome));
     let (executed_on, skipped_on) = (with(ExecutionOutcome::Executed), with(ExecutionOutcome::Skipped));
     let (parked_on, dropped_on) = (with(ExecutionOutcome::Parked), with(ExecutionOutcome::Dropped));
-    let is_passed = members.iter().any(|view| view.outcome(index).is_some());
-    let is_uncertain = executed_on.is_empty() && members.iter().any(|view| view.may_skip());
+    let is_passed = members.iter().any(|view| outcome_of(view, index).is_some());
+    let is_uncertain = executed_on.is_empty() && members.iter().any(|view| may_skip(view));
     // Where only the leader's replicator executes, the word of one replicator settles it.
-    let is_settled = |view: &View| {
-        view.executor.as_ref().is_some_and(|executor| executor.on_leader)
+    let is_settled = |view: &NodeStatus| {
+        member::executor(view).is_some_and(|executor| executor.on_leader)
             && [&executed_on, &skipped_on, &parked_on, &dropped_on]
                 .iter()
                 .any(|nodes| !nodes.is_empty())
     };
-    let unknown_on =
-        numbers(&|view| view.outcome(index) == Some(ExecutionOutcome::Unspecified) && !is_settled(view));
-    let waiting = members.iter().filter(|view| view.outcome(index).is_none());
+    let unknown_on = situation.nodes_with(|view| {
+        outcome_of(view, index) == Some(ExecutionOutcome::Unspecified) && !is_settled(view)
+    });
+    let waiting = members.iter().filter(|view| outcome_of(view, index).is_none());
     let not_executed: Vec<Waiting> = waiting.filter_map(|view| why_not_executed(index, view)).collect();
     let commits = members.iter().map(|view| view.commit_index);
     let commit = commits.chain(logs.iter().map(|log| log.commit_index)).max();
@@ -242,7 +240,7 @@ pub(crate) fn locate(
     let mut location = Location {
         index,
         state,
-        persisted_on: numbers(&|view| view.persisted_index >= index),
+        persisted_on: situation.nodes_with(|view| view.persisted_index >= index),
         executed_on,
         skipped_on,
         parked_on,
@@ -253,7 +251,7 @@ pub(crate) fn locate(
             State::Executed
                 if !members
                     .iter()
-                    .any(|view| view.may_skip() && unknown_on.contains(&view.node)) =>
+                    .any(|view| may_skip(view) && unknown_on.contains(&view.node)) =>
             {
                 Some(false)
             }
@@ -270,20 +268,42 @@ pub(crate) fn locate(
     location
 }
 
+/// What the replicator of a node has done with an operation; `None` until the executed index has reached it.
+fn outcome_of(view: &NodeStatus, index: u64) -> Option<ExecutionOutcome> {
+    member::executed_index(view).filter(|executed| *executed >= index)?;
+    let executor = member::executor(view);
+    Some(match executor.and_then(|executor| executor.outcomes.as_ref()) {
+        Some(outcomes) => outcomes.of(index),
+        None if may_skip(view) || executor.is_some_and(|executor| executor.on_leader) => {
+            ExecutionOutcome::Unspecified
+        }
+        None => ExecutionOutcome::Executed,
+    })
+}
+
+/// Whether it may have skipped or parked operations. Old versions do not tell, but only two executors can.
+fn may_skip(view: &NodeStatus) -> bool {
+    member::executor(view).is_some_and(|executor| match &executor.outcomes {
+        Some(outcomes) => outcomes.may_skip || outcomes.may_park,
+        None => ["http", "exec"].contains(&executor.kind.as_str()),
+    })
+}
+
 /// Whether a replicator belongs to the cluster of the members, as far as any of them answers.
 fn is_of(log: &GetLogStatusResponse, situation: &Situation<'_>) -> bool {
-    let cluster = text::id(log.cluster_id);
-    situation.clusters.first().is_none_or(|own| *own == cluster)
+    situation
+        .clusters
+        .first()
+        .is_none_or(|own| *own == log.cluster_id)
 }
 
 /// `None` if the replicator does not have to execute it.
-fn why_not_executed(index: u64, view: &View) -> Option<Waiting> {
-    let executor = view.executor.as_ref();
-    if view.leaves_execution() {
+fn why_not_executed(index: u64, view: &NodeStatus) -> Option<Waiting> {
+    if member::leaves_execution(view) {
         return None;
     }
-    let remark = executor.map(ExecutorView::remark).unwrap_or_default();
-    let reason = match view.executed_index {
+    let remark = executor_status::remark(view);
+    let reason = match member::executed_index(view) {
         None => "its replicator is not connected".to_owned(),
         Some(_) if !remark.is_empty() => remark.trim_start_matches("; ").to_owned(),
         Some(_) if view.commit_index < index => "it does not know the operation as committed".to_owned(),

@@ -1,18 +1,19 @@
 //! Why there is no cluster, or no leader.
 
+use raftlog_proto::v1::NodeStatus;
+
+use super::{Advice, Finding, Impact, Problem};
 use crate::{
-    cluster_status::{Silence, View},
-    diagnosis::{
-        finding::{Finding, Impact},
-        situation::{Situation, Writes, reasons_except},
-        words,
-    },
+    member::{self, reasons_except},
+    observation::Silence,
+    situation::{Situation, Writes},
+    words,
 };
 
-pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+pub(super) fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
     if !situation.has_members() {
         let finding = if situation.unformed.is_empty() {
-            no_answer(situation)
+            no_answer(situation, advice)
         } else {
             not_formed(situation)
         };
@@ -21,7 +22,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     let without_leader = match situation.writes() {
         Writes::NoLeader => Some(no_leader(situation)),
         Writes::NoMajority => Some(no_majority(situation)),
-        Writes::Continue | Writes::Unknown | Writes::NoRoom | Writes::Stalled => None,
+        Writes::Continue | Writes::Unknown | Writes::NoSpace(_) | Writes::Stalled => None,
     };
     different_clusters(situation)
         .into_iter()
@@ -29,7 +30,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         .collect()
 }
 
-fn no_answer(situation: &Situation<'_>) -> Finding {
+fn no_answer(situation: &Situation<'_>, advice: Advice) -> Finding {
     let mut errors: Vec<&str> = Vec::new();
     for node in situation.nodes {
         let error = node.error();
@@ -42,13 +43,13 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
         .iter()
         .map(|node| node.endpoint.as_str())
         .collect();
-    let mut silences = situation
+    if situation
         .nodes
         .iter()
-        .filter_map(|node| node.unreachable.as_ref());
-    if silences.any(|silence| silence.kind == Silence::Untrusted) {
+        .any(|node| node.silence() == Some(Silence::Untrusted))
+    {
         return Finding {
-            problem: "tls",
+            problem: Problem::Tls,
             impact: Impact::Unavailable,
             nodes: Vec::new(),
             cause: format!(
@@ -63,7 +64,7 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
         };
     }
     Finding {
-        problem: "no-answer",
+        problem: Problem::NoAnswer,
         impact: Impact::Unavailable,
         nodes: Vec::new(),
         cause: format!(
@@ -75,7 +76,7 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
             .to_owned(),
         next: format!(
             "check --endpoints and that the nodes are running{}",
-            crate::advice::demo(&endpoints)
+            (advice.without_answer)(&endpoints)
         ),
     }
 }
@@ -86,7 +87,7 @@ fn not_formed(situation: &Situation<'_>) -> Finding {
         .iter()
         .map(|view| format!("node {} {}", view.node, reasons_except(view, &[])));
     Finding {
-        problem: "not-formed",
+        problem: Problem::NotFormed,
         impact: Impact::Unavailable,
         nodes: numbers(&situation.unformed),
         cause: format!(
@@ -105,19 +106,20 @@ fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
     }
     let answering = situation.nodes.iter().filter_map(|node| node.status.as_ref());
     let own = situation.clusters.first()?;
-    let others: Vec<&View> = answering
-        .filter(|view| !view.cluster_id.is_empty() && view.cluster_id != *own)
+    let clusters: Vec<String> = situation.clusters.iter().map(|id| format!("{id:016x}")).collect();
+    let others: Vec<&NodeStatus> = answering
+        .filter(|view| view.cluster_id != 0 && view.cluster_id != *own)
         .collect();
     Some(Finding {
-        problem: "different-clusters",
+        problem: Problem::DifferentClusters,
         impact: Impact::Degraded,
         nodes: numbers(&others),
         cause: format!(
             "The addresses belong to different clusters: {}",
-            situation.clusters.join(", ")
+            clusters.join(", ")
         ),
         consequence: format!(
-            "Requests may reach any of these clusters; the rest of this report is about cluster {own}"
+            "Requests may reach any of these clusters; the rest of this report is about cluster {own:016x}"
         ),
         next:
             "give the addresses of a single cluster with --endpoints, or choose it with `raftctl context use NAME`"
@@ -128,15 +130,13 @@ fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
 /// The members of a cluster answer, and none of them leads.
 fn no_leader(situation: &Situation<'_>) -> Finding {
     let (working, majority) = (situation.working_voters(), situation.majority());
-    let stalled: Vec<&View> = voters(situation).filter(|view| view.disk_stalled).collect();
-    let isolated: Vec<&View> = voters(situation)
-        .filter(|view| situation.voters.saturating_sub(view.unreachable_members.len()) < majority)
-        .collect();
+    let is_isolated = |view: &NodeStatus| situation.voters.saturating_sub(view.unreachable.len()) < majority;
     if working < majority {
         no_majority(situation)
-    } else if working - stalled.len() < majority {
+    } else if !situation.has_majority_without(|view| view.disk_stalled) {
+        let stalled: Vec<&NodeStatus> = situation.voters_here().filter(|view| view.disk_stalled).collect();
         Finding {
-            problem: "no-leader-disks-stalled",
+            problem: Problem::NoLeaderDisksStalled,
             impact: Impact::Unavailable,
             nodes: numbers(&stalled),
             cause: format!(
@@ -148,11 +148,12 @@ fn no_leader(situation: &Situation<'_>) -> Finding {
                 "look for errors of these disks with `dmesg` on their hosts; the nodes continue by themselves"
                     .to_owned(),
         }
-    } else if working - isolated.len() < majority {
+    } else if !situation.has_majority_without(is_isolated) {
+        let isolated: Vec<&NodeStatus> = situation.voters_here().filter(|view| is_isolated(view)).collect();
         no_connection(situation, &isolated)
     } else if let Some(leader) = situation.silent_leader {
         Finding {
-            problem: "leader-silent",
+            problem: Problem::LeaderSilent,
             impact: Impact::Unavailable,
             nodes: vec![leader],
             cause: format!("No leader answers: node {leader}, which was elected in term {}, is silent", situation.term),
@@ -161,7 +162,7 @@ fn no_leader(situation: &Situation<'_>) -> Finding {
         }
     } else if situation.nodes.iter().any(|node| node.hidden.is_some()) {
         Finding {
-            problem: "no-leader-known",
+            problem: Problem::NoLeaderKnown,
             impact: Impact::Unavailable,
             nodes: numbers(&situation.members),
             cause: format!(
@@ -174,7 +175,7 @@ fn no_leader(situation: &Situation<'_>) -> Finding {
         }
     } else {
         Finding {
-            problem: "election",
+            problem: Problem::Election,
             impact: Impact::Unavailable,
             nodes: Vec::new(),
             cause: format!(
@@ -193,7 +194,7 @@ fn no_majority(situation: &Situation<'_>) -> Finding {
     let (working, majority) = (situation.working_voters(), situation.majority());
     let missing = majority - working;
     Finding {
-        problem: "no-majority",
+        problem: Problem::NoMajority,
         impact: Impact::Unavailable,
         nodes: Vec::new(),
         cause: format!(
@@ -214,19 +215,11 @@ fn no_majority(situation: &Situation<'_>) -> Finding {
     }
 }
 
-fn no_connection(situation: &Situation<'_>, isolated: &[&View]) -> Finding {
-    let failures = isolated.iter().flat_map(|view| {
-        let members = view.unreachable_members.iter();
-        members.map(|member| {
-            format!(
-                "node {} cannot reach node {} at {}: {}",
-                view.node, member.node, member.peer_address, member.message
-            )
-        })
-    });
+fn no_connection(situation: &Situation<'_>, isolated: &[&NodeStatus]) -> Finding {
+    let failures = isolated.iter().copied().flat_map(member::failed_connections);
     let failures: Vec<String> = failures.take(3).collect();
     Finding {
-        problem: "no-leader-disconnected",
+        problem: Problem::NoLeaderDisconnected,
         impact: Impact::Unavailable,
         nodes: numbers(isolated),
         cause: format!(
@@ -243,14 +236,6 @@ fn no_connection(situation: &Situation<'_>, isolated: &[&View]) -> Finding {
     }
 }
 
-fn voters<'a>(situation: &'a Situation<'_>) -> impl Iterator<Item = &'a View> {
-    situation
-        .members
-        .iter()
-        .copied()
-        .filter(|view| view.role != "learner")
-}
-
-fn numbers(views: &[&View]) -> Vec<u32> {
+fn numbers(views: &[&NodeStatus]) -> Vec<u32> {
     views.iter().map(|view| view.node).collect()
 }

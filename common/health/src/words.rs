@@ -1,4 +1,4 @@
-//! Names of nodes in sentences.
+//! Names of nodes, numbers and times in sentences.
 
 /// Lists items as `a`, `a and b` or `a, b and c`.
 pub(crate) fn list(items: &[String]) -> String {
@@ -10,7 +10,7 @@ pub(crate) fn list(items: &[String]) -> String {
 }
 
 /// Lists nodes as `node 1` or `nodes 1 and 2`.
-pub(crate) fn nodes(numbers: &[u32]) -> String {
+pub fn nodes(numbers: &[u32]) -> String {
     let noun = if numbers.len() == 1 { "node" } else { "nodes" };
     let mut numbers = numbers.to_vec();
     numbers.sort_unstable();
@@ -32,7 +32,7 @@ pub(crate) fn sentence(text: &str) -> String {
 }
 
 /// Makes the first letter a small letter, for a sentence that continues a line.
-pub(crate) fn continued(text: &str) -> String {
+pub fn continued(text: &str) -> String {
     let mut letters = text.chars();
     letters
         .next()
@@ -47,5 +47,10 @@ pub(crate) fn time(milliseconds: u64) -> String {
         .into_iter()
         .find(|(length, _)| seconds >= 2 * length)
         .unwrap_or((1, "second"));
-    crate::text::count(seconds / length, unit)
+    count(seconds / length, unit)
+}
+
+/// A number with its noun, such as `1 operation` or `2 operations`.
+pub(crate) fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

@@ -2,30 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_proto::v1::{ExecutionPace, ExecutorFailureKind, NotReadyKind};
+use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, NodeStatus};
 
+use super::{Finding, Impact, Problem};
 use crate::{
-    cluster_status::View,
-    diagnosis::{
-        finding::{Finding, Impact},
-        situation::Situation,
-        words,
-    },
-    executor_status::{ExecutorView, FailureView},
-    text,
+    member::{self, Lag, has_old_replicator, waiting},
+    situation::Situation,
+    words,
 };
 
 /// A replicator that is behind by more operations is too slow, whatever its node reports: this is the work of several seconds at full load.
 const LAG_MAX: u64 = 100_000;
 
-pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     let mut findings: Vec<Finding> = disconnected(situation).into_iter().collect();
     findings.extend(differing(situation));
     findings.extend(failing(situation));
     findings.extend(stalled(situation));
     findings.extend(slow(situation));
     for view in &situation.members {
-        let executor = view.executor.as_ref();
+        let executor = member::executor(view);
         findings.extend(executor.and_then(|executor| unusual(view, executor)));
     }
     findings
@@ -36,21 +32,21 @@ fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
         situation
             .members
             .iter()
-            .filter(|view| view.executed_index.is_none() && !super::features::has_old_replicator(view))
+            .filter(|view| member::executed_index(view).is_none() && !has_old_replicator(view))
     };
     let nodes: Vec<u32> = views().map(|view| view.node).collect();
     let first = views().next()?;
-    let place = if first.replicator_address.is_empty() {
+    let at = if member::replicator_address(first).is_empty() {
         String::new()
     } else {
-        let addresses = views().map(|view| view.replicator_address.clone());
+        let addresses = views().map(|view| member::replicator_address(view).to_owned());
         format!(" at {}", words::list(&addresses.collect::<Vec<_>>()))
     };
     Some(Finding {
-        problem: "replicator-disconnected",
+        problem: Problem::ReplicatorDisconnected,
         impact: Impact::Degraded,
         cause: format!(
-            "The {} of {}{place} {} not connected to {}",
+            "The {} of {}{at} {} not connected to {}",
             words::either(nodes.len(), "replicator", "replicators"),
             words::nodes(&nodes),
             words::either(nodes.len(), "is", "are"),
@@ -66,9 +62,11 @@ fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
 
 /// Executors that fail, together if they fail at the same operation.
 fn failing(situation: &Situation<'_>) -> Vec<Finding> {
-    let mut groups: BTreeMap<(u64, bool), (Vec<u32>, &FailureView)> = BTreeMap::new();
+    let mut groups: BTreeMap<(u64, bool), (Vec<u32>, &ExecutorFailure)> = BTreeMap::new();
     for view in &situation.members {
-        let Some(executor) = &view.executor else { continue };
+        let Some(executor) = member::executor(view) else {
+            continue;
+        };
         if let Some(failure) = executor.failure.as_ref().filter(|_| !is_away(executor)) {
             let group = groups.entry((failure.index, executor.stopped));
             group.or_insert((Vec::new(), failure)).0.push(view.node);
@@ -80,7 +78,7 @@ fn failing(situation: &Situation<'_>) -> Vec<Finding> {
         .collect()
 }
 
-fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &FailureView) -> Finding {
+fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &ExecutorFailure) -> Finding {
     let (at, consequence, look) = match index {
         0 => (
             String::new(),
@@ -101,16 +99,16 @@ fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &Fail
     };
     Finding {
         problem: if is_stopped {
-            "executor-stopped"
+            Problem::ExecutorStopped
         } else {
-            "executor-fails"
+            Problem::ExecutorFails
         },
         impact: Impact::Execution,
         cause: format!(
             "The {} of {} {verb}{at} after {}: {}",
             words::either(nodes.len(), "executor", "executors"),
             words::nodes(&nodes),
-            text::count(failure.attempts, "attempt"),
+            words::count(failure.attempts, "attempt"),
             failure.message
         ),
         consequence: format!("{consequence}; clients that wait for results keep waiting"),
@@ -128,17 +126,17 @@ fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &Fail
 }
 
 /// Whether a state machine cannot be reached. A state machine that ends at an operation fails instead.
-fn is_away(executor: &ExecutorView) -> bool {
-    let has_no_connection = |failure: &FailureView| failure.kind == ExecutorFailureKind::Unreachable;
+fn is_away(executor: &ExecutorStatus) -> bool {
+    let has_no_connection = |failure: &ExecutorFailure| failure.kind() == ExecutorFailureKind::Unreachable;
     executor.kind == "state-machine"
         && !executor.connected
         && executor.failure.as_ref().is_none_or(has_no_connection)
 }
 
 /// States of an executor that is not failing.
-fn unusual(view: &View, executor: &ExecutorView) -> Option<Finding> {
+fn unusual(view: &NodeStatus, executor: &ExecutorStatus) -> Option<Finding> {
     let node = view.node;
-    let finding = |(problem, impact), cause, consequence: &str, next: &str| Finding {
+    let finding = |problem, impact, cause, consequence: &str, next: &str| Finding {
         problem,
         impact,
         nodes: vec![node],
@@ -149,7 +147,8 @@ fn unusual(view: &View, executor: &ExecutorView) -> Option<Finding> {
     if let Some(restore) = &executor.restore {
         let progress = format!("{} of {} bytes", restore.received_bytes, restore.total_bytes);
         return Some(finding(
-            ("restoring", Impact::Notice),
+            Problem::Restoring,
+            Impact::Notice,
             format!(
                 "The executor of node {node} restores a snapshot up to operation {}: {progress}",
                 restore.index
@@ -170,7 +169,8 @@ fn unusual(view: &View, executor: &ExecutorView) -> Option<Finding> {
             Impact::Execution
         };
         return Some(finding(
-            ("executor-away", impact),
+            Problem::ExecutorAway,
+            impact,
             format!(
                 "The state machine of node {node} is not connected to its replicator{}",
                 error.unwrap_or_default()
@@ -181,10 +181,10 @@ fn unusual(view: &View, executor: &ExecutorView) -> Option<Finding> {
     }
     (executor.skipped_operations > 0).then(|| {
         finding(
-            ("skipped", Impact::Notice),
+            Problem::Skipped, Impact::Notice,
             format!(
                 "The replicator of node {node} has skipped {} since it started",
-                text::count(executor.skipped_operations, "operation")
+                words::count(executor.skipped_operations, "operation")
             ),
             "They are committed, and are not tried again there",
             "read dead-letters.jsonl in the replicator's data directory; `raftctl explain INDEX` says whether an operation is among them",
@@ -195,11 +195,8 @@ fn unusual(view: &View, executor: &ExecutorView) -> Option<Finding> {
 /// Replicators with different values of `--executor` or `--execute-on`.
 fn differing(situation: &Situation<'_>) -> Option<Finding> {
     let mut groups: BTreeMap<(&str, bool), Vec<u32>> = BTreeMap::new();
-    let members = situation
-        .members
-        .iter()
-        .filter(|view| !view.has_reason(NotReadyKind::Removed));
-    for (node, executor) in members.filter_map(|view| Some((view.node, view.executor.as_ref()?))) {
+    let members = situation.members.iter().filter(|view| !member::is_removed(view));
+    for (node, executor) in members.filter_map(|view| Some((view.node, member::executor(view)?))) {
         groups
             .entry((&executor.kind, executor.on_leader))
             .or_default()
@@ -210,14 +207,14 @@ fn differing(situation: &Situation<'_>) -> Option<Finding> {
     }
     let has = |on_leader| groups.keys().any(|(_, found)| *found == on_leader);
     let settings = groups.iter().map(|((kind, on_leader), nodes)| {
-        let place = if *on_leader { "leader" } else { "every-node" };
+        let execute_on = if *on_leader { "leader" } else { "every-node" };
         format!(
-            "--executor {kind} --execute-on {place} on {}",
+            "--executor {kind} --execute-on {execute_on} on {}",
             words::nodes(nodes)
         )
     });
     Some(Finding {
-        problem: "executors-differ",
+        problem: Problem::ExecutorsDiffer,
         impact: Impact::Execution,
         nodes: groups.values().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect(),
         cause: format!("The replicators differ in their executor settings: {}", settings.collect::<Vec<_>>().join("; ")),
@@ -231,26 +228,13 @@ fn differing(situation: &Situation<'_>) -> Option<Finding> {
     })
 }
 
-/// The members whose replicators should execute, and report no reason why they do not.
-fn executing<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a View> {
-    let has_reason = |executor: &ExecutorView| {
+/// The members whose executors report no reason why they do not execute.
+fn executing<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a NodeStatus> {
+    let has_reason = |executor: &ExecutorStatus| {
         executor.failure.is_some() || executor.restore.is_some() || is_away(executor)
     };
     let members = situation.members.iter().copied();
-    members.filter(move |view| {
-        view.executed_index.is_some()
-            && !view.leaves_execution()
-            && !view.executor.as_ref().is_some_and(has_reason)
-    })
-}
-
-fn pace(view: &View) -> ExecutionPace {
-    view.backlog.unwrap_or_default().pace()
-}
-
-fn waiting(view: &View) -> u64 {
-    view.executed_index
-        .map_or(0, |executed| view.commit_index.saturating_sub(executed))
+    members.filter(move |view| !member::executor(view).is_some_and(has_reason))
 }
 
 /// The subject of a sentence about the executors of these nodes.
@@ -267,21 +251,17 @@ const CALL_MILLISECONDS_MAX: u64 = 30_000;
 
 /// Executors that neither complete an operation nor fail.
 fn stalled(situation: &Situation<'_>) -> Option<Finding> {
-    let views = || executing(situation).filter(|view| pace(view) == ExecutionPace::Stalled);
+    let views = || executing(situation).filter(|view| member::lag(view, LAG_MAX) == Some(Lag::Stalled));
     let nodes: Vec<u32> = views().map(|view| view.node).collect();
     let last = views().max_by_key(|view| waiting(view))?;
-    let index = last.executed_index?.saturating_add(1);
-    let may_be_working = |view: &View| {
-        let calls = view
-            .executor
-            .as_ref()
-            .is_some_and(|executor| ["http", "exec"].contains(&executor.kind.as_str()));
-        calls
-            && waiting(view) == 1
-            && view.backlog.unwrap_or_default().stalled_milliseconds < CALL_MILLISECONDS_MAX
+    let index = member::executed_index(last)?.saturating_add(1);
+    let may_be_working = |view: &NodeStatus| {
+        let calls =
+            member::executor(view).is_some_and(|executor| ["http", "exec"].contains(&executor.kind.as_str()));
+        calls && waiting(view) == 1 && member::backlog(view).stalled_milliseconds < CALL_MILLISECONDS_MAX
     };
     Some(Finding {
-        problem: "execution-stalled",
+        problem: Problem::ExecutionStalled,
         impact: if views().all(may_be_working) {
             Impact::Notice
         } else {
@@ -291,8 +271,8 @@ fn stalled(situation: &Situation<'_>) -> Option<Finding> {
             "{} {} completed nothing for {}: execution stands at operation {index}, with {} to go",
             executors(&nodes),
             words::either(nodes.len(), "has", "have"),
-            words::time(last.backlog?.stalled_milliseconds),
-            text::count(waiting(last), "operation"),
+            words::time(member::backlog(last).stalled_milliseconds),
+            words::count(waiting(last), "operation"),
         ),
         nodes,
         consequence: "Clients that wait for results keep waiting, and the log grows until it is full"
@@ -306,27 +286,22 @@ fn stalled(situation: &Situation<'_>) -> Option<Finding> {
 
 /// Executors that work without failures, but too slowly.
 fn slow(situation: &Situation<'_>) -> Option<Finding> {
-    let is_slow = |view: &&View| match pace(view) {
-        ExecutionPace::Behind => true,
-        ExecutionPace::Stalled => false,
-        ExecutionPace::KeepsUp | ExecutionPace::Unspecified => waiting(view) > LAG_MAX,
-    };
-    let views = || executing(situation).filter(is_slow);
+    let views = || executing(situation).filter(|view| member::lag(view, LAG_MAX) == Some(Lag::Slow));
     let nodes: Vec<u32> = views().map(|view| view.node).collect();
     let last = views().max_by_key(|view| waiting(view))?;
-    let backlog = last.backlog.unwrap_or_default();
+    let backlog = member::backlog(last);
     let time = |before: &str, milliseconds| match milliseconds {
         0..1_000 => String::new(),
         _ => format!("{before} {}", words::time(milliseconds)),
     };
     Some(Finding {
-        problem: "execution-lags",
+        problem: Problem::ExecutionLags,
         impact: Impact::Execution,
         cause: format!(
             "{} {} slower than the writes: {} {}{}{}",
             executors(&nodes),
             words::either(nodes.len(), "is", "are"),
-            text::count(waiting(last), "operation"),
+            words::count(waiting(last), "operation"),
             if waiting(last) == 1 { "waits" } else { "wait" },
             time(", the oldest for", backlog.waited_milliseconds),
             time(", which is work for about", backlog.remaining_milliseconds),

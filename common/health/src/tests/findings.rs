@@ -1,133 +1,25 @@
 use raftlog_proto::v1::{
-    ExecutionBacklog, ExecutionOutcome, ExecutionOutcomes, ExecutionPace, ExecutorFailureKind,
-    GetLogStatusResponse, Member, NotReadyKind, NotReadyReason, OutcomeRun,
+    ExecutionBacklog, ExecutionPace, ExecutorFailure, ExecutorFailureKind, NodeStatus, NotReadyKind,
+    RestoreProgress, SnapshotFailure,
 };
 
-use super::{dead_letters::Letter, finding::Impact, *};
-use crate::{
-    cluster_status::{
-        NoStatus, NodeView, Silence, SnapshotFailureView, UnreachableMember, View,
-        tests::{healthy, unreachable},
-    },
-    executor_status::{ExecutorView, FailureView, RestoreView},
-};
-
-pub(crate) fn changed(node: u32, change: impl FnOnce(&mut View)) -> NodeView {
-    let mut view = healthy(node);
-    change(view.status.as_mut().unwrap());
-    view
-}
-
-/// A healthy cluster of five nodes, except for these.
-pub(crate) fn with(changed: impl IntoIterator<Item = NodeView>) -> Vec<NodeView> {
-    let mut nodes: Vec<NodeView> = (1..=5).map(healthy).collect();
-    for view in changed {
-        let place = nodes.iter().position(|node| node.endpoint == view.endpoint);
-        nodes[place.unwrap()] = view;
-    }
-    nodes
-}
-
-fn failed(node: u32, kind: Silence, error: &str) -> NodeView {
-    NodeView {
-        unreachable: Some(NoStatus::new(kind, error)),
-        ..unreachable(node)
-    }
-}
-
-fn set_reason(view: &mut View, kind: NotReadyKind, message: &str) {
-    view.ready = false;
-    view.not_ready_reasons = vec![NotReadyReason {
-        kind: kind.into(),
-        message: message.to_owned(),
-    }];
-}
-
-pub(crate) fn not_ready(node: u32, kind: NotReadyKind, message: &str) -> NodeView {
-    changed(node, |view| set_reason(view, kind, message))
-}
-
-pub(crate) fn leaderless(node: u32) -> NodeView {
-    changed(node, |view| {
-        (view.leader, view.role) = (None, "pre-candidate");
-        set_reason(view, NotReadyKind::NoLeader, "in any words");
-    })
-}
-
-fn leaderless_with(node: u32, change: impl FnOnce(&mut View)) -> NodeView {
-    let mut view = leaderless(node);
-    change(view.status.as_mut().unwrap());
-    view
-}
-
-fn unformed(node: u32, reason: &str) -> NodeView {
-    changed(node, |view| {
-        (view.cluster_id, view.role, view.leader) = (String::new(), "unformed", None);
-        set_reason(view, NotReadyKind::Unformed, reason);
-    })
-}
-
-pub(crate) fn executor(node: u32, change: impl FnOnce(&mut ExecutorView)) -> NodeView {
-    let mut executor = ExecutorView {
-        kind: "http".to_owned(),
-        connected: true,
-        stopped: false,
-        skipped_operations: 0,
-        on_leader: false,
-        failure: None,
-        restore: None,
-        parked: None,
-        outcomes: Some(ExecutionOutcomes::default()),
-    };
-    change(&mut executor);
-    changed(node, |view| view.executor = Some(executor))
-}
-
-pub(crate) fn failure(index: u64) -> FailureView {
-    FailureView {
-        index,
-        message: "status 503".to_owned(),
-        attempts: 4,
-        kind: ExecutorFailureKind::Failed,
-    }
-}
-
-pub(crate) fn out_of_reach(node: u32) -> UnreachableMember {
-    UnreachableMember {
-        node,
-        member_id: format!("{node:016x}"),
-        peer_address: format!("old{node}:5001"),
-        message: "timed out".to_owned(),
-    }
-}
-
-/// A member that another member lists, and that does not answer here.
-pub(crate) fn found(node: u32, kind: Silence, error: &str) -> NodeView {
-    let member = Member {
-        member_id: node.into(),
-        node,
-        voter: true,
-        ..Member::default()
-    };
-    NodeView {
-        unreachable_node: Some(node),
-        unreachable_member: Some(member),
-        is_found: true,
-        ..failed(node, kind, error)
-    }
-}
+use super::fixture::*;
+use crate::{Finding, Impact, Observation, Silence, Situation, findings, member};
 
 type Case = (
     &'static str,
-    Vec<NodeView>,
+    Vec<Observation>,
     &'static [&'static str],
     &'static [&'static str],
 );
 
 fn check(cases: Vec<Case>) {
     for (case, nodes, problems, words) in cases {
-        let findings = findings(&Situation::new(&nodes));
-        let found: Vec<&str> = findings.iter().map(|finding| finding.problem).collect();
+        let findings = findings(&Situation::new(&nodes), ADVICE);
+        let found: Vec<String> = findings
+            .iter()
+            .map(|finding| finding.problem.to_string())
+            .collect();
         assert_eq!(found, problems, "{case}: {findings:#?}");
         let text: Vec<String> = findings.iter().map(Finding::render).collect();
         let text = text.join("\n");
@@ -157,7 +49,7 @@ fn reasons_for_no_leader_are_found() {
     let stalled = |node| leaderless_with(node, |view| view.disk_stalled = node > 2);
     let isolated = |node| {
         leaderless_with(node, |view| {
-            view.unreachable_members = (1..=5).filter(|other| *other != node).map(out_of_reach).collect();
+            view.unreachable = (1..=5).filter(|other| *other != node).map(out_of_reach).collect();
         })
     };
     let lost_majority = not_ready(1, NotReadyKind::NoLeader, "has no majority");
@@ -293,7 +185,7 @@ fn reasons_for_members_that_are_not_ready_are_found() {
         (
             "a member that only the leader reaches",
             vec![
-                changed(1, |view| view.last_contacts = [(5, 20)].into()),
+                changed(1, |view| view.progress = vec![contact(5, 20)]),
                 healthy(2),
                 healthy(3),
                 healthy(4),
@@ -304,7 +196,7 @@ fn reasons_for_members_that_are_not_ready_are_found() {
         ),
         (
             "two clusters",
-            with([changed(5, |view| view.cluster_id = "0d".to_owned())]),
+            with([changed(5, |view| view.cluster_id = 0x0d)]),
             &["different-clusters"],
             &["0d"],
         ),
@@ -337,7 +229,7 @@ fn reasons_for_members_that_are_not_ready_are_found() {
         (
             "a node behind a broken link",
             with([
-                changed(1, |view| view.unreachable_members = vec![out_of_reach(5)]),
+                changed(1, |view| view.unreachable = vec![out_of_reach(5)]),
                 leaderless(5),
             ]),
             &["without-leader", "disconnected"],
@@ -351,10 +243,10 @@ fn reasons_for_members_that_are_not_ready_are_found() {
 
 #[test]
 fn full_disks_come_first_and_are_not_called_stalled() {
-    let exhausted = |view: &mut View| (view.disk_full, view.disk_stalled) = (true, true);
-    let not_executing = |view: &mut View| {
+    let exhausted = |view: &mut NodeStatus| (view.disk_full, view.disk_stalled) = (true, true);
+    let not_executing = |view: &mut NodeStatus| {
         exhausted(view);
-        view.backlog = Some(ExecutionBacklog {
+        replicator(view).backlog = Some(ExecutionBacklog {
             pace: ExecutionPace::Stalled.into(),
             ..ExecutionBacklog::default()
         });
@@ -403,7 +295,7 @@ fn full_disks_come_first_and_are_not_called_stalled() {
 fn reasons_for_waiting_writes_are_found() {
     let full = |node| changed(node, |view| view.disk_full = true);
     let log_full = |node, message: &str| {
-        let snapshot_failure = SnapshotFailureView {
+        let snapshot_failure = SnapshotFailure {
             message: message.to_owned(),
             attempts: 2,
         };
@@ -450,7 +342,7 @@ fn reasons_for_waiting_writes_are_found() {
             "a log that grows",
             with([changed(5, |view| {
                 let message = "not implemented".to_owned();
-                view.snapshot_failure = Some(SnapshotFailureView { message, attempts: 2 });
+                view.snapshot_failure = Some(SnapshotFailure { message, attempts: 2 });
             })]),
             &["snapshots-fail"],
             &["not implemented"],
@@ -460,13 +352,13 @@ fn reasons_for_waiting_writes_are_found() {
 
 #[test]
 fn reasons_for_missing_execution_are_found() {
-    let restore = RestoreView {
+    let restore = RestoreProgress {
         index: 7,
         received_bytes: 1,
         total_bytes: 4,
     };
     let mut disconnected = not_ready(5, NotReadyKind::ReplicatorDisconnected, "in any words");
-    disconnected.status.as_mut().unwrap().executed_index = None;
+    replicator(disconnected.status.as_mut().unwrap()).connected = false;
     check(vec![
         (
             "a replicator down",
@@ -528,8 +420,8 @@ fn reasons_for_missing_execution_are_found() {
             "a state machine that cannot be reached",
             with([executor(5, |view| {
                 (view.kind, view.connected) = ("state-machine".to_owned(), false);
-                view.failure = Some(FailureView {
-                    kind: ExecutorFailureKind::Unreachable,
+                view.failure = Some(ExecutorFailure {
+                    kind: ExecutorFailureKind::Unreachable.into(),
                     ..failure(0)
                 });
             })]),
@@ -546,99 +438,6 @@ fn reasons_for_missing_execution_are_found() {
 }
 
 #[test]
-fn operation_is_found() {
-    let kept_from = |first_index| GetLogStatusResponse {
-        cluster_id: 0xc1,
-        first_index,
-        commit_index: 10,
-        ..GetLogStatusResponse::default()
-    };
-    let appended = |node| changed(node, |view| (view.last_index, view.persisted_index) = (11, 11));
-    let stuck = || {
-        with([executor(5, |view| view.failure = Some(failure(9)))])
-            .into_iter()
-            .map(|mut node| {
-                let view = node.status.as_mut().unwrap();
-                view.executed_index = Some(if view.node == 5 { 8 } else { 10 });
-                node
-            })
-            .collect::<Vec<_>>()
-    };
-    let letter = Letter {
-        index: 3,
-        attempts: 2,
-        error: "no such account".to_owned(),
-    };
-    for (index, nodes, first_index, letter, state, words) in [
-        (
-            3,
-            with([]),
-            1,
-            None,
-            State::Executed,
-            &["executed on nodes 1, 2, 3, 4 and 5"][..],
-        ),
-        (3, with([]), 4, None, State::Executed, &["--retain"]),
-        (
-            3,
-            with([]),
-            1,
-            Some(letter),
-            State::Skipped,
-            &["dead letters: no such account", "2 attempts"],
-        ),
-        (
-            10,
-            with([]),
-            1,
-            None,
-            State::Committed,
-            &["no replicator has executed it", "has not finished it"],
-        ),
-        (
-            9,
-            stuck(),
-            1,
-            None,
-            State::PartlyExecuted,
-            &["Node 5 waits: executor fails at index 9", "status 503"],
-        ),
-        (
-            11,
-            with([appended(1), appended(2)]),
-            1,
-            None,
-            State::Appended,
-            &["2 of 5 voters hold it", "needs 3"],
-        ),
-        (
-            12,
-            with([]),
-            1,
-            None,
-            State::NotAppended,
-            &["last operation of the cluster has index 10"],
-        ),
-        (3, vec![], 0, None, State::Unknown, &["Nothing is known"]),
-    ] {
-        let logs = if nodes.is_empty() {
-            vec![]
-        } else {
-            vec![kept_from(first_index)]
-        };
-        let location = operation::locate(index, &Situation::new(&nodes), &logs, letter);
-        assert_eq!(location.state, state, "{location:?}");
-        assert_eq!(
-            serde_json::to_value(location.state).unwrap(),
-            location.state.name()
-        );
-        for word in words {
-            assert!(location.text.contains(word), "{}", location.text);
-        }
-    }
-}
-
-#[test]
 fn healthy_cluster_is_summarized() {
     let nodes = with([]);
     assert_eq!(
@@ -652,7 +451,7 @@ fn slow_stalled_and_differing_executors_are_found() {
     let paced = |node, pace: ExecutionPace| {
         changed(node, |view| {
             view.commit_index = 509;
-            view.backlog = Some(ExecutionBacklog {
+            replicator(view).backlog = Some(ExecutionBacklog {
                 pace: pace.into(),
                 waited_milliseconds: 200_000,
                 stalled_milliseconds: 12_000,
@@ -705,25 +504,19 @@ fn slow_stalled_and_differing_executors_are_found() {
 
 #[test]
 fn data_is_lost_only_if_the_member_is_gone() {
-    let member = Member {
-        member_id: 5,
-        node: 5,
-        peer_address: "127.0.0.1:5005".to_owned(),
-        client_address: "127.0.0.1:5005".to_owned(),
-        voter: false,
-    };
     let leader = changed(1, |view| {
-        (view.members, view.last_contacts) = (vec![member], [(5, 20)].into());
+        view.configuration.as_mut().unwrap().members[4].voter = false;
+        view.progress = vec![contact(5, 20)];
     });
     let mut empty = unformed(5, "waits");
-    empty.status.as_mut().unwrap().member_id = "0e".to_owned();
-    let second = NodeView {
+    empty.status.as_mut().unwrap().member_id = 0x0e;
+    let second = Observation {
         endpoint: "127.0.0.1:5006".to_owned(),
         ..empty.clone()
     };
     check(vec![
         (
-            "an empty node in its place",
+            "an empty node at its address",
             with([leader.clone(), empty]),
             &["data-lost"],
             &[],
@@ -738,109 +531,10 @@ fn data_is_lost_only_if_the_member_is_gone() {
 }
 
 #[test]
-fn operation_is_executed_only_where_a_replicator_says_so() {
-    // A letter for each node: executed, skipped, elsewhere, unknown, or an old version.
-    for (letters, on_leader, may_skip, state, skipped, words) in [
-        (
-            "x----",
-            true,
-            true,
-            State::Executed,
-            Some(false),
-            "executed on node 1.",
-        ),
-        (
-            "?x---",
-            true,
-            true,
-            State::Executed,
-            Some(false),
-            "executed on node 2.",
-        ),
-        (
-            "-s---",
-            true,
-            true,
-            State::Skipped,
-            Some(true),
-            "skipped on node 2",
-        ),
-        (
-            "?----",
-            true,
-            true,
-            State::OutcomeUnknown,
-            None,
-            "unknown whether",
-        ),
-        (
-            "?----",
-            true,
-            false,
-            State::Executed,
-            Some(false),
-            "unknown by which",
-        ),
-        (
-            "xxxxs",
-            false,
-            true,
-            State::Skipped,
-            Some(true),
-            "only on nodes 1, 2, 3 and 4",
-        ),
-        (
-            "xxxx?",
-            false,
-            true,
-            State::Executed,
-            None,
-            "on node 5 is unknown",
-        ),
-        (
-            "ooooo",
-            false,
-            false,
-            State::OutcomeUnknown,
-            None,
-            "unknown whether",
-        ),
-    ] {
-        let nodes = with((1..).zip(letters.chars()).map(|(node, letter)| {
-            let outcome = match letter {
-                'x' => ExecutionOutcome::Executed,
-                's' => ExecutionOutcome::Skipped,
-                '-' => ExecutionOutcome::Elsewhere,
-                _ => ExecutionOutcome::Unspecified,
-            };
-            let runs = vec![OutcomeRun {
-                first_index: 1,
-                outcome: outcome.into(),
-            }];
-            let outcomes = (letter != 'o').then_some(ExecutionOutcomes {
-                runs,
-                may_skip,
-                may_park: false,
-            });
-            executor(node, |view| {
-                (view.on_leader, view.outcomes) = (on_leader, outcomes);
-            })
-        }));
-        let location = locate(3, &Situation::new(&nodes), &[], None);
-        assert_eq!(
-            (location.state, location.skipped),
-            (state, skipped),
-            "{location:?}"
-        );
-        assert!(location.text.contains(words), "{location:?}");
-    }
-}
-
-#[test]
 fn a_single_long_call_does_not_fail_a_health_check() {
-    let impact = |node: NodeView| {
+    let impact = |node: Observation| {
         let nodes = with([node]);
-        let found = findings(&Situation::new(&nodes));
+        let found = findings(&Situation::new(&nodes), ADVICE);
         found.iter().map(|finding| finding.impact).collect::<Vec<_>>()
     };
     for (waiting, seconds, expected) in [
@@ -850,8 +544,8 @@ fn a_single_long_call_does_not_fail_a_health_check() {
     ] {
         let mut node = executor(5, |view| view.kind = "http".to_owned());
         let view = node.status.as_mut().unwrap();
-        view.commit_index = view.executed_index.unwrap() + waiting;
-        view.backlog = Some(ExecutionBacklog {
+        view.commit_index = member::executed_index(view).unwrap() + waiting;
+        replicator(view).backlog = Some(ExecutionBacklog {
             pace: ExecutionPace::Stalled.into(),
             stalled_milliseconds: seconds * 1_000,
             ..ExecutionBacklog::default()

@@ -2,32 +2,27 @@
 
 use std::collections::BTreeMap;
 
+use super::{Finding, Impact, Problem};
 use crate::{
-    cluster_status::View,
-    diagnosis::{
-        finding::{Finding, Impact},
-        log_time,
-        situation::Situation,
-        words,
-    },
-    feature_status::Follower,
+    member::{self, has_old_replicator},
+    situation::Situation,
+    words,
 };
 
 /// Clocks that are further from the median are reported, as by the alert `RaftClocksDiffer`.
 const CLOCK_OFFSET_MAX_MICROS: u64 = 1_000_000;
 
-pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     let findings = [
         old_replicators(situation),
         retention(situation),
         clocks(situation),
-        log_time::finding(situation),
     ];
     findings.into_iter().flatten().collect()
 }
 
 /// What is worth knowing although nothing is wrong. Each is a sentence without its period.
-pub(crate) fn notes(situation: &Situation<'_>) -> Vec<String> {
+pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
     level_note(situation)
         .into_iter()
         .chain(history_note(situation))
@@ -38,44 +33,19 @@ fn level_note(situation: &Situation<'_>) -> Option<String> {
     let level = situation.feature_level()?;
     Some(format!(
         "The feature level stays at {level} for now: {}",
-        holdback(situation)?
+        situation.holdback(level)?
     ))
-}
-
-/// Why the feature level is below what a member supports; `None` if it is not.
-pub(crate) fn holdback(situation: &Situation<'_>) -> Option<String> {
-    let level = situation.feature_level()?;
-    if situation
-        .members
-        .iter()
-        .all(|view| view.feature_level_max <= level)
-    {
-        return None;
-    }
-    let Some(leader) = situation.leading() else {
-        return Some("only the leader knows what it waits for, and no leader answers here".to_owned());
-    };
-    if leader.feature_level_max <= level {
-        return Some(format!(
-            "node {}, the leader, supports no higher level",
-            leader.node
-        ));
-    }
-    let wait = leader.features.feature_level_wait.as_ref()?;
-    Some(wait.message.clone())
 }
 
 /// Nothing is said about a cluster that has all operations only because it has not dropped any yet.
 fn history_note(situation: &Situation<'_>) -> Option<String> {
     let mut starts: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
     for view in &situation.members {
-        if let Some(first) = view.features.history_from {
+        if let Some(first) = member::history_from(view) {
             starts.entry(first).or_default().push(view.node);
         }
     }
-    let retains_all =
-        |view: &&View| view.features.retain_all && view.features.replicator_retain_all != Some(false);
-    let is_kept = situation.members.iter().all(retains_all);
+    let is_kept = situation.members.iter().copied().all(member::retains_all);
     if *starts.keys().next_back()? == 1 && !is_kept {
         return None;
     }
@@ -98,17 +68,12 @@ fn history_note(situation: &Situation<'_>) -> Option<String> {
     ))
 }
 
-pub(super) fn has_old_replicator(view: &View) -> bool {
-    let level = view.features.replicator_feature_level;
-    level.is_some_and(|level| level < view.feature_level)
-}
-
 fn old_replicators(situation: &Situation<'_>) -> Option<Finding> {
     let affected = || situation.members.iter().filter(|view| has_old_replicator(view));
     let level = affected().next()?.feature_level;
     let nodes: Vec<u32> = affected().map(|view| view.node).collect();
     Some(Finding {
-        problem: "old-replicator",
+        problem: Problem::OldReplicator,
         impact: Impact::Degraded,
         cause: format!(
             "The {} of {} {} not support feature level {level}, which the cluster uses",
@@ -122,28 +87,19 @@ fn old_replicators(situation: &Situation<'_>) -> Option<Finding> {
     })
 }
 
-fn followers<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a Follower> {
-    situation
-        .leading()
-        .into_iter()
-        .flat_map(|leader| &leader.features.followers)
-}
-
 fn retention(situation: &Situation<'_>) -> Option<Finding> {
     // The leader knows the setting of nodes that cannot be reached from here.
-    let mut nodes: BTreeMap<u32, bool> = followers(situation)
+    let mut nodes: BTreeMap<u32, bool> = situation
+        .leading()
+        .into_iter()
+        .flat_map(member::followers)
         .map(|follower| (follower.node, follower.retain_all))
         .collect();
-    nodes.extend(
-        situation
-            .members
-            .iter()
-            .map(|view| (view.node, view.features.retain_all)),
-    );
+    nodes.extend(situation.members.iter().map(|view| (view.node, view.retain_all)));
     let replicators = situation
         .members
         .iter()
-        .filter_map(|view| Some((view.node, view.features.replicator_retain_all?)));
+        .filter_map(|view| Some((view.node, member::replicator_retains_all(view)?)));
     let replicators: BTreeMap<u32, bool> = replicators.collect();
     let name = |setting: bool| {
         let with = |all: &BTreeMap<u32, bool>| -> Vec<u32> {
@@ -168,7 +124,7 @@ fn retention(situation: &Situation<'_>) -> Option<Finding> {
     );
     let lacks_it = |node: &u32| nodes.get(node) == Some(&false) || replicators.get(node) == Some(&false);
     Some(Finding {
-        problem: "retention-differs",
+        problem: Problem::RetentionDiffers,
         impact: Impact::Notice,
         nodes: nodes.keys().copied().filter(lacks_it).collect(),
         cause,
@@ -180,8 +136,11 @@ fn retention(situation: &Situation<'_>) -> Option<Finding> {
 }
 
 fn clocks(situation: &Situation<'_>) -> Option<Finding> {
-    let offsets =
-        followers(situation).filter_map(|follower| Some((follower.clock_offset_micros?, follower.node)));
+    let offsets = situation
+        .leading()
+        .into_iter()
+        .flat_map(member::followers)
+        .filter_map(|follower| Some((follower.clock_offset_micros?, follower.node)));
     let mut offsets: Vec<(i64, u32)> = offsets.chain([(0, situation.leading()?.node)]).collect();
     offsets.sort_unstable();
     let &(median, _) = offsets.get((offsets.len() - 1) / 2)?;
@@ -195,7 +154,7 @@ fn clocks(situation: &Situation<'_>) -> Option<Finding> {
     });
     let described: Vec<String> = described.collect();
     (!offsets.is_empty()).then(|| Finding {
-        problem: "clocks-differ",
+        problem: Problem::ClocksDiffer,
         impact: Impact::Notice,
         nodes: offsets.iter().map(|(_, node)| *node).collect(),
         cause: format!("The clocks of the members differ: {}", words::list(&described)),
@@ -206,23 +165,25 @@ fn clocks(situation: &Situation<'_>) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_proto::v1::{MemberProgress, NodeStatus};
+
     use super::*;
-    use crate::{cluster_status::NodeView, diagnosis::tests::changed};
+    use crate::observation::Observation;
+    use crate::tests::fixture::{ADVICE, changed, replicator};
 
     /// Five members at feature level 3 that keep everything, of which node 1 leads.
-    fn cluster(change: impl Fn(&mut View)) -> Vec<NodeView> {
-        let member = |view: &mut View| {
-            (view.feature_level, view.feature_level_max) = (3, 3);
-            view.features.replicator_feature_level = Some(3);
-            view.features.history_from = Some(1);
-            (view.features.retain_all, view.features.replicator_retain_all) = (true, Some(true));
+    fn cluster(change: impl Fn(&mut NodeStatus)) -> Vec<Observation> {
+        let member = |view: &mut NodeStatus| {
+            (view.feature_level, view.feature_level_max, view.retain_all) = (3, 3, true);
+            let own = replicator(view);
+            (own.feature_level_max, own.first_index, own.retain_all) = (3, 1, true);
             change(view);
         };
         (1..=5).map(|node| changed(node, member)).collect()
     }
 
-    fn found(nodes: &[NodeView]) -> Vec<(&'static str, Vec<u32>)> {
-        let findings = crate::diagnosis::findings(&Situation::new(nodes));
+    fn found(nodes: &[Observation]) -> Vec<(Problem, Vec<u32>)> {
+        let findings = crate::findings(&Situation::new(nodes), ADVICE);
         findings
             .into_iter()
             .map(|finding| (finding.problem, finding.nodes))
@@ -233,10 +194,11 @@ mod tests {
     fn members_that_differ_in_retention_are_named() {
         assert_eq!(found(&cluster(|_| {})), []);
         let nodes = cluster(|view| {
-            view.features.retain_all = view.node != 2;
-            view.features.replicator_retain_all = (view.node != 5).then_some(view.node != 4);
+            view.retain_all = view.node != 2;
+            replicator(view).retain_all = view.node < 4;
+            replicator(view).feature_level_max = if view.node == 5 { 0 } else { 3 };
         });
-        assert_eq!(found(&nodes), [("retention-differs", vec![2, 4])]);
+        assert_eq!(found(&nodes), [(Problem::RetentionDiffers, vec![2, 4])]);
         let cause = retention(&Situation::new(&nodes)).unwrap().cause;
         assert!(
             cause.ends_with("but not on node 2 and on the replicator of node 4"),
@@ -248,14 +210,14 @@ mod tests {
     fn old_replicator_is_reported_once() {
         let nodes = cluster(|view| {
             if view.node == 3 {
-                (view.features.replicator_feature_level, view.executed_index) = (Some(1), None);
+                (replicator(view).feature_level_max, replicator(view).connected) = (1, false);
                 view.not_ready_reasons = vec![raftlog_proto::v1::NotReadyReason {
                     kind: raftlog_proto::v1::NotReadyKind::Recovering.into(),
                     message: "its replicator is too old".to_owned(),
                 }];
             }
         });
-        assert_eq!(found(&nodes), [("old-replicator", vec![3])]);
+        assert_eq!(found(&nodes), [(Problem::OldReplicator, vec![3])]);
     }
 
     #[test]
@@ -267,16 +229,18 @@ mod tests {
             ([HOUR; 4], Some(1)),
         ] {
             let nodes = cluster(|view| {
-                let followers = (2..).zip(offsets).map(|(node, offset)| Follower {
+                let followers = (2_u32..).zip(offsets).map(|(node, offset)| MemberProgress {
                     node,
+                    member_id: node.into(),
+                    feature_level_max: 3,
                     retain_all: true,
                     clock_offset_micros: Some(offset),
-                    ..Follower::default()
+                    ..MemberProgress::default()
                 });
-                view.features.followers = followers.collect();
+                view.progress = followers.collect();
             });
             let expected: Vec<_> = expected
-                .map(|node| ("clocks-differ", vec![node]))
+                .map(|node| (Problem::ClocksDiffer, vec![node]))
                 .into_iter()
                 .collect();
             assert_eq!(found(&nodes), expected);
@@ -285,10 +249,10 @@ mod tests {
 
     #[test]
     fn notes_say_where_history_begins_and_what_holds_the_level_back() {
-        let notes_of = |change: &dyn Fn(&mut View)| notes(&Situation::new(&cluster(change)));
-        assert_eq!(notes_of(&|view| view.features.retain_all = false), [""; 0]);
+        let notes_of = |change: &dyn Fn(&mut NodeStatus)| notes(&Situation::new(&cluster(change)));
+        assert_eq!(notes_of(&|view| view.retain_all = false), [""; 0]);
         assert_eq!(
-            notes_of(&|view| view.features.history_from = Some(if view.node == 5 { 70 } else { 1 })),
+            notes_of(&|view| replicator(view).first_index = if view.node == 5 { 70 } else { 1 }),
             [
                 "History is complete from index 1 on nodes 1, 2, 3 and 4, from index 70 on node 5; --retain-all keeps it"
             ]
@@ -299,7 +263,7 @@ mod tests {
             "{set_later:?}"
         );
         let with_old_leader = notes_of(&|view| {
-            (view.feature_level, view.features.history_from) = (1, None);
+            (view.feature_level, replicator(view).first_index) = (1, 0);
             view.feature_level_max = if view.node == 1 { 1 } else { 3 };
         });
         assert_eq!(

@@ -1,10 +1,7 @@
 //! The time of the log, compared with the wall clocks of the members.
 
-use crate::diagnosis::{
-    finding::{Finding, Impact},
-    situation::Situation,
-    words,
-};
+use super::{Finding, Impact, Problem};
+use crate::{situation::Situation, words};
 
 /// Smaller offsets come from the delay of messages, and end within seconds.
 const OFFSET_MIN_MICROS: u64 = 3_000_000;
@@ -12,7 +9,7 @@ const OFFSET_MIN_MICROS: u64 = 3_000_000;
 const OFFSET_MAX_MICROS: u64 = 60_000_000;
 
 pub(super) fn finding(situation: &Situation<'_>) -> Option<Finding> {
-    let offset = situation.leading()?.features.log_time_offset_micros?;
+    let offset = situation.leading()?.log_time_offset_micros?;
     let size = offset.unsigned_abs();
     if size < OFFSET_MIN_MICROS {
         return None;
@@ -20,14 +17,14 @@ pub(super) fn finding(situation: &Situation<'_>) -> Option<Finding> {
     let time = words::time(size / 1_000);
     let (problem, cause, consequence, next) = if offset > 0 {
         (
-            "log-time-ahead",
+            Problem::LogTimeAhead,
             format!("The time of the log is {time} ahead of the members' clocks"),
             "New operations get a time in the future, because it never goes back. Timers continue, up to a ninth slower, until the clocks have caught up",
             "check the clocks of the hosts with `timedatectl`, and correct them if they are behind; if they are right, they were ahead earlier, and the log loses a tenth of the time that passes",
         )
     } else {
         (
-            "log-time-behind",
+            Problem::LogTimeBehind,
             format!("The members' clocks have jumped, and the time of the log is {time} behind them"),
             "Operations and timers continue with the earlier time. The log follows the clocks within 20 minutes, and cannot go back then",
             "check the clocks of the hosts with `timedatectl` now; if they are wrong, correct them, and restart no node before that",
@@ -51,21 +48,21 @@ pub(super) fn finding(situation: &Situation<'_>) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnosis::tests::{changed, with};
+    use crate::tests::fixture::{ADVICE, changed, with};
 
     #[test]
     fn offset_is_reported_by_its_direction_and_size() {
         for (seconds, expected) in [
             (2, None),
             (-2, None),
-            (30, Some(("log-time-ahead", Impact::Notice))),
-            (86_400, Some(("log-time-ahead", Impact::Execution))),
-            (-61, Some(("log-time-behind", Impact::Execution))),
+            (30, Some((Problem::LogTimeAhead, Impact::Notice))),
+            (86_400, Some((Problem::LogTimeAhead, Impact::Execution))),
+            (-61, Some((Problem::LogTimeBehind, Impact::Execution))),
         ] {
             let nodes = with([changed(1, |view| {
-                view.features.log_time_offset_micros = Some(seconds * 1_000_000);
+                view.log_time_offset_micros = Some(seconds * 1_000_000);
             })]);
-            let findings = crate::diagnosis::findings(&Situation::new(&nodes));
+            let findings = crate::findings(&Situation::new(&nodes), ADVICE);
             let found = findings.first().map(|finding| (finding.problem, finding.impact));
             assert_eq!(found, expected, "{seconds}");
         }

@@ -1,20 +1,29 @@
 //! Why members do not answer, or are not ready.
 
-use raftlog_proto::v1::NotReadyKind;
+use raftlog_proto::v1::{NodeStatus, NotReadyKind, UnreachableMember};
 
+use super::{Advice, Finding, Impact, Problem};
 use crate::{
-    cluster_status::{NodeView, Silence, UnreachableMember, View},
-    diagnosis::{
-        finding::{Finding, Impact},
-        situation::{Situation, hears_leader, reasons_except},
-        words,
-    },
+    member::{self, has_old_replicator, hears_leader, reasons_except},
+    observation::{Observation, Silence},
+    situation::Situation,
+    words,
 };
 
-pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+pub(super) fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
     let mut findings = silent(situation);
-    findings.extend(situation.members.iter().filter_map(|view| not_ready(view)));
-    findings.extend(situation.unformed.iter().map(|view| not_added(view, situation)));
+    findings.extend(
+        situation
+            .members
+            .iter()
+            .filter_map(|view| not_ready(view, advice)),
+    );
+    findings.extend(
+        situation
+            .unformed
+            .iter()
+            .map(|view| not_added(view, situation, advice)),
+    );
     findings.extend(deposed(situation));
     findings.extend(out_of_reach(situation));
     findings
@@ -29,20 +38,20 @@ const SILENCES: [Silence; 5] = [
     Silence::Failed,
 ];
 
-fn silence(node: &NodeView) -> Option<Silence> {
-    match node.unreachable.as_ref()?.kind {
+fn silence(node: &Observation) -> Option<Silence> {
+    match node.silence()? {
         // While other nodes accept the same credentials, the message of the error is the best advice.
         Silence::Untrusted => Some(Silence::Failed),
         kind => Some(kind),
     }
 }
 
-fn problem(kind: Silence) -> &'static str {
+fn problem(kind: Silence) -> Problem {
     match kind {
-        Silence::Refused => "not-running",
-        Silence::TimedOut => "not-responding",
-        Silence::OtherNode => "wrong-address",
-        Silence::Pod | Silence::Untrusted | Silence::Failed => "unreachable",
+        Silence::Refused => Problem::NotRunning,
+        Silence::TimedOut => Problem::NotResponding,
+        Silence::OtherNode => Problem::WrongAddress,
+        Silence::Pod | Silence::Untrusted | Silence::Failed => Problem::Unreachable,
     }
 }
 
@@ -53,14 +62,14 @@ fn silent(situation: &Situation<'_>) -> Vec<Finding> {
             && node.hidden.is_none()
             && (silence(node) == Some(Silence::OtherNode) || !situation.answers_leader(node))
     });
-    let is_explained = |node: &&NodeView| {
+    let is_explained = |node: &&Observation| {
         node.unreachable_node
             .is_some_and(|node| situation.has_lost_data(node))
     };
-    let silent: Vec<&NodeView> = silent.filter(|node| !is_explained(node)).collect();
+    let silent: Vec<&Observation> = silent.filter(|node| !is_explained(node)).collect();
     let all_voters_answer = situation.working_voters() >= situation.voters;
     let of_kind = |kind| {
-        let nodes: Vec<&NodeView> = silent
+        let nodes: Vec<&Observation> = silent
             .iter()
             .copied()
             .filter(|node| silence(node) == Some(kind))
@@ -72,7 +81,7 @@ fn silent(situation: &Situation<'_>) -> Vec<Finding> {
 
 fn describe(
     kind: Silence,
-    nodes: &[&NodeView],
+    nodes: &[&Observation],
     situation: &Situation<'_>,
     all_voters_answer: bool,
 ) -> Finding {
@@ -113,7 +122,7 @@ fn describe(
     // An address with a node number belongs to a member, such as a learner.
     if all_voters_answer && numbers.is_empty() {
         return Finding {
-            problem: "wrong-endpoint",
+            problem: Problem::WrongEndpoint,
             impact: Impact::Degraded,
             nodes: numbers,
             cause,
@@ -136,7 +145,7 @@ fn describe(
     }
 }
 
-fn name(node: &NodeView) -> String {
+fn name(node: &Observation) -> String {
     match node.unreachable_node {
         Some(number) => format!("node {number} at {}", node.endpoint),
         None => format!("the node at {}", node.endpoint),
@@ -144,17 +153,17 @@ fn name(node: &NodeView) -> String {
 }
 
 /// The reasons that no other rule explains.
-fn not_ready(view: &View) -> Option<Finding> {
+fn not_ready(view: &NodeStatus, advice: Advice) -> Option<Finding> {
     let others = reasons_except(
         view,
         &[NotReadyKind::NoLeader, NotReadyKind::ReplicatorDisconnected],
     );
-    if others.is_empty() || super::features::has_old_replicator(view) {
+    if others.is_empty() || has_old_replicator(view) {
         return None;
     }
-    let was_removed = view.has_reason(NotReadyKind::Removed);
+    let was_removed = member::is_removed(view);
     let next = if was_removed {
-        crate::advice::of_the_operator(&view.client_address).unwrap_or_else(|| {
+        (advice.of_the_operator)(&view.client_address).unwrap_or_else(|| {
             format!(
                 "stop node {} permanently, or start it again and run `raftctl member add {}`",
                 view.node, view.client_address
@@ -167,7 +176,11 @@ fn not_ready(view: &View) -> Option<Finding> {
         )
     };
     Some(Finding {
-        problem: if was_removed { "removed" } else { "not-ready" },
+        problem: if was_removed {
+            Problem::Removed
+        } else {
+            Problem::NotReady
+        },
         impact: Impact::Degraded,
         nodes: vec![view.node],
         cause: format!("Node {} is not ready: {others}", view.node),
@@ -176,15 +189,15 @@ fn not_ready(view: &View) -> Option<Finding> {
     })
 }
 
-fn follows(view: &View, situation: &Situation<'_>) -> bool {
-    view.leader == situation.leader && hears_leader(view)
+fn follows(view: &NodeStatus, situation: &Situation<'_>) -> bool {
+    member::leader(view) == situation.leader && hears_leader(view)
 }
 
 /// A node without a cluster, while others have a cluster.
-fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
+fn not_added(view: &NodeStatus, situation: &Situation<'_>, advice: Advice) -> Finding {
     if let Some(member) = situation.working_namesake(view) {
         return Finding {
-            problem: "duplicate-id",
+            problem: Problem::DuplicateId,
             impact: Impact::Degraded,
             nodes: vec![view.node],
             cause: format!("A second process uses --id {}, which belongs to the member at {}", view.node, member.client_address),
@@ -195,7 +208,7 @@ fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
     }
     if situation.has_lost_data(view.node) {
         return Finding {
-            problem: "data-lost",
+            problem: Problem::DataLost,
             impact: Impact::Degraded,
             nodes: vec![view.node],
             cause: format!(
@@ -211,12 +224,12 @@ fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
     }
     let reason = reasons_except(view, &[]);
     Finding {
-        problem: "not-added",
+        problem: Problem::NotAdded,
         impact: Impact::Degraded,
         nodes: vec![view.node],
         cause: format!("Node {} is not a member of the cluster: it {reason}", view.node),
         consequence: "It stores and executes nothing".to_owned(),
-        next: crate::advice::of_the_operator(&view.client_address)
+        next: (advice.of_the_operator)(&view.client_address)
             .unwrap_or_else(|| format!("run `raftctl member add {}`", view.client_address)),
     }
 }
@@ -224,17 +237,13 @@ fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
 /// A node that does not follow the latest leader yet. Nodes that hear from no leader at all are explained by that.
 fn deposed(situation: &Situation<'_>) -> Option<Finding> {
     let leader = situation.leader?;
-    let behind = situation
-        .members
-        .iter()
-        .filter(|view| !follows(view, situation) && !view.has_reason(NotReadyKind::Removed));
-    let behind: Vec<u32> = behind.map(|view| view.node).collect();
+    let behind = situation.nodes_with(|view| !follows(view, situation) && !member::is_removed(view));
     if behind.is_empty() {
         return None;
     }
     let verb = words::either(behind.len(), "does", "do");
     Some(Finding {
-        problem: "without-leader",
+        problem: Problem::WithoutLeader,
         impact: Impact::Degraded,
         cause: format!(
             "{} {verb} not hear from node {leader}, which leads term {}",
@@ -255,13 +264,13 @@ fn out_of_reach(situation: &Situation<'_>) -> Vec<Finding> {
         .members
         .iter()
         .filter(|view| Some(view.node) == situation.leader);
-    let failures = leaders.flat_map(|leader| leader.unreachable_members.iter());
+    let failures = leaders.flat_map(|leader| leader.unreachable.iter());
     let answering = failures.filter(|failure| {
         let mut members = situation.members.iter();
         members.any(|view| view.member_id == failure.member_id && !follows(view, situation))
     });
     let finding = |failure: &UnreachableMember| Finding {
-        problem: "disconnected",
+        problem: Problem::Disconnected,
         impact: Impact::Degraded,
         nodes: vec![failure.node],
         cause: format!(

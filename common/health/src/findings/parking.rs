@@ -1,18 +1,12 @@
 //! Operations that are parked, and what keeps others from being parked.
 
-use crate::{
-    cluster_status::View,
-    diagnosis::{
-        finding::{Finding, Impact},
-        situation::Situation,
-        words,
-    },
-    executor_status::ParkingView,
-    text,
-};
+use raftlog_proto::v1::ParkingStatus;
 
-/// What to do about an operation that waits for room, and so is in no list.
-fn without_room(most: &ParkingView) -> &'static str {
+use super::{Finding, Impact, Problem};
+use crate::{situation::Situation, words};
+
+/// What to do about an operation that waits for space, and so is in no list.
+fn without_space(most: &ParkingStatus) -> &'static str {
     if most.operations == 0 {
         "the replicator's log has the operation's index and error; raise --parked-max, or run `raftctl executor skip INDEX`"
     } else {
@@ -21,36 +15,28 @@ fn without_room(most: &ParkingView) -> &'static str {
     }
 }
 
-pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
-    // Followers hold copies of what the leader has parked.
-    let has_leaders_word = situation
-        .leading()
-        .is_some_and(|leader| parking(leader).is_some());
-    let members = situation.members.iter().copied();
-    let members = members.filter(|view| !(has_leaders_word && view.leaves_execution()));
-    let all: Vec<(u32, &ParkingView)> = members
-        .filter_map(|view| Some((view.node, parking(view)?)))
-        .collect();
-    let with = |holds: fn(&ParkingView) -> bool| {
+pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+    let all = situation.parking();
+    let with = |holds: fn(&ParkingStatus) -> bool| {
         let found = || all.iter().filter(|(_, parking)| holds(parking));
         let (_, most) = found().max_by_key(|(_, parking)| parking.operations)?;
         Some((found().map(|(node, _)| *node).collect::<Vec<_>>(), *most))
     };
     let full = with(|parking| parking.full).map(|(nodes, most)| Finding {
-        problem: "parking-full",
+        problem: Problem::ParkingFull,
         impact: Impact::Execution,
         cause: format!(
             "There is no room to park another operation on {}, next to {} with {} bytes",
             words::nodes(&nodes),
-            text::count(most.operations, "operation"),
+            words::count(most.operations, "operation"),
             most.bytes
         ),
         nodes,
         consequence: "The executed index stays behind that operation, so execution soon waits for all subjects, and the log grows until it is full".to_owned(),
-        next: without_room(most).to_owned(),
+        next: without_space(most).to_owned(),
     });
     let unavailable = with(|parking| !parking.unavailable.is_empty()).map(|(nodes, most)| Finding {
-        problem: "parking-unavailable",
+        problem: Problem::ParkingUnavailable,
         impact: Impact::Notice,
         cause: format!(
             "Nothing can be parked on {}: {}",
@@ -71,11 +57,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     [full, unavailable, parked].into_iter().flatten().collect()
 }
 
-fn parking(view: &View) -> Option<&ParkingView> {
-    view.executor.as_ref()?.parked.as_ref()
-}
-
-fn parked(nodes: Vec<u32>, most: &ParkingView, differ: bool) -> Finding {
+fn parked(nodes: Vec<u32>, most: &ParkingStatus, differ: bool) -> Finding {
     let (given_up, next) = match most.given_up {
         0 => (
             String::new(),
@@ -87,13 +69,13 @@ fn parked(nodes: Vec<u32>, most: &ParkingView, differ: bool) -> Finding {
         ),
     };
     Finding {
-        problem: "parked",
+        problem: Problem::Parked,
         // Parking is there to keep the cluster healthy while a subject fails.
         impact: Impact::Notice,
         cause: format!(
             "{}{} {} parked on {}, from operation {} on{given_up}",
             if differ { "Up to " } else { "" },
-            text::count(most.operations, "operation"),
+            words::count(most.operations, "operation"),
             if most.operations == 1 { "is" } else { "are" },
             words::nodes(&nodes),
             most.first_index,
@@ -108,23 +90,23 @@ fn parked(nodes: Vec<u32>, most: &ParkingView, differ: bool) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnosis::tests::{executor, with};
+    use crate::tests::fixture::{executor, with};
 
-    fn found(on_leader: bool, parking: impl Fn(u32) -> ParkingView) -> Vec<(&'static str, Impact, String)> {
+    fn found(on_leader: bool, parking: impl Fn(u32) -> ParkingStatus) -> Vec<(Problem, Impact, String)> {
         let nodes = with((1..=5).map(|node| {
             executor(node, |view| {
-                (view.on_leader, view.parked) = (on_leader, Some(parking(node)));
+                (view.on_leader, view.parking) = (on_leader, Some(parking(node)));
             })
         }));
         let findings = findings(&Situation::new(&nodes)).into_iter();
         findings.map(|it| (it.problem, it.impact, it.cause)).collect()
     }
 
-    fn holding(operations: u64) -> ParkingView {
-        ParkingView {
+    fn holding(operations: u64) -> ParkingStatus {
+        ParkingStatus {
             operations,
             first_index: 7,
-            ..ParkingView::default()
+            ..ParkingStatus::default()
         }
     }
 
@@ -132,7 +114,7 @@ mod tests {
     fn copies_of_followers_are_not_counted_and_only_a_full_set_is_unhealthy() {
         assert_eq!(found(true, |_| holding(0)), []);
         let [(problem, impact, cause)] = found(true, |_| holding(2)).try_into().unwrap();
-        assert_eq!((problem, impact), ("parked", Impact::Notice));
+        assert_eq!((problem, impact), (Problem::Parked, Impact::Notice));
         assert!(cause.starts_with("2 operations are parked on node "), "{cause}");
         let [(_, _, cause)] = found(false, |node| holding(u64::from(node) / 2))
             .try_into()
@@ -141,15 +123,15 @@ mod tests {
             cause,
             "Up to 2 operations are parked on nodes 2, 3, 4 and 5, from operation 7 on"
         );
-        let full = |node| ParkingView {
+        let full = |node| ParkingStatus {
             full: node == 3,
             ..holding(1)
         };
         let [(problem, impact, cause), _] = found(false, full).try_into().unwrap();
-        assert_eq!((problem, impact), ("parking-full", Impact::Execution));
+        assert_eq!((problem, impact), (Problem::ParkingFull, Impact::Execution));
         assert!(cause.contains("on node 3,"), "{cause}");
         for operations in [0, 1] {
-            let next = super::without_room(&holding(operations));
+            let next = super::without_space(&holding(operations));
             assert!(next.contains("executor skip"), "{next}");
             assert_eq!(next.contains("parked drop"), operations > 0, "{next}");
         }

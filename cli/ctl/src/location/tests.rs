@@ -1,0 +1,196 @@
+use raftlog_proto::v1::{ExecutionOutcomes, OutcomeRun};
+
+use super::*;
+use crate::fixture::{changed, executor, failure, replicator, with};
+
+#[test]
+fn operation_is_found() {
+    let kept_from = |first_index| GetLogStatusResponse {
+        cluster_id: 0xc1,
+        first_index,
+        commit_index: 10,
+        ..GetLogStatusResponse::default()
+    };
+    let appended = |node| changed(node, |view| (view.last_index, view.persisted_index) = (11, 11));
+    let stuck = || {
+        with([executor(5, |view| view.failure = Some(failure(9)))])
+            .into_iter()
+            .map(|mut node| {
+                let view = node.status.as_mut().unwrap();
+                replicator(view).executed_index = if view.node == 5 { 8 } else { 10 };
+                node
+            })
+            .collect::<Vec<_>>()
+    };
+    let letter = Letter {
+        index: 3,
+        attempts: 2,
+        error: "no such account".to_owned(),
+    };
+    for (index, nodes, first_index, letter, state, words) in [
+        (
+            3,
+            with([]),
+            1,
+            None,
+            State::Executed,
+            &["executed on nodes 1, 2, 3, 4 and 5"][..],
+        ),
+        (3, with([]), 4, None, State::Executed, &["--retain"]),
+        (
+            3,
+            with([]),
+            1,
+            Some(letter),
+            State::Skipped,
+            &["dead letters: no such account", "2 attempts"],
+        ),
+        (
+            10,
+            with([]),
+            1,
+            None,
+            State::Committed,
+            &["no replicator has executed it", "has not finished it"],
+        ),
+        (
+            9,
+            stuck(),
+            1,
+            None,
+            State::PartlyExecuted,
+            &["Node 5 waits: executor fails at index 9", "status 503"],
+        ),
+        (
+            11,
+            with([appended(1), appended(2)]),
+            1,
+            None,
+            State::Appended,
+            &["2 of 5 voters hold it", "needs 3"],
+        ),
+        (
+            12,
+            with([]),
+            1,
+            None,
+            State::NotAppended,
+            &["last operation of the cluster has index 10"],
+        ),
+        (3, vec![], 0, None, State::Unknown, &["Nothing is known"]),
+    ] {
+        let logs = if nodes.is_empty() {
+            vec![]
+        } else {
+            vec![kept_from(first_index)]
+        };
+        let location = locate(index, &Situation::new(&nodes), &logs, letter);
+        assert_eq!(location.state, state, "{location:?}");
+        assert_eq!(
+            serde_json::to_value(location.state).unwrap(),
+            location.state.name()
+        );
+        for word in words {
+            assert!(location.text.contains(word), "{}", location.text);
+        }
+    }
+}
+
+#[test]
+fn operation_is_executed_only_where_a_replicator_says_so() {
+    // A letter for each node: executed, skipped, elsewhere, unknown, or an old version.
+    for (letters, on_leader, may_skip, state, skipped, words) in [
+        (
+            "x----",
+            true,
+            true,
+            State::Executed,
+            Some(false),
+            "executed on node 1.",
+        ),
+        (
+            "?x---",
+            true,
+            true,
+            State::Executed,
+            Some(false),
+            "executed on node 2.",
+        ),
+        (
+            "-s---",
+            true,
+            true,
+            State::Skipped,
+            Some(true),
+            "skipped on node 2",
+        ),
+        (
+            "?----",
+            true,
+            true,
+            State::OutcomeUnknown,
+            None,
+            "unknown whether",
+        ),
+        (
+            "?----",
+            true,
+            false,
+            State::Executed,
+            Some(false),
+            "unknown by which",
+        ),
+        (
+            "xxxxs",
+            false,
+            true,
+            State::Skipped,
+            Some(true),
+            "only on nodes 1, 2, 3 and 4",
+        ),
+        (
+            "xxxx?",
+            false,
+            true,
+            State::Executed,
+            None,
+            "on node 5 is unknown",
+        ),
+        (
+            "ooooo",
+            false,
+            false,
+            State::OutcomeUnknown,
+            None,
+            "unknown whether",
+        ),
+    ] {
+        let nodes = with((1..).zip(letters.chars()).map(|(node, letter)| {
+            let outcome = match letter {
+                'x' => ExecutionOutcome::Executed,
+                's' => ExecutionOutcome::Skipped,
+                '-' => ExecutionOutcome::Elsewhere,
+                _ => ExecutionOutcome::Unspecified,
+            };
+            let runs = vec![OutcomeRun {
+                first_index: 1,
+                outcome: outcome.into(),
+            }];
+            let outcomes = (letter != 'o').then_some(ExecutionOutcomes {
+                runs,
+                may_skip,
+                may_park: false,
+            });
+            executor(node, |view| {
+                (view.on_leader, view.outcomes) = (on_leader, outcomes);
+            })
+        }));
+        let location = locate(3, &Situation::new(&nodes), &[], None);
+        assert_eq!(
+            (location.state, location.skipped),
+            (state, skipped),
+            "{location:?}"
+        );
+        assert!(location.text.contains(words), "{location:?}");
+    }
+}

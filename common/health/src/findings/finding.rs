@@ -1,0 +1,101 @@
+//! Something that is wrong with a cluster.
+
+use std::fmt;
+
+use serde::Serialize;
+
+/// The kind of a finding. Scripts depend on its name, which never changes, and which it is displayed as.
+#[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+#[allow(missing_docs, reason = "the sentences of its finding describe each")]
+pub enum Problem {
+    Tls,
+    NoAnswer,
+    NotFormed,
+    DifferentClusters,
+    NoLeaderDisksStalled,
+    LeaderSilent,
+    NoLeaderKnown,
+    Election,
+    NoMajority,
+    NoLeaderDisconnected,
+    WrongEndpoint,
+    DuplicateId,
+    DataLost,
+    NotAdded,
+    WithoutLeader,
+    Disconnected,
+    NotRunning,
+    NotResponding,
+    WrongAddress,
+    Unreachable,
+    Removed,
+    NotReady,
+    SecurityFiles,
+    LogTimeAhead,
+    LogTimeBehind,
+    NoRoom,
+    DiskStalled,
+    DiskFull,
+    ExecutionStalled,
+    LogFull,
+    SnapshotsFail,
+    ParkingFull,
+    ParkingUnavailable,
+    Parked,
+    ReplicatorDisconnected,
+    ExecutorsDiffer,
+    ExecutionLags,
+    ExecutorStopped,
+    ExecutorFails,
+    Restoring,
+    ExecutorAway,
+    Skipped,
+    OldReplicator,
+    RetentionDiffers,
+    ClocksDiffer,
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+/// What a problem means for clients.
+#[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+pub enum Impact {
+    /// Submissions wait or are refused.
+    Unavailable,
+    /// A member or an address does not work as it should.
+    Degraded,
+    /// Committed operations are not executed as they should be.
+    Execution,
+    /// None at present, as far as it is known.
+    Notice,
+}
+
+/// A problem. Each text is a sentence without its period.
+#[derive(Clone, Debug, Serialize, PartialEq, Eq)]
+pub struct Finding {
+    /// Its kind.
+    pub problem: Problem,
+    /// What it means for clients.
+    pub impact: Impact,
+    /// Numbers of the nodes that have the problem, as far as they are known.
+    pub nodes: Vec<u32>,
+    /// What is wrong.
+    pub cause: String,
+    /// What follows from it.
+    pub consequence: String,
+    /// The next step, with its command.
+    pub next: String,
+}
+
+impl Finding {
+    /// The three sentences, on a line each.
+    pub fn render(&self) -> String {
+        format!("{}.\n  {}.\n  Next: {}.", self.cause, self.consequence, self.next)
+    }
+}

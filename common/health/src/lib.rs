@@ -1,0 +1,27 @@
+//! The one judge of a cluster's health: pure functions of the statuses of its members, for `raftctl` and the operator.
+//!
+//! A caller gathers an [`Observation`] of each node. [`member`] has the rules that need a single status, and [`Situation`] those that need
+//! all: the leader, the majority, and what becomes of [`Writes`]. [`findings()`] says in sentences what these rules find, with the next
+//! step for a user of `raftctl`. The operator has sentences of its own, about pods. [`Raft`] has the stricter facts that it needs before
+//! it restarts a pod or changes the members.
+//!
+//! Nothing here knows Kubernetes, reads a clock, or remembers an earlier status.
+
+mod findings;
+pub mod member;
+mod observation;
+mod raft;
+mod released;
+mod situation;
+#[cfg(test)]
+mod tests;
+pub mod words;
+
+// raftctl's tests share the fixture, which therefore names this crate.
+#[cfg(test)]
+extern crate self as raftlog_health;
+
+pub use findings::{Advice, Finding, Impact, Problem, feature_findings, findings, notes};
+pub use observation::{Hidden, NoStatus, Observation, Silence};
+pub use raft::{Raft, newest_configuration};
+pub use situation::{Holdback, Situation, Writes};

@@ -1,0 +1,222 @@
+//! The rules that need the status of a single node. What a replicator has reported counts only while it is connected.
+
+use raftlog_proto::v1::{
+    ExecutionBacklog, ExecutionPace, ExecutorStatus, Member, MemberProgress, NodeStatus, NotReadyKind,
+    ParkingStatus, ReplicatorStatus, Role,
+};
+
+/// Whether it takes itself for the leader.
+pub fn leads(status: &NodeStatus) -> bool {
+    status.role() == Role::Leader
+}
+
+/// The number of the node that it takes for the leader.
+pub fn leader(status: &NodeStatus) -> Option<u32> {
+    status.leader.as_ref().map(|leader| leader.node)
+}
+
+/// Whether it leads with a majority, or hears from the leader. Only the reason tells, as a node that has just lost its leader still reports
+/// it.
+pub(crate) fn hears_leader(status: &NodeStatus) -> bool {
+    status.leader.is_some() && !has_reason(status, NotReadyKind::NoLeader)
+}
+
+/// Whether it was removed from its cluster. Such a node remembers its last leader and configuration for ever.
+pub fn is_removed(status: &NodeStatus) -> bool {
+    has_reason(status, NotReadyKind::Removed)
+}
+
+fn has_reason(status: &NodeStatus, kind: NotReadyKind) -> bool {
+    status
+        .not_ready_reasons
+        .iter()
+        .any(|reason| reason.kind() == kind)
+}
+
+/// Why it is not ready, in one line, without the reasons of these kinds.
+pub(crate) fn reasons_except(status: &NodeStatus, kinds: &[NotReadyKind]) -> String {
+    let reasons = status
+        .not_ready_reasons
+        .iter()
+        .filter(|reason| !kinds.contains(&reason.kind()));
+    let messages: Vec<&str> = reasons.map(|reason| reason.message.as_str()).collect();
+    messages.join("; ")
+}
+
+/// The members in its configuration.
+pub fn configuration(status: &NodeStatus) -> &[Member] {
+    status
+        .configuration
+        .as_ref()
+        .map_or(&[], |configuration| &configuration.members)
+}
+
+/// Whether it says that it cannot reach a member.
+pub fn fails_to_reach(status: &NodeStatus, member_id: u64) -> bool {
+    status
+        .unreachable
+        .iter()
+        .any(|other| other.member_id == member_id)
+}
+
+/// The members that it cannot reach, one line each.
+pub fn failed_connections(status: &NodeStatus) -> impl Iterator<Item = String> {
+    status.unreachable.iter().map(|other| {
+        format!(
+            "node {} cannot reach node {} at {}: {}",
+            status.node, other.node, other.peer_address, other.message
+        )
+    })
+}
+
+/// Why a node stores no new entries, the more urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lack {
+    /// Its disk is full.
+    Disk,
+    /// Its log has reached its maximum size, as its replicator does not execute.
+    Log,
+}
+
+/// The space that it lacks, if any.
+pub fn lack(status: &NodeStatus) -> Option<Lack> {
+    status
+        .disk_full
+        .then_some(Lack::Disk)
+        .or(status.log_full.then_some(Lack::Log))
+}
+
+/// The used part of its volume, rounded down; `None` if it does not report that.
+pub fn disk_percent(status: &NodeStatus) -> Option<u8> {
+    let used = status.disk_bytes.saturating_sub(status.disk_free_bytes);
+    let percent = (u128::from(used) * 100).checked_div(status.disk_bytes.into())?;
+    u8::try_from(percent).ok()
+}
+
+/// Its replicator, while that is connected.
+pub fn replicator(status: &NodeStatus) -> Option<&ReplicatorStatus> {
+    status
+        .replicator
+        .as_ref()
+        .filter(|replicator| replicator.connected)
+}
+
+/// HOST:PORT of its replicator for clients, connected or not; empty if it does not know that.
+pub fn replicator_address(status: &NodeStatus) -> &str {
+    status
+        .replicator
+        .as_ref()
+        .map_or("", |replicator| &replicator.client_address)
+}
+
+/// The executor of its replicator.
+pub fn executor(status: &NodeStatus) -> Option<&ExecutorStatus> {
+    replicator(status)?.executor.as_ref()
+}
+
+/// The parked operations of its replicator.
+pub fn parking(status: &NodeStatus) -> Option<&ParkingStatus> {
+    executor(status)?.parking.as_ref()
+}
+
+/// The last operation that its replicator has executed.
+pub fn executed_index(status: &NodeStatus) -> Option<u64> {
+    replicator(status).map(|replicator| replicator.executed_index)
+}
+
+/// Whether its replicator leaves execution to that of the leader.
+pub fn leaves_execution(status: &NodeStatus) -> bool {
+    !leads(status) && executor(status).is_some_and(|executor| executor.on_leader)
+}
+
+/// The number of committed operations that wait for its replicator.
+pub(crate) fn waiting(status: &NodeStatus) -> u64 {
+    executed_index(status).map_or(0, |executed| status.commit_index.saturating_sub(executed))
+}
+
+/// How long they wait. Old versions do not tell.
+pub(crate) fn backlog(status: &NodeStatus) -> ExecutionBacklog {
+    replicator(status)
+        .and_then(|replicator| replicator.backlog)
+        .unwrap_or_default()
+}
+
+/// How an executor fails to keep up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lag {
+    /// It is slower than the writes.
+    Slow,
+    /// It completes nothing.
+    Stalled,
+}
+
+/// Whether its executor fails to keep up: its node says so, or more than `operations_max` wait. Under load, many wait for a moment, so a
+/// caller that looks once needs a higher limit than one that watches. A replicator that leaves execution to the leader's is not to blame.
+pub fn lag(status: &NodeStatus, operations_max: u64) -> Option<Lag> {
+    match backlog(status).pace() {
+        _ if leaves_execution(status) => None,
+        ExecutionPace::Stalled => Some(Lag::Stalled),
+        ExecutionPace::Behind => Some(Lag::Slow),
+        ExecutionPace::KeepsUp | ExecutionPace::Unspecified => {
+            (waiting(status) > operations_max).then_some(Lag::Slow)
+        }
+    }
+}
+
+/// The highest feature level that its replicator supports, if it knows that. It remembers that of an old replicator which it refuses.
+pub fn replicator_feature_level(status: &NodeStatus) -> Option<u32> {
+    Some(status.replicator.as_ref()?.feature_level_max).filter(|level| *level > 0)
+}
+
+/// Whether its replicator does not support the feature level of the cluster, and so gets no operations.
+pub(crate) fn has_old_replicator(status: &NodeStatus) -> bool {
+    replicator_feature_level(status).is_some_and(|level| level < status.feature_level)
+}
+
+/// On a leader: the other members that have reported their feature levels and settings to it.
+pub fn followers(status: &NodeStatus) -> impl Iterator<Item = &MemberProgress> {
+    status
+        .progress
+        .iter()
+        .filter(|progress| progress.feature_level_max != 0)
+}
+
+/// Its replicator has all operations from this index on.
+pub fn history_from(status: &NodeStatus) -> Option<u64> {
+    Some(replicator(status)?.first_index).filter(|first| *first > 0)
+}
+
+/// Whether its replicator has `--retain-all`. An old node does not pass the setting on.
+pub fn replicator_retains_all(status: &NodeStatus) -> Option<bool> {
+    replicator_feature_level(status)?;
+    Some(replicator(status)?.retain_all)
+}
+
+/// Whether neither the node nor, as far as it is known, its replicator drops operations.
+pub fn retains_all(status: &NodeStatus) -> bool {
+    status.retain_all && replicator_retains_all(status) != Some(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_use_of_any_volume_is_a_percentage() {
+        for (all, free, expected) in [
+            (0, 0, None),
+            (0, 7, None),
+            (u64::MAX, 0, Some(100)),
+            (u64::MAX, u64::MAX, Some(0)),
+            (10, 11, Some(0)),
+            (1_000, 1, Some(99)),
+        ] {
+            let status = NodeStatus {
+                disk_bytes: all,
+                disk_free_bytes: free,
+                ..NodeStatus::default()
+            };
+            assert_eq!(disk_percent(&status), expected, "{free} of {all}");
+        }
+    }
+}

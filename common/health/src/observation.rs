@@ -1,0 +1,134 @@
+//! What a caller has learned about one node: its status, or why there is none and who vouches for it.
+
+use raftlog_proto::v1::{Member, NodeStatus};
+use serde::Serialize;
+
+use crate::released;
+
+/// One node. Without a status, it counts as down unless `hidden` or the leader says otherwise.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Observation {
+    /// The address at which it was asked.
+    pub endpoint: String,
+    /// Its status. [`Observation::answered`] completes that of old versions.
+    pub status: Option<NodeStatus>,
+    /// The error, if there is no status.
+    pub unreachable: Option<NoStatus>,
+    /// The node number of a member that another member lists, if it cannot be reached.
+    pub unreachable_node: Option<u32>,
+    /// That member.
+    pub unreachable_member: Option<Member>,
+    /// Another member lists it, and it is not among the endpoints.
+    pub is_found: bool,
+    /// The endpoint that has passed on the status, if `endpoint` cannot be reached from here.
+    pub through: Option<String>,
+    /// Present if the member is out of sight, and not down.
+    pub hidden: Option<Hidden>,
+    /// It is out of sight, and a probe shows that it serves no clients.
+    pub fails_probe: bool,
+}
+
+impl Observation {
+    /// A node that has given its status.
+    pub fn answered(endpoint: String, mut status: NodeStatus) -> Self {
+        released::add_typed_reasons(&mut status);
+        Self {
+            endpoint,
+            status: Some(status),
+            ..Self::default()
+        }
+    }
+
+    /// The number of the node, if it or another member tells.
+    pub fn number(&self) -> Option<u32> {
+        self.status
+            .as_ref()
+            .map(|status| status.node)
+            .or(self.unreachable_node)
+    }
+
+    /// Why there is no status.
+    pub fn silence(&self) -> Option<Silence> {
+        self.unreachable.as_ref().map(|error| error.kind)
+    }
+
+    /// The same in one line.
+    pub fn error(&self) -> &str {
+        self.unreachable
+            .as_ref()
+            .map_or("no answer", |error| &error.message)
+    }
+}
+
+/// Why an address gives no status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Silence {
+    /// Nothing listens there.
+    Refused,
+    /// The connection or the answer takes too long.
+    TimedOut,
+    /// Another member answers there.
+    OtherNode,
+    /// No port-forward leads to it.
+    Pod,
+    /// The server and raftctl disagree about TLS or credentials.
+    Untrusted,
+    /// Any other error.
+    Failed,
+}
+
+/// The error of an endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NoStatus {
+    kind: Silence,
+    message: String,
+}
+
+impl NoStatus {
+    /// `message` is one line.
+    pub fn new(kind: Silence, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+        }
+    }
+}
+
+/// What is known of a member that gives no status here, and that nothing shows to be down.
+#[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+pub enum Hidden {
+    /// It has completed a call as leader, through a follower.
+    Leads,
+    /// A follower still hears from it as leader, after it should have noticed its end.
+    HeardByFollower,
+    /// The leader hears from it.
+    AnswersLeader,
+    /// Nothing else is known.
+    Unknown,
+}
+
+impl Hidden {
+    pub(crate) const ALL: [Self; 4] = [
+        Self::Leads,
+        Self::HeardByFollower,
+        Self::AnswersLeader,
+        Self::Unknown,
+    ];
+
+    pub(crate) fn leads(self) -> bool {
+        matches!(self, Self::Leads | Self::HeardByFollower)
+    }
+
+    /// What was checked, as a clause that fits any number of members.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Leads => "only its leadership was confirmed, through a follower",
+            Self::HeardByFollower => {
+                "only a follower's contact with it was checked; confirming the leader needs the permission submit or read"
+            }
+            Self::AnswersLeader => "only contact with the leader was checked",
+            Self::Unknown => "nothing else was checked",
+        }
+    }
+}

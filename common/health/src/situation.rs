@@ -1,0 +1,358 @@
+//! The rules that need the statuses of all members: the leader, the majority, and what becomes of writes.
+//!
+//! Only the cluster with the most members that answer is judged. A voter is counted once: by its status, or as out of sight.
+
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+
+use raftlog_proto::v1::{FeatureLevelWait, Member, NodeStatus, ParkingStatus};
+
+use crate::{
+    member::{self, Lack},
+    observation::{Hidden, Observation},
+    raft::{newest_configuration, progress},
+    words,
+};
+
+/// A member that has answered the leader within this time works, even if it cannot be reached from here.
+const CONTACT_MAX: Duration = Duration::from_secs(5);
+
+/// What becomes of a submission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writes {
+    /// It is committed.
+    Continue,
+    /// The leader answers a member, and gives no status here.
+    Unknown,
+    /// It waits for a leader.
+    NoLeader,
+    /// The leader has not noticed yet that it has lost its majority.
+    NoMajority,
+    /// Too many disks or logs are full; `None` if only the leader knows which.
+    NoSpace(Option<Lack>),
+    /// Too many disks complete nothing.
+    Stalled,
+}
+
+/// Why the feature level is below what a member supports.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Holdback<'a> {
+    /// Only the leader knows, and it does not answer.
+    NoLeader,
+    /// The leader, with this node number, does not know that there is a higher level.
+    OldLeader(u32),
+    /// The leader says why.
+    Wait(&'a FeatureLevelWait),
+}
+
+impl std::fmt::Display for Holdback<'_> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::NoLeader => {
+                formatter.write_str("only the leader knows what it waits for, and no leader answers here")
+            }
+            Self::OldLeader(node) => write!(formatter, "node {node}, the leader, supports no higher level"),
+            Self::Wait(wait) => formatter.write_str(&wait.message),
+        }
+    }
+}
+
+/// The gathered status of a cluster.
+#[derive(Debug)]
+pub struct Situation<'a> {
+    pub(crate) nodes: &'a [Observation],
+    /// The members that answer, by node number.
+    pub members: Vec<&'a NodeStatus>,
+    /// Nodes that answer and belong to no cluster.
+    pub(crate) unformed: Vec<&'a NodeStatus>,
+    /// The IDs of all clusters that were found, that with most members first.
+    pub clusters: Vec<u64>,
+    /// Number of the leader. The word of followers is not enough while it is silent: they notice its end only after an election timeout.
+    pub leader: Option<u32>,
+    /// Number of a node that followers still take for the leader, and that does not answer.
+    pub silent_leader: Option<u32>,
+    /// The latest term.
+    pub term: u64,
+    /// The members in the leader's configuration, or else in the newest.
+    pub configuration: &'a [Member],
+    /// Number of voters among them.
+    pub voters: usize,
+}
+
+impl<'a> Situation<'a> {
+    /// Finds the cluster and its leader.
+    pub fn new(nodes: &'a [Observation]) -> Self {
+        let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
+        let (unformed, mut members): (Vec<_>, Vec<_>) = statuses.partition(|status| status.cluster_id == 0);
+        let mut sizes = BTreeMap::new();
+        for status in &members {
+            *sizes.entry(status.cluster_id).or_insert(0_usize) += 1;
+        }
+        let mut clusters: Vec<u64> = sizes.keys().copied().collect();
+        clusters.sort_by_key(|cluster| Reverse(sizes.get(cluster)));
+        members.retain(|status| Some(&status.cluster_id) == clusters.first());
+        members.sort_by_key(|status| status.node);
+        let current = || {
+            members
+                .iter()
+                .copied()
+                .filter(|status| !member::is_removed(status))
+        };
+        // A deposed leader that has not heard of its successor has an older term.
+        let recency = |status: &&NodeStatus| (status.term, member::leads(status));
+        let latest = current().max_by_key(recency).or(members.first().copied());
+        let hearing = current()
+            .filter(|status| member::hears_leader(status))
+            .max_by_key(recency);
+        let leading = hearing.filter(|status| member::leads(status));
+        let named = hearing.and_then(member::leader);
+        let leads_out_of_sight =
+            |node: &Observation| node.hidden.is_some_and(Hidden::leads) && node.unreachable_node == named;
+        let is_confirmed = leading.is_some() || nodes.iter().any(leads_out_of_sight);
+        let is_absent = !members.iter().any(|status| Some(status.node) == named);
+        let configuration = newest_configuration(leading.into_iter())
+            .or_else(|| newest_configuration(current()))
+            .or_else(|| newest_configuration(latest.into_iter()))
+            .map_or(&[][..], |configuration| &configuration.members);
+        Self {
+            nodes,
+            unformed,
+            clusters,
+            leader: named.filter(|_| is_confirmed),
+            silent_leader: named.filter(|_| !is_confirmed && is_absent),
+            term: latest.map_or(0, |status| status.term),
+            configuration,
+            voters: configuration.iter().filter(|member| member.voter).count(),
+            members,
+        }
+    }
+
+    /// The status of the leader, if it answers here.
+    pub fn leading(&self) -> Option<&'a NodeStatus> {
+        let leads = |status: &&NodeStatus| member::leads(status) && Some(status.node) == self.leader;
+        self.members.iter().copied().find(leads)
+    }
+
+    /// The numbers of the members for which this holds.
+    pub fn nodes_with(&self, holds: impl Fn(&NodeStatus) -> bool) -> Vec<u32> {
+        let members = self.members.iter().filter(|status| holds(status));
+        members.map(|status| status.node).collect()
+    }
+
+    /// The highest feature level that a member uses; `None` if none answers. Versions without levels are at 1.
+    pub fn feature_level(&self) -> Option<u32> {
+        self.members
+            .iter()
+            .map(|status| status.feature_level.max(1))
+            .max()
+    }
+
+    /// Why a cluster at `level` stays below what a member supports; `None` if it does not.
+    pub fn holdback(&self, level: u32) -> Option<Holdback<'a>> {
+        if self
+            .members
+            .iter()
+            .all(|status| status.feature_level_max <= level)
+        {
+            return None;
+        }
+        let Some(leader) = self.leading() else {
+            return Some(Holdback::NoLeader);
+        };
+        let old = (leader.feature_level_max <= level).then_some(Holdback::OldLeader(leader.node));
+        leader.feature_level_wait.as_ref().map(Holdback::Wait).or(old)
+    }
+
+    /// The parked operations by node number, without the copies that followers hold of what the leader has parked.
+    pub fn parking(&self) -> Vec<(u32, &'a ParkingStatus)> {
+        let has_leaders_word = self.leading().and_then(member::parking).is_some();
+        let members = self.members.iter().copied();
+        members
+            .filter(|status| !(has_leaders_word && member::leaves_execution(status)))
+            .filter_map(|status| Some((status.node, member::parking(status)?)))
+            .collect()
+    }
+
+    /// What becomes of a submission now.
+    pub fn writes(&self) -> Writes {
+        let Some(leader) = self.leading() else {
+            return self.leader.map_or(Writes::NoLeader, |_| Writes::Unknown);
+        };
+        if !self.has_majority_without(|_| false) {
+            Writes::NoMajority
+        } else if self.lacks_space(leader) {
+            let of_voters = || self.voters_here().filter_map(member::lack).min();
+            Writes::NoSpace(member::lack(leader).or_else(of_voters))
+        } else if self.has_majority_without(cannot_store) {
+            Writes::Continue
+        } else {
+            Writes::Stalled
+        }
+    }
+
+    /// The leader refuses submissions unless it and a majority have space, and says so. A leader of version 0.1.0, which reports no commit,
+    /// does not say it. It also refuses them while it needs a follower with a full log, because the others do not keep up.
+    fn lacks_space(&self, leader: &NodeStatus) -> bool {
+        let needs_full_log = leader.git_commit.is_empty() && self.voters_here().any(|status| status.log_full);
+        let is_behind = |status: &NodeStatus| {
+            progress(leader, status.member_id).is_some_and(|progress| !progress.caught_up)
+        };
+        leader.lacks_room
+            || member::lack(leader).is_some()
+            || !self.has_majority_without(|status| {
+                member::lack(status).is_some() || needs_full_log && is_behind(status)
+            })
+    }
+
+    /// Whether a majority of the voters works, but only together with voters whose disks are full. This needs no leader: such disks may
+    /// store neither a vote nor the first entry of a term, so that no leader is elected or becomes ready.
+    pub fn majority_needs_disk_space(&self) -> bool {
+        self.has_majority_without(|_| false) && !self.has_majority_without(|status| status.disk_full)
+    }
+
+    /// Whether there is a leader, and a majority of the voters is ready for clients.
+    pub fn has_ready_majority(&self) -> bool {
+        let unready = self.voters_here().filter(|status| !status.ready).count();
+        let failing = self.voters_elsewhere().filter(|node| node.fails_probe).count();
+        self.leader.is_some() && self.working_voters() - unready - failing >= self.majority()
+    }
+
+    /// Whether writes continue, and a majority of the voters is ready for clients.
+    pub fn is_available(&self) -> bool {
+        let is_writable = match self.writes() {
+            // Disks and logs tend to fill up on all members at once.
+            Writes::Unknown => !self.members.iter().copied().any(cannot_store),
+            writes => writes == Writes::Continue,
+        };
+        is_writable && self.has_ready_majority()
+    }
+
+    /// Whether any member of a cluster answers.
+    pub fn has_members(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    /// The number of voters that a leader needs.
+    pub fn majority(&self) -> usize {
+        self.voters / 2 + 1
+    }
+
+    /// Whether the working voters are a majority without those that fail.
+    pub(crate) fn has_majority_without(&self, fails: impl Fn(&NodeStatus) -> bool) -> bool {
+        let failing = self.voters_here().filter(|status| fails(status));
+        self.working_voters() - failing.count() >= self.majority()
+    }
+
+    /// The number of voters that answer, here or to the leader, or are out of sight, without those that are cut off from an existing leader.
+    pub fn working_voters(&self) -> usize {
+        self.voters_here().count() + self.voters_elsewhere().count()
+    }
+
+    /// The working voters that answer here. A voter may not have heard yet of a leader that has just been elected.
+    pub fn voters_here(&self) -> impl Iterator<Item = &'a NodeStatus> {
+        self.members.iter().copied().filter(|status| {
+            let mut listed = self.configuration.iter();
+            listed.any(|member| member.voter && member.member_id == status.member_id)
+                && !member::is_removed(status)
+                && (self.leader.is_none()
+                    || member::hears_leader(status)
+                    || self.has_contact(status.member_id))
+        })
+    }
+
+    /// The working voters that do not.
+    fn voters_elsewhere(&self) -> impl Iterator<Item = &'a Observation> {
+        self.nodes.iter().filter(|node| {
+            let member = node.unreachable_member.as_ref();
+            member.is_some_and(|member| member.voter) && (node.hidden.is_some() || self.answers_leader(node))
+                || node.hidden.is_some_and(Hidden::leads)
+        })
+    }
+
+    /// Whether a member that cannot be reached from here answers the leader.
+    pub fn answers_leader(&self, node: &Observation) -> bool {
+        let member = node.unreachable_member.as_ref();
+        member.is_some_and(|member| self.has_contact(member.member_id))
+    }
+
+    /// The time since a member has answered the leader, in milliseconds.
+    pub fn last_contact(&self, member_id: u64) -> Option<u64> {
+        Some(progress(self.leading()?, member_id)?.last_contact_milliseconds)
+    }
+
+    fn has_contact(&self, member_id: u64) -> bool {
+        let contact = self.last_contact(member_id).map(Duration::from_millis);
+        contact.is_some_and(|contact| contact <= CONTACT_MAX)
+            && self
+                .leading()
+                .is_some_and(|leader| !member::fails_to_reach(leader, member_id))
+    }
+
+    /// The member whose number a node without a cluster has.
+    fn namesake(&self, unformed: &NodeStatus) -> Option<&'a Member> {
+        let mut members = self.configuration.iter();
+        members.find(|member| member.node == unformed.node && member.member_id != unformed.member_id)
+    }
+
+    /// The working member whose number a node without a cluster has.
+    pub(crate) fn working_namesake(&self, unformed: &NodeStatus) -> Option<&'a Member> {
+        self.namesake(unformed).filter(|member| {
+            let answers_here = self.members.iter().any(|view| view.member_id == member.member_id);
+            let is_displaced = self
+                .nodes
+                .iter()
+                .any(|node| node.endpoint == member.client_address && node.status.as_ref() == Some(unformed));
+            answers_here || (!is_displaced && self.has_contact(member.member_id))
+        })
+    }
+
+    /// Whether a node without a cluster has the number and the address of a member that is gone.
+    pub(crate) fn has_lost_data(&self, node: u32) -> bool {
+        self.unformed.iter().filter(|view| view.node == node).any(|view| {
+            let has_address = |member: &Member| member.peer_address == view.peer_address;
+            self.namesake(view).is_some_and(has_address) && self.working_namesake(view).is_none()
+        })
+    }
+
+    /// Whether writes continue although some voters fail, as a sentence.
+    pub(crate) fn reserve(&self) -> String {
+        let (working, majority) = (self.working_voters(), self.majority());
+        let obstacle = match self.writes() {
+            Writes::Continue => None,
+            Writes::Unknown => {
+                Some("It is unknown from here whether writes succeed, but a member hears from the leader")
+            }
+            Writes::NoLeader => Some("Without a leader, writes and linearizable reads wait"),
+            Writes::NoMajority => Some("Without a majority, writes and linearizable reads wait"),
+            Writes::NoSpace(_) => Some("Too few of the other voters have room, so submissions are refused"),
+            Writes::Stalled => Some("Too few of the other voters have a working disk, so writes wait"),
+        };
+        if let Some(obstacle) = obstacle {
+            return obstacle.to_owned();
+        }
+        let spare = match working.saturating_sub(majority) {
+            0 => "no other voter may fail".to_owned(),
+            spare => format!("{spare} more may fail"),
+        };
+        format!(
+            "Writes continue with {working} of {} voters, and {spare}",
+            self.voters
+        )
+    }
+
+    /// The sentence for a cluster without problems.
+    pub fn summary(&self) -> String {
+        let leader = self.leader.map_or_else(String::new, |leader| {
+            format!("node {leader} leads term {}, and ", self.term)
+        });
+        let members = self.nodes_with(|_| true);
+        let verb = words::either(members.len(), "is", "are");
+        format!(
+            "Nothing is wrong: {leader}{} {verb} ready.",
+            words::nodes(&members)
+        )
+    }
+}
+
+fn cannot_store(status: &NodeStatus) -> bool {
+    status.disk_stalled || member::lack(status).is_some()
+}

@@ -1,0 +1,3 @@
+mod findings;
+pub(crate) mod fixture;
+mod situation;
