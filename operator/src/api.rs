@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::future::Future;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use http::{Method, Request};
 use kube::client::{Body, ClientBuilder, RustlsTlsError};
 use kube::config::KubeconfigError;
@@ -79,7 +80,7 @@ fn message(error: &kube::Error) -> String {
 }
 
 /// A client for the Kubernetes cluster that this pod runs in, or that KUBECONFIG points to.
-pub async fn client(calls: &Calls) -> Result<Client, String> {
+pub async fn client(calls: &Calls) -> anyhow::Result<Client> {
     let mut config = Config::infer().await.map_err(|error| {
         let error = match error.source().and_then(|source| source.downcast_ref()) {
             // The parsers quote the file, with its tokens and keys.
@@ -87,7 +88,7 @@ pub async fn client(calls: &Calls) -> Result<Client, String> {
             Some(KubeconfigError::ParseCertificates(_)) => "a certificate in the kubeconfig is not valid PEM".to_owned(),
             _ => error.to_string(),
         };
-        format!("no Kubernetes cluster is configured: {error}; run the operator in a pod with a service account, or set KUBECONFIG")
+        anyhow!("no Kubernetes cluster is configured: {error}; run the operator in a pod with a service account, or set KUBECONFIG")
     })?;
     config.connect_timeout = Some(CONNECT_MAX);
     // After a failure, the operator decides again on a newer view.
@@ -110,7 +111,7 @@ pub async fn client(calls: &Calls) -> Result<Client, String> {
             }
             other => other.to_string(),
         };
-        format!("cannot create a client for the API server: {error}; check KUBECONFIG")
+        anyhow!("cannot create a client for the API server: {error}; check KUBECONFIG")
     })?;
     Ok(builder.with_layer(&count).build())
 }

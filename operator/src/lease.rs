@@ -6,6 +6,7 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
@@ -59,11 +60,11 @@ pub(crate) struct Election {
 
 impl Election {
     /// For the Lease in that namespace, or in that of the pod.
-    pub(crate) fn new(client: Client, namespace: Option<&str>) -> Result<Self, String> {
+    pub(crate) fn new(client: Client, namespace: Option<&str>) -> anyhow::Result<Self> {
         let namespace = match namespace {
             Some(namespace) => namespace.to_owned(),
             None => fs::read_to_string(FILE)
-                .map_err(|error| format!("cannot read {FILE}: {error}; give --lease-namespace"))?
+                .map_err(|error| anyhow!("cannot read {FILE}: {error}; give --lease-namespace"))?
                 .trim()
                 .to_owned(),
         };

@@ -12,7 +12,7 @@
 //! ```
 
 pub mod api;
-pub mod authority;
+pub mod ca;
 pub mod controller;
 pub mod crd;
 mod flags;
@@ -27,6 +27,7 @@ use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
 
+use anyhow::anyhow;
 use clap::{CommandFactory as _, Parser as _};
 use raftlog_process::exit;
 use raftlog_telemetry::logging;
@@ -34,7 +35,7 @@ use raftlog_telemetry::logging;
 use crate::flags::{Command, Flags};
 
 /// The prefix of messages on stderr.
-const PROGRAM: &str = "raft-operator";
+const BINARY: &str = "raft-operator";
 /// Threads of the runtime. The operator waits most of the time.
 const WORKERS: usize = 2;
 
@@ -50,7 +51,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => exit::failed(PROGRAM, &why),
+        Err(why) => exit::failed(BINARY, &format!("{why:#}")),
     }
 }
 
@@ -59,23 +60,23 @@ pub fn command() -> clap::Command {
     Flags::command()
 }
 
-fn run(flags: Flags) -> Result<(), String> {
-    let logging = logging::init(flags.log_format, None).map_err(|error| error.to_string())?;
+fn run(flags: Flags) -> anyhow::Result<()> {
+    let logging = logging::init(flags.log_format, None).map_err(anyhow::Error::msg)?;
     own_namespace::init(flags.pod_namespace.as_deref());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKERS)
         .thread_name("operator")
         .enable_all()
         .build()
-        .map_err(|error| format!("cannot start threads: {error}"))?;
+        .map_err(|error| anyhow!("cannot start threads: {error}"))?;
     let result = runtime.block_on(run::run(flags, &logging));
     runtime.shutdown_background();
     result
 }
 
-fn print_manifest() -> Result<(), String> {
+fn print_manifest() -> anyhow::Result<()> {
     let manifest = crd::manifest::manifest()?;
     std::io::stdout()
         .write_all(manifest.as_bytes())
-        .map_err(|error| format!("cannot write the manifest: {error}"))
+        .map_err(|error| anyhow!("cannot write the manifest: {error}"))
 }

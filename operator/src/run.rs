@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::anyhow;
 use prometheus_client::registry::Registry;
 use raftlog_net::listener::{self, Connections};
 use raftlog_process::signals::Signals;
@@ -21,8 +22,8 @@ use crate::flags::Flags;
 use crate::lease::Election;
 
 /// Runs until a signal arrives. Any other end is an error.
-pub(crate) async fn run(flags: Flags, logging: &Logging) -> Result<(), String> {
-    let mut signals = Signals::listen().map_err(|error| format!("cannot listen to signals: {error}"))?;
+pub(crate) async fn run(flags: Flags, logging: &Logging) -> anyhow::Result<()> {
+    let mut signals = Signals::listen().map_err(|error| anyhow!("cannot listen to signals: {error}"))?;
     // Several providers are linked, so the default provider has to be selected.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let metrics = Metrics::default();
@@ -47,7 +48,7 @@ pub(crate) async fn run(flags: Flags, logging: &Logging) -> Result<(), String> {
         tracing::warn!("{notice}");
     }
     let ended = tokio::select! {
-        () = http => Err("the HTTP server ended".into()),
+        () = http => Err(anyhow!("the HTTP server ended")),
         ended = lead(client, flags, metrics, &leadership, election.as_mut()) => ended,
         signal = signals.next() => {
             tracing::info!("raft-operator stops on {signal}");
@@ -77,7 +78,7 @@ impl Leadership {
         let ready = match (self.leads.load(Ordering::Relaxed), waits) {
             (true, _) => self.watches.check(now).map(|()| "active"),
             (false, true) => Ok("waiting for the Lease"),
-            (false, false) => Err("starting: the Lease has not been read yet".into()),
+            (false, false) => Err(anyhow!("starting: the Lease has not been read yet")),
         };
         match ready {
             Ok(state) => Answer {
@@ -86,7 +87,7 @@ impl Leadership {
             },
             Err(why) => Answer {
                 yes: false,
-                why: format!("not ready: {why}"),
+                why: format!("not ready: {why:#}"),
             },
         }
     }
@@ -99,7 +100,7 @@ async fn lead(
     metrics: Metrics,
     leadership: &Leadership,
     mut election: Option<&mut Election>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     if let Some(election) = &mut election {
         election.acquire(&leadership.waits).await;
     }
@@ -124,8 +125,8 @@ async fn lead(
         }
     };
     tokio::select! {
-        () = controller::run(client, options, metrics, leadership.watches.clone()) => Err("all watches ended".into()),
-        why = lost => Err(why),
+        () = controller::run(client, options, metrics, leadership.watches.clone()) => Err(anyhow!("all watches ended")),
+        why = lost => Err(anyhow!(why)),
     }
 }
 
@@ -134,12 +135,14 @@ async fn serve_http(
     logging: &Logging,
     mut registry: Registry,
     leadership: Arc<Leadership>,
-) -> Result<impl Future<Output = ()> + use<>, String> {
+) -> anyhow::Result<impl Future<Output = ()> + use<>> {
     logging.lines().register(&mut registry);
     process::register(&mut registry);
     let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));
     connections.register(&mut registry);
-    let bound = http::bind("--http-listen", flags.http_listen).await?;
+    let bound = http::bind("--http-listen", flags.http_listen)
+        .await
+        .map_err(anyhow::Error::msg)?;
     let probe = OperatorProbe { registry, leadership };
     Ok(http::serve(connections.bound("http", bound), Arc::new(probe)))
 }

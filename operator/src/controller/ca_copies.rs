@@ -47,10 +47,10 @@ pub(super) async fn run(
         loop {
             let mut pause = INTERVAL;
             for copy in copies.state() {
-                let Some(authorities) = missing(&copy, &caches) else {
+                let Some(cas) = missing(&copy, &caches) else {
                     continue;
                 };
-                if !write(&client, &copy, &authorities, &metrics).await {
+                if !write(&client, &copy, &cas, &metrics).await {
                     pause = AFTER_FAILURE;
                 }
             }
@@ -86,10 +86,10 @@ fn missing(copy: &ConfigMap, caches: &[Arc<Cache>]) -> Option<String> {
 }
 
 /// Returns whether it succeeded.
-async fn write(client: &Client, copy: &ConfigMap, authorities: &str, metrics: &Metrics) -> bool {
+async fn write(client: &Client, copy: &ConfigMap, cas: &str, metrics: &Metrics) -> bool {
     let (namespace, name) = (copy.namespace().unwrap_or_default(), copy.name_any());
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &namespace);
-    let change = json!({"metadata": {"uid": copy.uid()}, "data": {CA: authorities}});
+    let change = json!({"metadata": {"uid": copy.uid()}, "data": {CA: cas}});
     let Err(error) = call(api.patch(&name, &merge(), &Patch::Merge(&change))).await else {
         metrics.steps.get_or_create(&StepLabel { step: STEP }).inc();
         return true;

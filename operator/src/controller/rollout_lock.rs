@@ -16,7 +16,7 @@ pub struct RolloutLock {
 }
 
 impl RolloutLock {
-    /// No cluster holds the turn. `now` is the operator's start.
+    /// No cluster holds the lock. `now` is the operator's start.
     pub fn new(now: Instant) -> Self {
         Self {
             holder: Arc::default(),
@@ -31,7 +31,7 @@ impl RolloutLock {
         Some(format!("{}/{}", other.namespace, other.name))
     }
 
-    /// Ends the turn of this cluster, if it holds it.
+    /// Releases the lock, if this cluster holds it.
     pub fn release(&self, key: &Key) {
         let mut holder = self.holder();
         if holder.as_ref() == Some(key) {
@@ -39,7 +39,7 @@ impl RolloutLock {
         }
     }
 
-    /// Takes the turn if it is free; returns whether this cluster holds it. `has_begun`: some of its pods are new already.
+    /// Takes the lock if it is free; returns whether this cluster holds it. `has_begun`: some of its pods are new already.
     pub fn acquire(&self, key: &Key, has_begun: bool, now: Instant) -> bool {
         let mut holder = self.holder();
         let may_begin = has_begun || now.saturating_duration_since(self.start) >= OTHERS_WAIT;
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_cluster_holds_the_turn_and_a_begun_rollout_comes_first() {
+    fn one_cluster_holds_the_lock_and_a_begun_rollout_comes_first() {
         let key = |name: &str| Key {
             namespace: "a".into(),
             name: name.into(),

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
@@ -22,9 +23,9 @@ impl DurationText {
     }
 
     /// The duration. It fails only for an object that was stored under an earlier schema.
-    pub fn parse(&self) -> Result<Duration, String> {
+    pub fn parse(&self) -> anyhow::Result<Duration> {
         humantime::parse_duration(&self.0).map_err(|error| {
-            format!(
+            anyhow!(
                 "'{}' is not a duration ({error}): write for example 1500ms or 3s",
                 self.0
             )
@@ -73,7 +74,7 @@ mod tests {
             let parsed = DurationText::from(text).parse().unwrap();
             assert_eq!(parsed, Duration::from_millis(milliseconds));
         }
-        let error = DurationText::from("soon").parse().unwrap_err();
+        let error = DurationText::from("soon").parse().unwrap_err().to_string();
         assert!(error.contains("'soon'") && error.contains("1500ms"), "{error}");
     }
 }

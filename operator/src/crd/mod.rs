@@ -19,7 +19,7 @@ pub mod resources;
 mod rules;
 #[cfg(test)]
 mod samples;
-// The derive macro repeats the types in an unreachable place.
+// The derive macro repeats the types in unreachable code.
 #[allow(unreachable_pub)]
 pub mod spec;
 #[allow(unreachable_pub)]

@@ -41,9 +41,9 @@ fn every_sample_is_valid() {
     }
 }
 
-/// Schedules a pod to one of the Kubernetes nodes as the scheduler does under that constraint; returns whether there is a place. `machines`
+/// Schedules a pod to one of the Kubernetes nodes as the scheduler does under that constraint; returns whether one can take it. `machines`
 /// are the numbers of pods on all Kubernetes nodes that are not cordoned.
-fn place(constraint: &TopologySpreadConstraint, machines: &mut [i32]) -> bool {
+fn schedule(constraint: &TopologySpreadConstraint, machines: &mut [i32]) -> bool {
     let enough = i32::try_from(machines.len()).unwrap() >= constraint.min_domains.unwrap_or(1);
     let least = machines.iter().min().copied().unwrap();
     let lowest = if enough { least } else { 0 };
@@ -69,7 +69,7 @@ fn the_production_sample_tolerates_the_loss_and_the_drain_of_a_machine() {
         let mut machines = vec![0; count];
         for _ in 0..spec.replicas {
             assert!(
-                place(hosts, &mut machines),
+                schedule(hosts, &mut machines),
                 "{count} Kubernetes nodes: {machines:?}"
             );
         }
@@ -80,7 +80,7 @@ fn the_production_sample_tolerates_the_loss_and_the_drain_of_a_machine() {
         let evicted = machines.remove(0);
         for _ in 0..evicted {
             assert!(
-                place(hosts, &mut machines),
+                schedule(hosts, &mut machines),
                 "the drain of one of {count} Kubernetes nodes never ends: {machines:?}"
             );
         }

@@ -72,9 +72,8 @@ impl Client {
         let mut volumes = Vec::new();
         if self.has_token {
             let token = json!({"path": TOKEN, "audience": access::audience(cluster)});
-            let authority =
-                json!({"name": names::ca(&cluster.name_any()), "items": [{"key": CA, "path": CA}]});
-            let sources = json!([{"serviceAccountToken": token}, {"configMap": authority}]);
+            let ca = json!({"name": names::ca(&cluster.name_any()), "items": [{"key": CA, "path": CA}]});
+            let sources = json!([{"serviceAccountToken": token}, {"configMap": ca}]);
             volumes.push(json!({"name": VOLUME, "projected": {"sources": sources}}));
         }
         volumes.extend(self.volumes.iter().map(|(volume, _)| volume.clone()));

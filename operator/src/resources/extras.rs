@@ -72,13 +72,13 @@ mod tests {
         let spec = "env: [{name: HTTPS_PROXY, value: 'http://proxy'}, {name: RUST_LOG, value: x}]\n\
                     volumes: [{name: ca, mountPath: /etc/ca, secret: {secretName: company-ca}}]\n\
                     replicator: {executor: {stateMachine: {image: kv}}}";
-        for (container, is_program) in containers(spec).iter().zip([true, true, false]) {
+        for (container, is_server) in containers(spec).iter().zip([true, true, false]) {
             let values = |name: &str| -> Vec<&Value> {
                 let environment = container["env"].as_array().unwrap().iter();
                 let same_name = environment.filter(|variable| variable["name"] == name);
                 same_name.map(|variable| &variable["value"]).collect()
             };
-            if is_program {
+            if is_server {
                 assert_eq!(values("HTTPS_PROXY"), ["http://proxy"]);
                 assert_eq!(values("RUST_LOG"), ["info"], "{}", container["name"]);
             }

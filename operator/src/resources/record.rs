@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::anyhow;
 use kube::ResourceExt as _;
 use raftlog_tls::Mode;
 use serde::{Deserialize, Serialize};
@@ -97,19 +98,19 @@ pub struct FailedRollout {
     pub why: String,
 }
 
-/// The template, if a record has room for it.
+/// The template, if a record has space for it.
 pub fn if_it_fits(template: Value) -> Option<Value> {
     (template.to_string().len() <= TEMPLATE_BYTES_MAX).then_some(template)
 }
 
 impl Record {
     /// Parses the ConfigMap. A corrupt record is an error: without it, the operator could form a second cluster.
-    pub fn parse(config_map: &Value) -> Result<Self, String> {
+    pub fn parse(config_map: &Value) -> anyhow::Result<Self> {
         let text = config_map.get("data").and_then(|data| data.get(KEY));
         let text = text
             .and_then(Value::as_str)
-            .ok_or_else(|| format!("data.{KEY} is missing"))?;
-        serde_json::from_str(text).map_err(|error| format!("data.{KEY} cannot be parsed: {error}"))
+            .ok_or_else(|| anyhow!("data.{KEY} is missing"))?;
+        serde_json::from_str(text).map_err(|error| anyhow!("data.{KEY} cannot be parsed: {error}"))
     }
 
     /// ConfigMap `demo-record`.
@@ -161,7 +162,7 @@ mod tests {
             (json!({}), "data.record.json is missing"),
             (json!({"data": {"record.json": "{"}}), "cannot be parsed"),
         ] {
-            assert!(Record::parse(&body).unwrap_err().contains(part));
+            assert!(Record::parse(&body).unwrap_err().to_string().contains(part));
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::quantity::cores;
 /// Resources with their amounts.
 pub(super) type Requests = &'static [(&'static str, &'static str)];
 
-/// Those of a node: enough for an idle cluster, so that a small Kubernetes node has room for all pods.
+/// Those of a node: enough for an idle cluster, so that a small Kubernetes node has capacity for all pods.
 pub(super) const NODE: Requests = &[("cpu", "20m"), ("memory", "32Mi")];
 /// Those of a replicator, and of a state machine.
 pub(super) const OTHERS: Requests = &[("cpu", "10m"), ("memory", "32Mi")];

@@ -160,10 +160,10 @@ mod tests {
             variable_of(&container, "S")["valueFrom"]["secretKeyRef"]["key"],
             "k"
         );
-        let places = |name| variable_of(&container, name)["value"].clone();
-        assert_eq!(places("STATE_MACHINE_DATA_DIR"), "/var/lib/state-machine");
+        let value_of = |name| variable_of(&container, name)["value"].clone();
+        assert_eq!(value_of("STATE_MACHINE_DATA_DIR"), "/var/lib/state-machine");
         assert_eq!(
-            places("STATE_MACHINE_LISTEN"),
+            value_of("STATE_MACHINE_LISTEN"),
             "unix:///run/raftlog/state-machine.sock"
         );
     }

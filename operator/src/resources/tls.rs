@@ -144,7 +144,7 @@ pub(super) fn mounts(cluster: &RaftCluster) -> Vec<Value> {
     std::iter::once(files).chain(token_mount(cluster)).collect()
 }
 
-/// With this token, processes read the keys by which they check the tokens of clients. A volume of the spec may have its place.
+/// With this token, processes read the keys by which they check the tokens of clients. A volume of the spec may have its mount path.
 fn token_mount(cluster: &RaftCluster) -> Option<Value> {
     let mut volumes = cluster.spec.volumes.iter();
     let is_free = volumes.all(|volume| volume.mount_path != TOKEN_DIRECTORY);
@@ -174,9 +174,8 @@ pub(super) fn replicator_variables(cluster: &RaftCluster) -> Vec<Value> {
 /// The modes are in the access file: a variable could not change without a restart. The operator never reads the Secret of the spec, so the
 /// processes choose: they use the operator's certificate if the other is missing or does not match its key, and for clients that trust only
 /// the operator's CA.
-fn variables_of(program: &str, access: &str, cluster: &RaftCluster) -> Vec<Value> {
-    let file =
-        |name: &str, path: &str| variable(&format!("{program}_{name}"), &format!("{DIRECTORY}/{path}"));
+fn variables_of(prefix: &str, access: &str, cluster: &RaftCluster) -> Vec<Value> {
+    let file = |name: &str, path: &str| variable(&format!("{prefix}_{name}"), &format!("{DIRECTORY}/{path}"));
     let tls = cluster.spec.tls.as_ref();
     let serving = |name: &str, path: &str| {
         let operators = format!("{DIRECTORY}/{path}");
@@ -186,7 +185,7 @@ fn variables_of(program: &str, access: &str, cluster: &RaftCluster) -> Vec<Value
         } else {
             operators
         };
-        variable(&format!("{program}_{name}"), &all)
+        variable(&format!("{prefix}_{name}"), &all)
     };
     let mut variables = vec![
         file("TLS_CA", PEER_CA),
@@ -243,17 +242,17 @@ fn local() -> [String; 3] {
 }
 
 /// ConfigMap `demo-peer-trust`: the CAs that nodes trust as signers of peer certificates.
-pub fn peer_trust(cluster: &RaftCluster, authorities: &[String]) -> Resource {
-    authorities_map(cluster, names::peer_trust(&cluster.name_any()), authorities)
+pub fn peer_trust(cluster: &RaftCluster, cas: &[String]) -> Resource {
+    ca_map(cluster, names::peer_trust(&cluster.name_any()), cas)
 }
 
 /// ConfigMap `demo-ca`: the CAs that clients have to trust.
-pub fn ca(cluster: &RaftCluster, authorities: &[String]) -> Resource {
-    authorities_map(cluster, names::ca(&cluster.name_any()), authorities)
+pub fn ca(cluster: &RaftCluster, cas: &[String]) -> Resource {
+    ca_map(cluster, names::ca(&cluster.name_any()), cas)
 }
 
-fn authorities_map(cluster: &RaftCluster, name: String, authorities: &[String]) -> Resource {
-    config(cluster, name, &json!({CA: authorities.concat()}))
+fn ca_map(cluster: &RaftCluster, name: String, cas: &[String]) -> Resource {
+    config(cluster, name, &json!({CA: cas.concat()}))
 }
 
 /// ConfigMap `demo-access`: the access files, with the present mode between nodes.
@@ -281,7 +280,7 @@ fn config(cluster: &RaftCluster, name: String, data: &Value) -> Resource {
 }
 
 /// The CAs in such a ConfigMap, one text for each.
-pub fn authorities_of(config_map: &Value) -> Vec<String> {
+pub fn cas_of(config_map: &Value) -> Vec<String> {
     const END: &str = "-----END CERTIFICATE-----\n";
     let text = config_map
         .pointer("/data")
@@ -301,7 +300,7 @@ mod tests {
     use super::super::pod_defaults::PodDefaults;
     use super::super::tests::{cluster, images};
     use super::*;
-    use crate::authority::Certified;
+    use crate::ca::Certified;
 
     fn template(spec: &str) -> Value {
         let kept = PinnedSettings {
@@ -324,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_node_has_the_peer_certificate_and_no_container_has_an_authority() {
+    fn only_the_node_has_the_peer_certificate_and_no_container_has_a_ca() {
         let template = template("replicator: {executor: {stateMachine: {image: kv}}}");
         assert!(has_certificates(&template));
         let has = |container, directory| {
@@ -344,8 +343,8 @@ mod tests {
             );
         }
         let text = template.to_string();
-        for authority in [names::peer_ca("demo"), names::serving_ca("demo")] {
-            assert!(!text.contains(&format!("\"{authority}\"")), "{authority}");
+        for ca in [names::peer_ca("demo"), names::serving_ca("demo")] {
+            assert!(!text.contains(&format!("\"{ca}\"")), "{ca}");
         }
     }
 
@@ -393,11 +392,11 @@ mod tests {
             ),
         ] {
             let template = template(spec);
-            for (container, program) in [(0, "RAFT"), (1, "REPLICATOR")] {
+            for (container, prefix) in [(0, "RAFT"), (1, "REPLICATOR")] {
                 let variables = template["spec"]["containers"][container]["env"]
                     .as_array()
                     .unwrap();
-                let name = format!("{program}_SERVING_KEY");
+                let name = format!("{prefix}_SERVING_KEY");
                 let found = variables.iter().find(|variable| variable["name"] == name);
                 assert_eq!(found.unwrap()["value"], expected, "{name}");
             }
@@ -405,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_of_the_spec_keep_their_names_and_places() {
+    fn volumes_of_the_spec_keep_their_names_and_paths() {
         let template = template(&format!(
             "volumes: [{{name: raftlog-tls, mountPath: /a, emptyDir: {{}}}}, {{name: b, mountPath: {TOKEN_DIRECTORY}, emptyDir: {{}}}}]"
         ));
@@ -449,18 +448,18 @@ mod tests {
         ] {
             assert!(names.contains(&name.to_owned()), "{name}");
         }
-        let authority = Certified::authority("demo", 0).unwrap();
-        let issued = authority.issue(Purpose::Server, "demo", &names, 0).unwrap();
+        let ca = Certified::new_ca("demo", 0).unwrap();
+        let issued = ca.issue(Purpose::Server, "demo", &names, 0).unwrap();
         assert!(issued.has_names(&names));
     }
 
     #[test]
-    fn authorities_are_read_as_they_were_written() {
+    fn cas_are_read_as_they_were_written() {
         let one =
             |letter: &str| format!("-----BEGIN CERTIFICATE-----\n{letter}\n-----END CERTIFICATE-----\n");
-        let authorities = vec![one("a"), one("b")];
-        let written = peer_trust(&cluster("replicas: 3"), &authorities).body.unwrap();
-        assert_eq!(authorities_of(&written), authorities);
-        assert_eq!(authorities_of(&json!({"data": {CA: "corrupt"}})), [""; 0]);
+        let cas = vec![one("a"), one("b")];
+        let written = peer_trust(&cluster("replicas: 3"), &cas).body.unwrap();
+        assert_eq!(cas_of(&written), cas);
+        assert_eq!(cas_of(&json!({"data": {CA: "corrupt"}})), [""; 0]);
     }
 }

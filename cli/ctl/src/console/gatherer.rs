@@ -1,12 +1,10 @@
 //! Gathers the state of a cluster for the page.
 
-use std::time::Duration;
-
 use raftlog_console::{Cluster, Details, Finding, Member, Operation, Source};
 use raftlog_health::{Impact, Observation, Situation, member};
 use raftlog_proto::v1::NodeStatus;
 
-use super::{operations::Operations, reads::Reads};
+use super::{ANSWER_TIMEOUT, operations::Operations, reads::Reads};
 use crate::{
     advice, attributes,
     common::Common,
@@ -16,9 +14,6 @@ use crate::{
     survey::Survey,
     text,
 };
-
-/// Time limit for the answer of each node and replicator. A paused node delays the page by this time.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// Maximum number of bytes of an operation that the page shows.
 const CONTENT_BYTES_MAX: usize = 64 << 10;
@@ -40,6 +35,15 @@ impl Gatherer {
         })
     }
 
+    async fn search(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
+        let nodes = self.nodes().await;
+        // Also tells whether the page may read operations.
+        self.operations.replicators(&nodes).await?;
+        let mut operations = self.operations.matching(prefix).await?;
+        add_states(&self.common, &mut operations, &Situation::new(&nodes)).await;
+        Ok(operations)
+    }
+
     async fn nodes(&self) -> Vec<Observation> {
         self.survey.nodes().await
     }
@@ -48,12 +52,12 @@ impl Gatherer {
 impl Source for Gatherer {
     async fn cluster(&self) -> Cluster {
         let nodes = self.nodes().await;
-        let places = self.operations.places(&nodes).await;
-        let unreadable = places.as_ref().err().cloned();
-        let places = places.unwrap_or_default();
+        let replicators = self.operations.replicators(&nodes).await;
+        let unreadable = replicators.as_ref().err().map(|error| format!("{error:#}"));
+        let replicators = replicators.unwrap_or_default();
         let (mut operations, read) = tokio::join!(
-            self.operations.latest(&places),
-            self.reads.measure(&nodes, &places)
+            self.operations.latest(&replicators),
+            self.reads.measure(&nodes, &replicators)
         );
         let situation = Situation::new(&nodes);
         add_states(&self.common, &mut operations, &situation).await;
@@ -91,12 +95,12 @@ impl Source for Gatherer {
 
     async fn operation(&self, index: u64) -> Details {
         let nodes = self.nodes().await;
-        let places = self.operations.places(&nodes).await.unwrap_or_default();
-        let read = self.operations.content(&places, index).await;
+        let replicators = self.operations.replicators(&nodes).await.unwrap_or_default();
+        let read = self.operations.content(&replicators, index).await;
         let situation = Situation::new(&nodes);
         let mut location = locate(index, &situation, &[], None);
-        // Without places, the page may not read operations.
-        if !places.is_empty() && location.is_in_doubt(&situation) {
+        // Without replicators, the page may not read operations.
+        if !replicators.is_empty() && location.is_in_doubt(&situation) {
             let listing = parking::find(&self.common, &situation, vec![index], ANSWER_TIMEOUT).await;
             location.add_listing(&listing, &situation);
         }
@@ -122,12 +126,7 @@ impl Source for Gatherer {
     }
 
     async fn matching(&self, prefix: &str) -> Result<Vec<Operation>, String> {
-        let nodes = self.nodes().await;
-        // Also tells whether the page may read operations.
-        self.operations.places(&nodes).await?;
-        let mut operations = self.operations.matching(prefix).await?;
-        add_states(&self.common, &mut operations, &Situation::new(&nodes)).await;
-        Ok(operations)
+        self.search(prefix).await.map_err(|error| format!("{error:#}"))
     }
 }
 

@@ -4,7 +4,7 @@ mod gatherer;
 mod operations;
 mod reads;
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use raftlog_net::address;
 use raftlog_telemetry::http;
@@ -12,6 +12,9 @@ use tokio::net::TcpListener;
 
 use crate::{common::Common, failure::Failure};
 use gatherer::Gatherer;
+
+/// Time limit for the answer of each node and replicator. A paused node delays the page by this time.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// A page that waits to be served.
 pub(crate) struct Page {

@@ -6,13 +6,14 @@ use std::{
     time::Duration,
 };
 
+use anyhow::bail;
 use raftlog_client::{Endpoint, Error, OperationLog, Options, Selection};
 use raftlog_console::Operation;
 use raftlog_health::{Observation, member};
 use raftlog_proto::v1::LoggedOperation;
 use tokio::task::JoinSet;
 
-use super::gatherer::ANSWER_TIMEOUT;
+use super::ANSWER_TIMEOUT;
 use crate::{attributes, common::Common, failure::Failure, replicators, text};
 
 /// The variable with the path of a file that says why the page may not read operations, or is empty. The operator maintains it.
@@ -31,8 +32,12 @@ pub(super) struct Operations {
     given: Option<Vec<Endpoint>>,
 }
 
-/// Replicators, and the last operation that each of them has: the most advanced first.
-pub(super) type Places = Vec<(u64, Endpoint)>;
+/// A replicator that answers.
+pub(super) struct Replicator {
+    pub(super) endpoint: Endpoint,
+    /// The last operation that it has.
+    last_index: u64,
+}
 
 impl Operations {
     pub(super) fn new(common: &Common) -> Result<Self, Failure> {
@@ -49,12 +54,12 @@ impl Operations {
         })
     }
 
-    /// Finds the replicators that answer. If there are none, returns the reason, such as a missing permission.
-    pub(super) async fn places(&self, nodes: &[Observation]) -> Result<Places, String> {
+    /// Finds the replicators that answer, the most advanced first. If there are none, returns the reason, such as a missing permission.
+    pub(super) async fn replicators(&self, nodes: &[Observation]) -> anyhow::Result<Vec<Replicator>> {
         // Each refused call would be a line in the audit log.
         let refusal = std::env::var_os(REFUSAL_FILE).and_then(|path| std::fs::read_to_string(path).ok());
         if let Some(refusal) = refusal.filter(|refusal| !refusal.is_empty()) {
-            return Err(refusal);
+            bail!(refusal);
         }
         if let Some(given) = &self.given {
             return self.answering(given.clone()).await;
@@ -65,42 +70,43 @@ impl Operations {
                 .answering(replicators::serving_nodes(nodes))
                 .await
                 .map_err(|_| error),
-            places => places,
+            answering => answering,
         }
     }
 
-    async fn answering(&self, replicators: Vec<Endpoint>) -> Result<Places, String> {
+    async fn answering(&self, replicators: Vec<Endpoint>) -> anyhow::Result<Vec<Replicator>> {
         let mut requests = JoinSet::new();
         for replicator in replicators {
             let log = self.log.clone();
             requests.spawn(async move { (log.status_of(&replicator, ANSWER_TIMEOUT).await, replicator) });
         }
-        let (mut places, mut errors) = (Vec::new(), Vec::new());
+        let (mut answering, mut errors) = (Vec::new(), Vec::new());
         for (status, replicator) in requests.join_all().await {
             match status {
-                Ok(status) => places.push((status.commit_index, replicator)),
+                Ok(status) => answering.push(Replicator {
+                    endpoint: replicator,
+                    last_index: status.commit_index,
+                }),
                 Err(error) => errors.push(error.to_string()),
             }
         }
-        if places.is_empty() {
-            return Err(errors
-                .into_iter()
-                .min()
-                .unwrap_or_else(|| "no node reports a connected replicator".to_owned()));
+        if answering.is_empty() {
+            let first = errors.into_iter().min();
+            bail!(first.unwrap_or_else(|| "no node reports a connected replicator".to_owned()));
         }
-        places.sort_by_key(|(last, _)| Reverse(*last));
-        Ok(places)
+        answering.sort_by_key(|replicator| Reverse(replicator.last_index));
+        Ok(answering)
     }
 
     /// Reads the latest operations from the most advanced replicator, except for those that are known already. The newest is
     /// the first.
-    pub(super) async fn latest(&self, places: &Places) -> Vec<Operation> {
+    pub(super) async fn latest(&self, answering: &[Replicator]) -> Vec<Operation> {
         let known = self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some((last, replicator)) = places.first().cloned() else {
+        let Some(Replicator { endpoint, last_index }) = answering.first() else {
             // The permission to read them may have been withdrawn.
             return Vec::new();
         };
-        let first = last.saturating_sub(LATEST_MAX) + 1;
+        let (first, last) = (last_index.saturating_sub(LATEST_MAX) + 1, *last_index);
         let mut operations: Vec<Operation> = known
             .into_iter()
             .filter(|operation| (first..=last).contains(&operation.index))
@@ -108,7 +114,7 @@ impl Operations {
         let mut requests = JoinSet::new();
         for index in first..=last {
             if !operations.iter().any(|operation| operation.index == index) {
-                let (log, replicator) = (self.log.clone(), replicator.clone());
+                let (log, replicator) = (self.log.clone(), endpoint.clone());
                 requests.spawn(async move { log.operation_of(&replicator, index, ANSWER_TIMEOUT).await });
             }
         }
@@ -130,7 +136,7 @@ impl Operations {
     }
 
     /// Reads the latest operations whose subject begins with `prefix`, among those that are still kept. The newest is the first.
-    pub(super) async fn matching(&self, prefix: &str) -> Result<Vec<Operation>, String> {
+    pub(super) async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
         let selection = Selection::new().prefix(prefix).last(LATEST_MAX).allow_stale(true);
         let read = |from| {
             self.log
@@ -141,14 +147,18 @@ impl Operations {
             Err(Error::NoLongerHeld { first_index, .. }) => read(first_index).await,
             history => history,
         };
-        let operations = history.map_err(|error| error.to_string())?.operations;
+        let operations = history.map_err(anyhow::Error::msg)?.operations;
         Ok(operations.iter().rev().map(listed).collect())
     }
 
     /// Reads an operation from the first replicator that still has it.
-    pub(super) async fn content(&self, places: &Places, index: u64) -> Option<LoggedOperation> {
-        for (_, replicator) in places {
-            if let Ok(read) = self.log.operation_of(replicator, index, ANSWER_TIMEOUT).await {
+    pub(super) async fn content(&self, answering: &[Replicator], index: u64) -> Option<LoggedOperation> {
+        for replicator in answering {
+            if let Ok(read) = self
+                .log
+                .operation_of(&replicator.endpoint, index, ANSWER_TIMEOUT)
+                .await
+            {
                 return Some(read);
             }
         }

@@ -6,7 +6,7 @@ use raftlog_client::{Endpoint, OperationLog, Options};
 use raftlog_health::Observation;
 use tokio::{sync::Mutex, time::timeout};
 
-use super::{gatherer::ANSWER_TIMEOUT, operations::Places};
+use super::{ANSWER_TIMEOUT, operations::Replicator};
 use crate::common::Common;
 
 pub(super) struct Reads {
@@ -25,13 +25,15 @@ impl Reads {
 
     /// Reads beyond the last operation, so that the answer has no content: the leader confirms that there are no more. `None` without an
     /// answer in time, and for the first read, which also connects.
-    pub(super) async fn measure(&self, nodes: &[Observation], places: &Places) -> Option<Duration> {
+    pub(super) async fn measure(&self, nodes: &[Observation], answering: &[Replicator]) -> Option<Duration> {
         let committed = nodes
             .iter()
             .filter_map(|node| Some(node.status.as_ref()?.commit_index));
         let next = committed.max()? + 1;
-        let mut replicators: Vec<Endpoint> =
-            places.iter().map(|(_, replicator)| replicator.clone()).collect();
+        let mut replicators: Vec<Endpoint> = answering
+            .iter()
+            .map(|replicator| replicator.endpoint.clone())
+            .collect();
         replicators.sort_by(|a, b| a.as_str().cmp(b.as_str()));
         let mut reader = self.reader.lock().await;
         let known = reader.take().filter(|(known, _)| *known == replicators);

@@ -67,9 +67,9 @@ impl Applier {
             action: action.clone(),
             source,
         };
-        let refused = |message| StepError::Node {
+        let refused = |error: anyhow::Error| StepError::Node {
             action: action.clone(),
-            message,
+            message: format!("{error:#}"),
         };
         let ip = |node: &u32| {
             ips.get(node).ok_or_else(|| StepError::NoAddress {
@@ -83,7 +83,9 @@ impl Applier {
                 role,
                 selector,
             } => self.label(pod, uid, role, selector).await.map_err(failed),
-            Step::RefreshFiles { pod, uid, mark } => self.mark(pod, uid, mark).await.map_err(failed),
+            Step::RefreshFiles { pod, uid, annotation } => {
+                self.annotate_files(pod, uid, annotation).await.map_err(failed)
+            }
             Step::AnnotateClaim {
                 claim,
                 uid,
@@ -190,8 +192,8 @@ impl Applier {
             .await
     }
 
-    async fn mark(&mut self, pod: &str, uid: &str, mark: &str) -> Result<(), CallError> {
-        let change = json!({"metadata": {"uid": uid, "annotations": {FILES: mark}}});
+    async fn annotate_files(&mut self, pod: &str, uid: &str, annotation: &str) -> Result<(), CallError> {
+        let change = json!({"metadata": {"uid": uid, "annotations": {FILES: annotation}}});
         self.patch::<Pod>(pod, Target::Pod(pod.to_owned()), &merge(), &Patch::Merge(&change))
             .await
     }

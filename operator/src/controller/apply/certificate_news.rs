@@ -3,29 +3,37 @@
 use jiff::Timestamp;
 use kube::runtime::events::EventType;
 
-use super::certificates::NOTICE;
-use crate::authority::{CertificateSet, Seconds};
+use crate::ca::certificate::DAY;
+use crate::ca::{CertificateSet, Seconds};
 use crate::resources::names;
+
+/// Clients get a new CA this long before it signs: the operator cannot know when they trust it.
+pub(super) const NOTICE: Seconds = 30 * DAY;
 
 /// Type, reason and message of an Event.
 pub type News = (EventType, &'static str, String);
 
 /// Who verifies a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Subject {
+pub(super) enum Verifier {
     Peers,
     Clients,
 }
 
 /// The changes from one set to the next. The first certificates of a cluster are no news.
-pub(super) fn of(subject: Subject, cluster: &str, set: &CertificateSet, next: &CertificateSet) -> Vec<News> {
-    let (what, secret, config_map) = match subject {
-        Subject::Peers => (
+pub(super) fn of(
+    verifier: Verifier,
+    cluster: &str,
+    set: &CertificateSet,
+    next: &CertificateSet,
+) -> Vec<News> {
+    let (what, secret, config_map) = match verifier {
+        Verifier::Peers => (
             "between nodes",
             names::peer_certificate(cluster),
             names::peer_trust(cluster),
         ),
-        Subject::Clients => (
+        Verifier::Clients => (
             "for clients",
             names::serving_certificate(cluster),
             names::ca(cluster),
@@ -33,10 +41,10 @@ pub(super) fn of(subject: Subject, cluster: &str, set: &CertificateSet, next: &C
     };
     let mut news = Vec::new();
     let announced = next.next.as_ref().filter(|_| next.next != set.next);
-    if let Some(authority) = announced.filter(|_| subject == Subject::Clients) {
+    if let Some(ca) = announced.filter(|_| verifier == Verifier::Clients) {
         let message = format!(
             "ConfigMap {config_map} has an additional CA: clients with a copy of it need the new content by {}, or at once after a revocation",
-            time(authority.issued().saturating_add(NOTICE))
+            time(ca.issued().saturating_add(NOTICE))
         );
         news.push((EventType::Normal, "CAPublished", message));
     }

@@ -12,13 +12,13 @@ use raftlog_tls::{Client as TlsClient, Mode};
 use serde_json::{Value, json};
 
 use super::applier::merge;
-use super::certificate_news::{self, News, Subject};
+use super::certificate_news::{self, NOTICE, News, Verifier};
 use super::error::StepError;
 use crate::api::{CallError, call};
-use crate::authority::certificate::{DAY, YEAR, der, fingerprint, issued};
-use crate::authority::certificate_set::Facts;
-use crate::authority::trust::suffices;
-use crate::authority::{CertificateSet, Certified, Member, Reported, Seconds};
+use crate::ca::certificate::{DAY, YEAR, der, fingerprint, issued};
+use crate::ca::certificate_set::Facts;
+use crate::ca::trust::suffices;
+use crate::ca::{CertificateSet, Certified, Member, Reported, Seconds};
 use crate::controller::observe::ownership;
 use crate::controller::view::tls::Certificates;
 use crate::crd::RaftCluster;
@@ -29,13 +29,11 @@ use crate::resources::{names, tls};
 const READ_EVERY: Duration = Duration::from_mins(5);
 /// Between two checks under the same circumstances: signatures take time.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
-/// Clients get a new CA this long before it signs: the operator cannot know when they trust it.
-pub(super) const NOTICE: Seconds = 30 * DAY;
 /// After a revocation, the old CA of peers is withdrawn when their new certificate has this age, even if no node has confirmed it. The
 /// kubelet updates mounted Secrets in less time.
 const REVOKED_WITHIN: Seconds = 120;
 /// The age at which the CA for clients is replaced, which costs them an update.
-const SERVING_AUTHORITY_FOR: Seconds = 9 * YEAR;
+const SERVING_CA_AGE_MAX: Seconds = 9 * YEAR;
 
 /// Everything that certificates depend on, except for the Secrets.
 #[derive(Debug)]
@@ -61,9 +59,9 @@ pub struct Inputs {
     /// Whether the cluster continues the data of an earlier cluster, whose clients trust another CA.
     pub has_predecessor: bool,
     /// The published CAs of peers.
-    pub peer_authorities: Vec<String>,
+    pub peer_cas: Vec<String>,
     /// The published CAs for clients.
-    pub authorities: Vec<String>,
+    pub cas: Vec<String>,
     /// The nodes with their reports.
     pub members: Vec<Member>,
     /// The mode between nodes; none if it is unknown.
@@ -78,7 +76,7 @@ impl Circumstances<'_> {
     }
 
     /// The next set of peer certificates.
-    fn advance_peers(&self, set: &CertificateSet) -> Result<CertificateSet, String> {
+    fn advance_peers(&self, set: &CertificateSet) -> anyhow::Result<CertificateSet> {
         let trust = |next: &Certified| {
             let own = fingerprint(next.certificate());
             let trusts = |fingerprint: &String| Some(fingerprint) == own.as_ref();
@@ -100,7 +98,7 @@ impl Circumstances<'_> {
             now: self.now,
             renew_before: self.facts.renew_before,
             issued_since: None,
-            authority_for: YEAR,
+            ca_age_max: YEAR,
             may_sign: &trust,
             is_used: &|certificate| self.has_aged(certificate, patience) || use_it(certificate),
         })
@@ -111,7 +109,7 @@ impl Circumstances<'_> {
         &self,
         set: &CertificateSet,
         peers: &CertificateSet,
-    ) -> Result<CertificateSet, String> {
+    ) -> anyhow::Result<CertificateSet> {
         let is_urgent = self.is_revoked(set);
         set.advance(&Facts {
             name: &self.title("servers"),
@@ -120,7 +118,7 @@ impl Circumstances<'_> {
             now: self.now,
             renew_before: self.facts.renew_before,
             issued_since: peers.certificate.as_ref().map(Certified::issued),
-            authority_for: SERVING_AUTHORITY_FOR,
+            ca_age_max: SERVING_CA_AGE_MAX,
             may_sign: &|next| is_urgent || self.has_aged(next, NOTICE),
             is_used: &|certificate| is_urgent || self.has_aged(certificate, DAY),
         })
@@ -128,8 +126,8 @@ impl Circumstances<'_> {
 
     /// Whether a CA that is still trusted has to be withdrawn.
     fn is_revoked(&self, set: &CertificateSet) -> bool {
-        set.trusted.iter().any(|authority| {
-            let times = issued(authority).zip(self.facts.revoke_before);
+        set.trusted.iter().any(|ca| {
+            let times = issued(ca).zip(self.facts.revoke_before);
             times.is_some_and(|(issued, before)| issued < before)
         })
     }
@@ -143,10 +141,10 @@ impl Circumstances<'_> {
         format!("{namespace}/{} {of}", self.cluster.name_any())
     }
 
-    fn failed(&self, message: String) -> StepError {
+    fn failed(&self, error: &anyhow::Error) -> StepError {
         StepError::Certificate {
             cluster: self.cluster.name_any(),
-            message,
+            message: format!("{error:#}"),
         }
     }
 }
@@ -235,9 +233,9 @@ impl CertificateKeeper {
         if self.certificates.is_some() || !self.read_all(now.cluster).await? {
             return Ok(());
         }
-        let peers = self.stored(&peers, &now.facts.peer_authorities);
+        let peers = self.stored(&peers, &now.facts.peer_cas);
         if peers.certificate.is_some() {
-            let serving = self.stored(&serving, &now.facts.authorities);
+            let serving = self.stored(&serving, &now.facts.cas);
             self.use_certificates(now.cluster, &peers, &serving);
         }
         Ok(())
@@ -263,18 +261,18 @@ impl CertificateKeeper {
             return Ok(false);
         }
         let [peers, serving] = secrets_of(now.cluster);
-        let set = self.stored(&peers, &now.facts.peer_authorities);
-        let next_peers = now.advance_peers(&set).map_err(|error| now.failed(error))?;
+        let set = self.stored(&peers, &now.facts.peer_cas);
+        let next_peers = now.advance_peers(&set).map_err(|error| now.failed(&error))?;
         let mut changed = self.store(now.cluster, &peers, &set, &next_peers).await?;
         let name = now.cluster.name_any();
         self.news
-            .extend(certificate_news::of(Subject::Peers, &name, &set, &next_peers));
-        let set = self.stored(&serving, &now.facts.authorities);
+            .extend(certificate_news::of(Verifier::Peers, &name, &set, &next_peers));
+        let set = self.stored(&serving, &now.facts.cas);
         let next = now.advance_serving(&set, &next_peers);
-        let next = next.map_err(|error| now.failed(error))?;
+        let next = next.map_err(|error| now.failed(&error))?;
         changed |= self.store(now.cluster, &serving, &set, &next).await?;
         self.news
-            .extend(certificate_news::of(Subject::Clients, &name, &set, &next));
+            .extend(certificate_news::of(Verifier::Clients, &name, &set, &next));
         if now.facts.has_predecessor && set == CertificateSet::default() {
             self.news.push(certificate_news::other_ca(&name));
         }
@@ -288,11 +286,11 @@ impl CertificateKeeper {
         self.certificates = Some(Certificates::new(peers, serving));
     }
 
-    fn stored(&self, [authority, certificate]: &[String; 2], trusted: &[String]) -> CertificateSet {
+    fn stored(&self, [ca, certificate]: &[String; 2], trusted: &[String]) -> CertificateSet {
         let part = |secret: &String, part| parse(&self.stored.get(secret)?.data, part);
         CertificateSet {
-            current: part(authority, CURRENT),
-            next: part(authority, NEXT),
+            current: part(ca, CURRENT),
+            next: part(ca, NEXT),
             trusted: trusted.to_vec(),
             certificate: part(certificate, CERTIFICATE),
         }
@@ -302,18 +300,18 @@ impl CertificateKeeper {
     async fn store(
         &mut self,
         cluster: &RaftCluster,
-        [authority, certificate]: &[String; 2],
+        [ca, certificate]: &[String; 2],
         set: &CertificateSet,
         next: &CertificateSet,
     ) -> Result<bool, StepError> {
         let mut changed = false;
         let is_orphan = |name| self.stored.get(name).is_some_and(|stored| !stored.owned);
-        let [lost_authority, lost_certificate] = [authority, certificate].map(is_orphan);
-        if lost_authority || (&set.current, &set.next) != (&next.current, &next.next) {
+        let [lost_ca, lost_certificate] = [ca, certificate].map(is_orphan);
+        if lost_ca || (&set.current, &set.next) != (&next.current, &next.next) {
             let current = next.current.iter().flat_map(|current| texts(current, CURRENT));
             let following = next.next.iter().flat_map(|next| texts(next, NEXT));
             let data = current.chain(following).collect();
-            self.write(cluster, authority, "Opaque", data).await?;
+            self.write(cluster, ca, "Opaque", data).await?;
             changed = true;
         }
         if lost_certificate || set.certificate != next.certificate {
@@ -451,10 +449,10 @@ fn parse(data: &BTreeMap<String, String>, part: &str) -> Option<Certified> {
 
 /// The operator shows the nodes' own certificate. Pods are reached by their addresses, and share a name.
 fn client(cluster: &RaftCluster, peers: &CertificateSet, trusted: &[String]) -> Option<TlsClient> {
-    let authorities = trusted.iter().filter_map(|authority| der(authority).ok());
-    let authorities: Vec<_> = authorities.collect();
+    let cas = trusted.iter().filter_map(|ca| der(ca).ok());
+    let cas: Vec<_> = cas.collect();
     let own = peers.certificate.as_ref()?.certified_key().ok()?;
-    let client = TlsClient::new(&authorities, Some(Arc::new(own))).ok()?;
+    let client = TlsClient::new(&cas, Some(Arc::new(own))).ok()?;
     client.with_server_name(&names::host(cluster, "operator")).ok()
 }
 
@@ -472,12 +470,12 @@ fn failed(verb: &str, name: &str, source: CallError) -> StepError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authority::certificate::tests::{NOW, authority};
+    use crate::ca::certificate::tests::{NOW, ca};
     use crate::resources::tests::cluster;
 
     #[test]
     fn a_certificate_is_read_as_it_was_written() {
-        let written = authority(NOW);
+        let written = ca(NOW);
         let mut data: BTreeMap<String, String> = texts(&written, NEXT).into();
         assert_eq!(parse(&data, NEXT), Some(written));
         assert_eq!(parse(&data, CURRENT), None);
@@ -515,8 +513,8 @@ mod tests {
                     renew_before: None,
                     revoke_before: None,
                     has_predecessor: false,
-                    peer_authorities: Vec::new(),
-                    authorities: Vec::new(),
+                    peer_cas: Vec::new(),
+                    cas: Vec::new(),
                     members: vec![Member {
                         votes: true,
                         runs: true,
@@ -545,8 +543,8 @@ mod tests {
                     renew_before: revoke_before,
                     revoke_before,
                     has_predecessor: false,
-                    peer_authorities: Vec::new(),
-                    authorities: Vec::new(),
+                    peer_cas: Vec::new(),
+                    cas: Vec::new(),
                     members: vec![Member {
                         votes: true,
                         runs: true,
@@ -576,8 +574,8 @@ mod tests {
                 renew_before,
                 revoke_before,
                 has_predecessor: false,
-                peer_authorities: Vec::new(),
-                authorities: Vec::new(),
+                peer_cas: Vec::new(),
+                cas: Vec::new(),
                 members: Vec::new(),
                 mode: None,
             };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest, TransferLeadershipRequest};
 use tonic::transport::Channel;
@@ -11,7 +12,7 @@ use crate::controller::observe::dialer::Dialer;
 /// How long a call may take. A change is complete, or a successor elected, within one or two election timeouts.
 const CALL_MAX: Duration = Duration::from_secs(15);
 
-pub(super) async fn bootstrap(dialer: &Dialer, ip: &str, request: &BootstrapRequest) -> Result<(), String> {
+pub(super) async fn bootstrap(dialer: &Dialer, ip: &str, request: &BootstrapRequest) -> anyhow::Result<()> {
     call_node(dialer, ip, async |mut client| {
         client.bootstrap(request.clone()).await.map(drop)
     })
@@ -22,7 +23,7 @@ pub(super) async fn change(
     dialer: &Dialer,
     ip: &str,
     request: &ChangeMembershipRequest,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     call_node(dialer, ip, async |mut client| {
         let request = with_timeout(request.clone());
         client.change_membership(request).await.map(drop)
@@ -30,7 +31,7 @@ pub(super) async fn change(
     .await
 }
 
-pub(super) async fn transfer(dialer: &Dialer, ip: &str, to: u32) -> Result<(), String> {
+pub(super) async fn transfer(dialer: &Dialer, ip: &str, to: u32) -> anyhow::Result<()> {
     call_node(dialer, ip, async |mut client| {
         let request = with_timeout(TransferLeadershipRequest { node: to });
         client.transfer_leadership(request).await.map(drop)
@@ -48,14 +49,14 @@ async fn call_node(
     dialer: &Dialer,
     ip: &str,
     method: impl AsyncFnOnce(ClusterClient<Channel>) -> Result<(), tonic::Status>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let response = async {
         let channel = dialer.connect(ip).await?;
         let response = method(ClusterClient::new(channel)).await;
-        response.map_err(|status| status.message().to_owned())
+        response.map_err(|status| anyhow!("{}", status.message()))
     };
     match tokio::time::timeout(CALL_MAX, response).await {
         Ok(response) => response,
-        Err(_) => Err(format!("no response within {} s", CALL_MAX.as_secs())),
+        Err(_) => Err(anyhow!("no response within {} s", CALL_MAX.as_secs())),
     }
 }

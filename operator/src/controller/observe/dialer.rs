@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use raftlog_net::names::Names;
 use raftlog_tls::Client;
 use tonic::transport::Channel;
@@ -38,15 +39,15 @@ impl Dialer {
     }
 
     /// Connects to the node in the pod with that address.
-    pub async fn connect(&self, ip: &str) -> Result<Channel, String> {
+    pub async fn connect(&self, ip: &str) -> anyhow::Result<Channel> {
         let address: IpAddr = ip
             .parse()
-            .map_err(|error| format!("'{ip}' is not an IP address: {error}"))?;
+            .map_err(|error| anyhow!("'{ip}' is not an IP address: {error}"))?;
         self.connect_to(SocketAddr::new(address, PEER_PORT)).await
     }
 
     /// Connects to that address.
-    pub async fn connect_to(&self, address: SocketAddr) -> Result<Channel, String> {
+    pub async fn connect_to(&self, address: SocketAddr) -> anyhow::Result<Channel> {
         let dial = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match dial {
             Dial::Plaintext => connect(address, None).await,
@@ -59,7 +60,7 @@ impl Dialer {
     }
 }
 
-async fn connect(address: SocketAddr, tls: Option<Client>) -> Result<Channel, String> {
+async fn connect(address: SocketAddr, tls: Option<Client>) -> anyhow::Result<Channel> {
     let url = format!("http://{address}");
     let connecting = Names::of_process().connect(&url, tls, CONNECT_MAX, |endpoint| {
         endpoint
@@ -70,6 +71,6 @@ async fn connect(address: SocketAddr, tls: Option<Client>) -> Result<Channel, St
     });
     let connection = connecting
         .await
-        .map_err(|error| format!("{address} cannot be reached: {error}"))?;
+        .map_err(|error| anyhow!("{address} cannot be reached: {error}"))?;
     Ok(connection.channel)
 }

@@ -36,8 +36,16 @@ pub enum Machine {
     Responds(String),
 }
 
-/// The latest answer about a volume; none if it can move, and an error if the API server does not say.
-type Answer = Result<Option<Machine>, String>;
+/// The latest answer about a volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// It cannot leave this Kubernetes node.
+    Bound(Machine),
+    /// It can move.
+    Movable,
+    /// The API server does not say, for this reason.
+    Unknown(String),
+}
 
 /// The volumes of pods that do not run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -118,9 +126,11 @@ impl Machines {
 async fn ask(client: &Client, question: &Question) -> Answers {
     let mut answers = Answers::default();
     for volume in &question.volumes {
-        let answer = machine(client, volume).await;
-        let answer = answer.map_err(|error| excerpt(&error.to_string()));
-        let failed = answer.is_err();
+        let answer = match machine(client, volume).await {
+            Ok(machine) => machine.map_or(Answer::Movable, Answer::Bound),
+            Err(error) => Answer::Unknown(excerpt(&error.to_string())),
+        };
+        let failed = matches!(answer, Answer::Unknown(_));
         answers.by_volume.insert(volume.clone(), answer);
         if failed {
             // The next question might only take another timeout.
@@ -318,7 +328,10 @@ mod tests {
             }
             tokio::task::yield_now().await;
         };
-        assert_eq!(answers.by_volume, BTreeMap::from([("a".to_owned(), Ok(None))]));
+        assert_eq!(
+            answers.by_volume,
+            BTreeMap::from([("a".to_owned(), Answer::Movable)])
+        );
         for (volumes, seconds, expected) in [
             (&["a"][..], 9, false),
             (&["a"], 10, true),

@@ -47,11 +47,11 @@ impl Refusal {
     }
 
     /// The ConfigMap with the cluster's record cannot be parsed.
-    pub fn record_corrupt(config_map: &str, error: &str) -> Self {
+    pub fn record_corrupt(config_map: &str, error: &anyhow::Error) -> Self {
         Self {
             reason: "RecordDamaged",
             message: format!(
-                "ConfigMap {config_map} is corrupt: {error}; restore it, or delete it if all nodes are formed"
+                "ConfigMap {config_map} is corrupt: {error:#}; restore it, or delete it if all nodes are formed"
             ),
         }
     }
@@ -70,13 +70,13 @@ pub fn parse_status(object: &DynamicObject) -> RaftClusterStatus {
 }
 
 /// The object without its status, if its spec is valid.
-pub fn parse_cluster(object: &DynamicObject) -> Result<RaftCluster, Refusal> {
+pub(super) fn parse_cluster(object: &DynamicObject) -> Result<RaftCluster, Refusal> {
     let mut whole = json!(object);
     if let Some(object) = whole.as_object_mut() {
         object.remove("status");
     }
     let cluster = parse(whole)?;
-    validate(&cluster).map_err(|error| Refusal::invalid_spec(format!("{error}; correct it")))?;
+    validate(&cluster).map_err(|error| Refusal::invalid_spec(format!("{error:#}; correct it")))?;
     Ok(cluster)
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, bail};
 use kube::ResourceExt as _;
 
 use crate::crd::RaftCluster;
@@ -13,16 +14,12 @@ use crate::crd::replicator::{ExecuteOn, HistorySpec, ReplicatorSpec};
 const ARCHIVE_INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
 
 /// Why the operator cannot serve the RaftCluster, and what to change.
-pub(super) fn validate(cluster: &RaftCluster) -> Result<(), String> {
+pub(super) fn validate(cluster: &RaftCluster) -> anyhow::Result<()> {
     let spec = &cluster.spec;
     if !(1..=9).contains(&spec.replicas) || spec.replicas % 2 == 0 {
-        return Err(format!(
-            "spec.replicas is {}: give 1, 3, 5, 7 or 9",
-            spec.replicas
-        ));
+        bail!("spec.replicas is {}: give 1, 3, 5, 7 or 9", spec.replicas);
     }
-    let parse =
-        |field: &str, text: &DurationText| text.parse().map_err(|error| format!("spec.{field}: {error}"));
+    let parse = |field: &str, text: &DurationText| text.parse().with_context(|| format!("spec.{field}"));
     let min = parse("raft.electionTimeout.min", &spec.raft.election_timeout.min)?;
     let max = parse("raft.electionTimeout.max", &spec.raft.election_timeout.max)?;
     let heartbeat = parse("raft.heartbeatInterval", &spec.raft.heartbeat_interval)?;
@@ -35,30 +32,26 @@ pub(super) fn validate(cluster: &RaftCluster) -> Result<(), String> {
     }
     validate_replicator(&spec.replicator)?;
     if heartbeat >= min || min >= max {
-        return Err(
-            "spec.raft: heartbeatInterval must be below electionTimeout.min, and that below max".into(),
-        );
+        bail!("spec.raft: heartbeatInterval must be below electionTimeout.min, and that below max");
     }
     let name = cluster.name_any();
     if name.len() > 40 {
-        return Err(format!(
+        bail!(
             "metadata.name has {} characters: choose a name of at most 40",
             name.len()
-        ));
+        );
     }
     Ok(())
 }
 
-fn validate_archive(spec: &ArchiveSpec) -> Result<(), String> {
+fn validate_archive(spec: &ArchiveSpec) -> anyhow::Result<()> {
     for (field, text) in [
         ("flushInterval", &spec.flush_interval),
         ("snapshotEvery", &spec.snapshot_every),
     ] {
-        let interval = text
-            .parse()
-            .map_err(|error| format!("spec.archive.{field}: {error}"))?;
+        let interval = text.parse().with_context(|| format!("spec.archive.{field}"))?;
         if interval > ARCHIVE_INTERVAL_MAX {
-            return Err(format!("spec.archive.{field} is {text}: give at most 8784h"));
+            bail!("spec.archive.{field} is {text}: give at most 8784h");
         }
     }
     if spec
@@ -66,12 +59,12 @@ fn validate_archive(spec: &ArchiveSpec) -> Result<(), String> {
         .split('/')
         .any(|directory| directory == "." || directory == "..")
     {
-        return Err("spec.archive.url has a path segment . or ..: remove it".into());
+        bail!("spec.archive.url has a path segment . or ..: remove it");
     }
     Ok(())
 }
 
-fn validate_replicator(spec: &ReplicatorSpec) -> Result<(), String> {
+fn validate_replicator(spec: &ReplicatorSpec) -> anyhow::Result<()> {
     let executor = spec.executor();
     let named = [
         executor.log.is_some(),
@@ -80,15 +73,12 @@ fn validate_replicator(spec: &ReplicatorSpec) -> Result<(), String> {
         executor.state_machine.is_some(),
     ];
     if named.into_iter().filter(|named| *named).count() != 1 {
-        return Err(
+        bail!(
             "spec.replicator.executor must name exactly one of log, http, exec and stateMachine: remove the others"
-                .into(),
         );
     }
     if executor.state_machine.is_some() && spec.execute_on == ExecuteOn::Leader {
-        return Err(
-            "spec.replicator.executeOn: leader cannot be combined with stateMachine: write everyNode".into(),
-        );
+        bail!("spec.replicator.executeOn: leader cannot be combined with stateMachine: write everyNode");
     }
     let HistorySpec {
         operations,
@@ -97,9 +87,8 @@ fn validate_replicator(spec: &ReplicatorSpec) -> Result<(), String> {
         ..
     } = &spec.retention;
     if spec.retention.keeps_all() && (operations.is_some() || age.is_some() || bytes.is_some()) {
-        return Err(
+        bail!(
             "spec.replicator.retention.all cannot be combined with a limit: remove operations, age and bytes"
-                .into(),
         );
     }
     let http = executor.http.iter().map(|http| (&http.timeout, &http.retry));
@@ -108,9 +97,7 @@ fn validate_replicator(spec: &ReplicatorSpec) -> Result<(), String> {
         .chain(exec)
         .flat_map(|(timeout, retry)| [timeout, &retry.backoff.min, &retry.backoff.max]);
     for duration in attempts.chain(&spec.retention.age) {
-        duration
-            .parse()
-            .map_err(|error| format!("spec.replicator: {error}"))?;
+        duration.parse().context("spec.replicator")?;
     }
     Ok(())
 }
@@ -149,7 +136,10 @@ mod tests {
             ("replicator: {retention: {age: long}}", "'long' is not a duration"),
             ("replicator: {retention: {all: true, age: 1h}}", "with a limit"),
         ] {
-            let error = validate(&cluster(spec)).err().unwrap_or_default();
+            let error = validate(&cluster(spec))
+                .err()
+                .map(|error| format!("{error:#}"))
+                .unwrap_or_default();
             assert!(
                 error.contains(part) && error.is_empty() == part.is_empty(),
                 "{spec}: {error}"

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use anyhow::bail;
 use http::Request;
 use kube::Client;
 use kube::client::Body;
@@ -59,7 +60,7 @@ raftlog_metrics::declare! {
 
 /// The objects of one watch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Subject {
+struct Watched {
     /// None for all namespaces.
     namespace: Option<String>,
     kind: String,
@@ -93,7 +94,7 @@ impl Health {
 /// All watches of this process. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct Watches {
-    by_subject: Arc<Mutex<BTreeMap<Subject, Health>>>,
+    by_watched: Arc<Mutex<BTreeMap<Watched, Health>>>,
     metrics: WatchMetrics,
 }
 
@@ -101,7 +102,7 @@ impl Watches {
     /// Counts failures in `metrics`.
     pub fn new(metrics: WatchMetrics) -> Self {
         Self {
-            by_subject: Arc::default(),
+            by_watched: Arc::default(),
             metrics,
         }
     }
@@ -113,16 +114,16 @@ impl Watches {
         namespace: Option<&str>,
         listener: &Arc<dyn Listener>,
     ) -> Watch {
-        let subject = Subject {
+        let watched = Watched {
             namespace: namespace.map(str::to_owned),
             kind: resource.kind.clone(),
         };
-        self.lock().insert(subject.clone(), Health::default());
+        self.lock().insert(watched.clone(), Health::default());
         // The gauge exists before the first failure.
-        self.metrics.failing.get_or_create(&label(&subject)).inc_by(0);
+        self.metrics.failing.get_or_create(&label(&watched)).inc_by(0);
         Watch {
             watches: self.clone(),
-            subject,
+            watched,
             listener: Arc::clone(listener),
         }
     }
@@ -131,15 +132,15 @@ impl Watches {
     pub fn failure(&self, namespace: Option<&str>, now: Instant) -> Option<String> {
         self.lock()
             .iter()
-            .filter(|(subject, health)| subject.namespace.as_deref() == namespace && health.is_down(now))
-            .find_map(|(subject, health)| Some(advice(subject, health.failure.as_ref()?)))
+            .filter(|(watched, health)| watched.namespace.as_deref() == namespace && health.is_down(now))
+            .find_map(|(watched, health)| Some(advice(watched, health.failure.as_ref()?)))
     }
 
     /// Whether every kind has been listed there.
     pub fn are_complete(&self, namespace: Option<&str>) -> bool {
         self.lock()
             .iter()
-            .filter(|(subject, _)| subject.namespace.as_deref() == namespace)
+            .filter(|(watched, _)| watched.namespace.as_deref() == namespace)
             .all(|(_, health)| health.listed)
     }
 
@@ -147,34 +148,34 @@ impl Watches {
     pub fn are_settled(&self, namespace: Option<&str>, now: Instant) -> bool {
         self.lock()
             .iter()
-            .filter(|(subject, _)| subject.namespace.as_deref() == namespace)
+            .filter(|(watched, _)| watched.namespace.as_deref() == namespace)
             .all(|(_, health)| health.listed || health.is_down(now))
     }
 
     /// Whether all watches work; the error reports a watch that does not.
-    pub fn check(&self, now: Instant) -> Result<(), String> {
-        let by_subject = self.lock();
-        let down = by_subject.iter().find(|(_, health)| health.is_down(now));
-        if let Some((subject, failure)) =
-            down.and_then(|(subject, health)| Some((subject, health.failure.as_ref()?)))
+    pub fn check(&self, now: Instant) -> anyhow::Result<()> {
+        let by_watched = self.lock();
+        let down = by_watched.iter().find(|(_, health)| health.is_down(now));
+        if let Some((watched, failure)) =
+            down.and_then(|(watched, health)| Some((watched, health.failure.as_ref()?)))
         {
-            return Err(advice(subject, failure));
+            bail!(advice(watched, failure));
         }
-        if by_subject.is_empty() {
-            return Err("no watch has started yet".into());
+        if by_watched.is_empty() {
+            bail!("no watch has started yet");
         }
-        match by_subject.iter().find(|(_, health)| !health.listed) {
-            Some((subject, health)) => {
-                let failure = health.failure.as_ref().map(|failure| advice(subject, failure));
-                let listing = || format!("still listing {} objects{}", subject.kind, place(subject));
-                Err(failure.unwrap_or_else(listing))
+        match by_watched.iter().find(|(_, health)| !health.listed) {
+            Some((watched, health)) => {
+                let failure = health.failure.as_ref().map(|failure| advice(watched, failure));
+                let listing = || format!("still listing {} objects{}", watched.kind, in_namespace(watched));
+                bail!(failure.unwrap_or_else(listing))
             }
             None => Ok(()),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Subject, Health>> {
-        self.by_subject.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Watched, Health>> {
+        self.by_watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -182,7 +183,7 @@ impl Watches {
 #[derive(Clone)]
 pub struct Watch {
     watches: Watches,
-    subject: Subject,
+    watched: Watched,
     listener: Arc<dyn Listener>,
 }
 
@@ -228,18 +229,18 @@ impl Watch {
         let code = error.code();
         let why = excerpt(&error.to_string());
         if code == Some(EXPIRED) {
-            tracing::debug!("The watch of {} begins again: {why}", self.subject.kind);
+            tracing::debug!("The watch of {} begins again: {why}", self.watched.kind);
         }
         let pause = self.note_failure(verb, code, why, Instant::now());
         tokio::time::sleep(pause).await;
     }
 
     fn note_failure(&self, verb: &'static str, code: Option<u16>, why: String, now: Instant) -> Duration {
-        let kind = self.subject.kind.clone();
+        let kind = self.watched.kind.clone();
         let failures = &self.watches.metrics.failures;
         failures.get_or_create(&WatchFailureLabel { kind, verb }).inc();
-        let mut by_subject = self.watches.lock();
-        let health = by_subject.entry(self.subject.clone()).or_default();
+        let mut by_watched = self.watches.lock();
+        let health = by_watched.entry(self.watched.clone()).or_default();
         let last = health.failure.as_ref();
         let failure = Failure {
             since: last.map_or(now, |last| last.since),
@@ -250,13 +251,13 @@ impl Watch {
         };
         let is_new = last.is_none_or(|last| last.why != failure.why);
         if is_new && code != Some(EXPIRED) {
-            tracing::warn!(kind = %self.subject.kind, "{}; trying again", describe(&self.subject, &failure));
+            tracing::warn!(kind = %self.watched.kind, "{}; trying again", describe(&self.watched, &failure));
         }
         if last.is_none() {
             self.watches
                 .metrics
                 .failing
-                .get_or_create(&label(&self.subject))
+                .get_or_create(&label(&self.watched))
                 .inc();
         }
         let pause = Backoff::new(PAUSE_FIRST, PAUSE_LONGEST).after(u64::from(failure.attempts) + 1);
@@ -265,23 +266,23 @@ impl Watch {
     }
 
     fn succeeded(&self, listed: bool) {
-        let mut by_subject = self.watches.lock();
-        let health = by_subject.entry(self.subject.clone()).or_default();
+        let mut by_watched = self.watches.lock();
+        let health = by_watched.entry(self.watched.clone()).or_default();
         health.listed |= listed;
         let Some(failure) = health.failure.take() else {
             return;
         };
-        drop(by_subject);
+        drop(by_watched);
         self.watches
             .metrics
             .failing
-            .get_or_create(&label(&self.subject))
+            .get_or_create(&label(&self.watched))
             .dec();
         if failure.code != Some(EXPIRED) {
-            let Subject { kind, .. } = &self.subject;
+            let Watched { kind, .. } = &self.watched;
             tracing::info!(
                 "The operator watches {kind} objects{} again",
-                place(&self.subject)
+                in_namespace(&self.watched)
             );
         }
         self.listener.all_changed();
@@ -309,34 +310,34 @@ fn no_response() -> BoxError {
     .into()
 }
 
-fn label(subject: &Subject) -> WatchLabel {
+fn label(watched: &Watched) -> WatchLabel {
     WatchLabel {
-        kind: subject.kind.clone(),
+        kind: watched.kind.clone(),
     }
 }
 
-fn place(subject: &Subject) -> String {
-    let namespace = subject.namespace.as_ref();
+fn in_namespace(watched: &Watched) -> String {
+    let namespace = watched.namespace.as_ref();
     namespace.map_or_else(String::new, |namespace| format!(" in namespace {namespace}"))
 }
 
-fn advice(subject: &Subject, failure: &Failure) -> String {
+fn advice(watched: &Watched, failure: &Failure) -> String {
     let advice = match failure.code {
         Some(401 | 403) => "grant this permission to the operator's ServiceAccount, as its chart does",
         Some(404) => "install the CustomResourceDefinition (`raft-operator crd` prints that of RaftCluster)",
         _ => "check the API server and the network",
     };
-    let failure = describe(subject, failure);
+    let failure = describe(watched, failure);
     format!("{failure}; the operator retries, and changes nothing until it succeeds: {advice}")
 }
 
 /// The failure in the words of the operator's log.
-fn describe(subject: &Subject, failure: &Failure) -> String {
+fn describe(watched: &Watched, failure: &Failure) -> String {
     let Failure { verb, why, .. } = failure;
     format!(
         "the operator cannot {verb} {} objects{}: {why}",
-        subject.kind,
-        place(subject)
+        watched.kind,
+        in_namespace(watched)
     )
 }
 
@@ -380,11 +381,14 @@ mod tests {
         let sets = watches.add(&Kind::StatefulSet.api(), None, &listener);
         let services = watches.add(&Kind::Service.api(), None, &listener);
         let elsewhere = watches.add(&Kind::StatefulSet.api(), Some("shop"), &listener);
-        assert_eq!(watches.check(start).unwrap_err(), "still listing Service objects");
+        assert_eq!(
+            watches.check(start).unwrap_err().to_string(),
+            "still listing Service objects"
+        );
         for watch in [&sets, &services, &elsewhere] {
             watch.received(&Event::<()>::InitDone);
         }
-        assert_eq!(watches.check(start), Ok(()));
+        watches.check(start).unwrap();
 
         note(&sets, forbidden(), start);
         // The beginning of a list is no success.
@@ -404,14 +408,14 @@ mod tests {
             None,
             "the watch of another namespace works"
         );
-        assert_eq!(watches.check(after(30)), Err(failure));
-        let failing = metrics.failing.get_or_create(&label(&sets.subject)).get();
+        assert_eq!(watches.check(after(30)).unwrap_err().to_string(), failure);
+        let failing = metrics.failing.get_or_create(&label(&sets.watched)).get();
         assert_eq!((failing, *wakes.0.lock().unwrap()), (1, 0));
 
         sets.succeeded(false);
         assert_eq!(watches.failure(None, after(31)), None);
-        assert_eq!(watches.check(after(31)), Ok(()));
-        let failing = metrics.failing.get_or_create(&label(&sets.subject)).get();
+        watches.check(after(31)).unwrap();
+        let failing = metrics.failing.get_or_create(&label(&sets.watched)).get();
         assert_eq!((failing, *wakes.0.lock().unwrap()), (0, 1), "all tasks are woken");
     }
 
@@ -429,7 +433,7 @@ mod tests {
         assert!(!watches.are_settled(None, after(89)));
         assert!(watches.are_settled(None, after(90)));
         assert!(!watches.are_complete(None));
-        let error = watches.check(after(90)).unwrap_err();
+        let error = watches.check(after(90)).unwrap_err().to_string();
         assert!(
             error.contains("cannot list RaftCluster objects") && error.contains("raft-operator crd"),
             "{error}"

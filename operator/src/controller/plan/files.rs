@@ -7,7 +7,7 @@ pub(super) fn refresh(observed: &Observed) -> impl Iterator<Item = Step> {
     let pods = observed.pods.values().filter(|pod| !pod.deleting);
     pods.filter_map(|pod| {
         Some(Step::RefreshFiles {
-            mark: pod.files.next(observed.files.as_ref()?)?,
+            annotation: pod.files.next(observed.files.as_ref()?)?,
             pod: pod.name.clone(),
             uid: pod.uid.clone(),
         })

@@ -40,7 +40,7 @@ pub struct Desired<'a> {
     pub cluster: &'a RaftCluster,
     /// The operator's images, for a RaftCluster that specifies none.
     pub default_images: &'a Images,
-    /// The other cluster that holds the turn to roll out for a new version of the operator, if any.
+    /// The other cluster that holds the lock to roll out for a new version of the operator, if any.
     pub rollout_of: Option<String>,
     /// The ID of a cluster that is formed now: random and not 0.
     pub new_cluster_id: u64,
@@ -108,6 +108,17 @@ impl Desired<'_> {
             .filter(|_| self.retains_all())
     }
 
+    /// Whether the spec with these properties gives the template of the StatefulSet, of its pods if it was deleted, or the last that worked.
+    fn is_in_use(&self, observed: &Observed, kept: pod::PinnedSettings) -> bool {
+        let template = pod::template_with(self.cluster, &self.images(observed), kept);
+        let set = match &observed.stateful_set {
+            Some(set) => set.revision.as_deref(),
+            None => observed.pods.values().find_map(|pod| pod.revision.as_deref()),
+        };
+        let good = observed.record.good_template.as_ref().and_then(pod::revision);
+        [set, good].contains(&pod::revision(&template))
+    }
+
     /// A member that does not respond to the leader for this time is not live.
     pub fn patience(&self) -> Duration {
         const DEFAULT: Duration = Duration::from_secs(3);
@@ -140,7 +151,7 @@ pub struct Plan {
     pub trouble: Option<Trouble>,
     /// The wanted revision of pods.
     pub revision: Option<String>,
-    /// Whether pods have to be rolled out for a new version of the operator, which needs the cluster's turn.
+    /// Whether pods have to be rolled out for a new version of the operator, which needs the rollout lock.
     pub wants_rollout: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Finds out what became of `spec.bootstrap`, and which part pods still have in it.
 
-use super::{Desired, template};
+use super::Desired;
 use crate::controller::view::Observed;
 use crate::controller::view::restore::RestoreEnd;
 use crate::resources::bootstrap::{self, Stage};
@@ -40,7 +40,7 @@ pub(super) fn stage(desired: &Desired<'_>, observed: &Observed, kept: PinnedSett
         restore: Stage::Leftover,
         ..kept
     };
-    let is_in_use = || template::is_in_use(desired, observed, leftover);
+    let is_in_use = || desired.is_in_use(observed, leftover);
     match state(desired, observed) {
         Some(Restore::Due) => Stage::Due,
         None if bootstrap::origin(desired.cluster).is_some() && is_in_use() => Stage::Leftover,

@@ -29,7 +29,7 @@ pub enum Step {
         /// The pod's UID.
         uid: String,
         /// The value of the annotation.
-        mark: String,
+        annotation: String,
     },
     /// Annotate a PVC with the cluster whose data it holds.
     AnnotateClaim {

@@ -1,4 +1,4 @@
-//! Chooses the template of pods: that of the spec, unless its rollout failed or has to wait for its turn. An earlier
+//! Chooses the template of pods: that of the spec, unless its rollout failed or has to wait for the rollout lock. An earlier
 //! template is used only if its images support the cluster's feature level.
 
 use raftlog_health::Raft;
@@ -33,7 +33,7 @@ pub(super) struct Chosen {
     pub(super) trouble: Option<Trouble>,
     /// Whether a rollout for a new version of the operator has begun or has to begin.
     pub(super) wants_rollout: bool,
-    /// Whether no pod restarts: such a rollout has begun but another cluster holds the turn, or a rollout failed and cannot be undone.
+    /// Whether no pod restarts: such a rollout has begun but another cluster holds the lock, or a rollout failed and cannot be undone.
     pub(super) held: bool,
 }
 
@@ -41,17 +41,6 @@ pub(super) struct Chosen {
 /// node or a quota might then refuse their requests.
 pub(super) fn wanted(desired: &Desired<'_>, images: &Images, observed: &Observed) -> Value {
     pod::template_with(desired.cluster, images, tls::kept(desired, observed))
-}
-
-/// Whether the spec with these properties gives the template of the StatefulSet, of its pods if it was deleted, or the last that worked.
-pub(super) fn is_in_use(desired: &Desired<'_>, observed: &Observed, kept: pod::PinnedSettings) -> bool {
-    let template = pod::template_with(desired.cluster, &desired.images(observed), kept);
-    let set = match &observed.stateful_set {
-        Some(set) => set.revision.as_deref(),
-        None => observed.pods.values().find_map(|pod| pod.revision.as_deref()),
-    };
-    let good = observed.record.good_template.as_ref().and_then(revision);
-    [set, good].contains(&revision(&template))
 }
 
 /// Chooses between `wanted`, the template of the spec, and the last template that worked.

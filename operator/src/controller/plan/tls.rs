@@ -3,8 +3,8 @@
 use raftlog_health::Raft;
 use raftlog_tls::Mode;
 
-use super::{Desired, restore, template};
-use crate::authority::mode;
+use super::{Desired, restore};
+use crate::ca::mode;
 use crate::controller::view::Observed;
 use crate::controller::view::tls::{members, needs_certificates, target};
 use crate::resources::bootstrap::Stage;
@@ -48,7 +48,7 @@ fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
     let released = [(false, has_retained), (true, has_retained)].into_iter();
     released
         .map(with)
-        .find(|released| template::is_in_use(desired, observed, *released))
+        .find(|released| desired.is_in_use(observed, *released))
         .unwrap_or_else(|| with((true, true)))
 }
 
@@ -128,8 +128,8 @@ pub(super) fn objects(desired: &Desired<'_>, observed: &Observed, mode: Option<M
     let mut objects: Vec<Resource> = certificates
         .flat_map(|certificates| {
             [
-                tls::peer_trust(cluster, &certificates.peer_authorities),
-                tls::ca(cluster, &certificates.authorities),
+                tls::peer_trust(cluster, &certificates.peer_cas),
+                tls::ca(cluster, &certificates.cas),
             ]
         })
         .collect();

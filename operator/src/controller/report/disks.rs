@@ -9,7 +9,7 @@ use crate::crd::status::{DiskStatus, MemberStatus, RaftClusterStatus};
 
 /// A volume is filling from this use on.
 const FILLING_PERCENT: i64 = 80;
-/// A filling volume has enough room again below this use.
+/// A filling volume has enough free space again below this use.
 const RELIEVED_PERCENT: i64 = 75;
 
 /// Reason of the Event about a filling volume.

@@ -8,7 +8,7 @@ use super::condition::{self, EXECUTOR_FAILING};
 use super::conditions::{self, Context};
 use super::disks::fullest;
 use super::members::{index, members, remembered};
-use crate::authority::Seconds;
+use crate::ca::Seconds;
 use crate::controller::observe::stored::Refusal;
 use crate::controller::view::Observed;
 use crate::controller::view::raft::hex;

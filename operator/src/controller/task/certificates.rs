@@ -7,7 +7,7 @@ use kube::{Resource as _, ResourceExt as _};
 use raftlog_tls::{Client as TlsClient, Mode};
 
 use super::Task;
-use crate::authority::Seconds;
+use crate::ca::Seconds;
 use crate::controller::apply::certificates::{Circumstances, Inputs};
 use crate::controller::apply::error::StepError;
 use crate::controller::observe::dialer::Dial;
@@ -20,7 +20,7 @@ use crate::crd::RaftCluster;
 use crate::crd::tls::ClientTls;
 use crate::resources::meta::{RENEW, REVOKE};
 use crate::resources::record::Record;
-use crate::resources::tls::authorities_of;
+use crate::resources::tls::cas_of;
 use crate::resources::{Kind, bootstrap, names};
 
 /// Subject of failures to maintain certificates.
@@ -115,7 +115,7 @@ impl Task {
         let published = |name: String| {
             let config_map = self.observer.object(Kind::ConfigMap, &name);
             config_map
-                .map(|config_map| authorities_of(&config_map))
+                .map(|config_map| cas_of(&config_map))
                 .unwrap_or_default()
         };
         let raft = raft_of(&observed.pods, desired.patience());
@@ -127,8 +127,8 @@ impl Task {
                 renew_before: reached(RENEW)?.max(revoke_before),
                 revoke_before,
                 has_predecessor: has_earlier_data && observed.stateful_set.is_none(),
-                peer_authorities: published(names::peer_trust(&cluster.name_any())),
-                authorities: published(names::ca(&cluster.name_any())),
+                peer_cas: published(names::peer_trust(&cluster.name_any())),
+                cas: published(names::ca(&cluster.name_any())),
                 members: members(cluster, observed, &raft),
                 mode: observed.record.peer_tls,
             },
@@ -170,7 +170,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::authority::certificate::der;
+    use crate::ca::certificate::der;
     use crate::resources::tests::cluster;
 
     #[test]
@@ -188,8 +188,8 @@ mod tests {
     #[test]
     fn plaintext_is_refused_once_a_cluster_that_requires_tls_has_worked() {
         let now = SystemTime::now();
-        let authority = raftlog_tls::ca::Authority::create("peers", now).unwrap();
-        let roots = [der(&authority.pair().certificate).unwrap()];
+        let ca = raftlog_tls::ca::Authority::create("peers", now).unwrap();
+        let roots = [der(&ca.pair().certificate).unwrap()];
         let client = TlsClient::new(&roots, None).unwrap();
         let dial = |spec: &str, mode, has_worked: bool| {
             let record = Record {

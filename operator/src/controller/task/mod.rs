@@ -24,7 +24,7 @@ use super::observe::cache::Cache;
 use super::observe::dialer::Dialer;
 use super::observe::listener::Key;
 use super::observe::spec_check::SpecCheck;
-use super::observe::stored::{self, Refusal};
+use super::observe::stored::Refusal;
 use super::observe::watches::CANNOT_WATCH;
 use super::plan::lost_volumes::Losses;
 use super::plan::{self, Desired, Plan};
@@ -228,14 +228,14 @@ impl Task {
     ) -> Result<Duration, Refusal> {
         let watch_failure = self.shared.cache.failure();
         self.note_watches(watch_failure.is_some());
-        let Some(object) = self
+        let Some(mut cluster) = self
             .spec_check
             .complete(&self.shared.client, &self.key, object)
             .await?
         else {
             return Ok(WHILE_UNCHECKED);
         };
-        let mut cluster = stored::parse_cluster(&object)?;
+
         if let Some(message) = watch_failure.clone().filter(|_| !self.shared.cache.is_complete()) {
             let reason = CANNOT_WATCH;
             return Err(Refusal { reason, message });
@@ -323,8 +323,8 @@ impl Task {
         observed.leaderless_seconds = self.leaderless_seconds(has_leader, &observed);
         let mut plan = plan::plan(&desired, &observed);
         let held_back = self.hold_back(&mut plan, &observed, watch_failure.is_some());
-        let has_turn = self.acquire_turn(cluster, &plan, &observed);
-        if !has_turn && plan.wants_rollout && desired.rollout_of.is_none() {
+        let has_lock = self.acquire_lock(cluster, &plan, &observed);
+        if !has_lock && plan.wants_rollout && desired.rollout_of.is_none() {
             let other = self.shared.rollout_lock.other_holder(&self.key);
             desired.rollout_of = Some(other.unwrap_or_else(|| "another cluster".into()));
             plan = plan::plan(&desired, &observed);
@@ -366,8 +366,8 @@ impl Task {
         self.leaderless_since.map_or(0, |since| since.elapsed().as_secs())
     }
 
-    /// Whether the cluster may roll out pods for a new version of the operator now. A paused cluster takes no turn.
-    fn acquire_turn(&self, cluster: &RaftCluster, plan: &Plan, observed: &Observed) -> bool {
+    /// Whether the cluster may roll out pods for a new version of the operator now. A paused cluster does not take the lock.
+    fn acquire_lock(&self, cluster: &RaftCluster, plan: &Plan, observed: &Observed) -> bool {
         let rollout_lock = &self.shared.rollout_lock;
         if plan.wants_rollout && !cluster.spec.paused {
             let set = observed.stateful_set.as_ref();

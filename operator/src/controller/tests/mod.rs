@@ -169,7 +169,7 @@ async fn a_missing_permission_to_list_is_reported_until_it_is_granted() {
 
     controller.server.allow_all();
     controller.writes(is_service).await;
-    assert_eq!(controller.watches.check(Instant::now()), Ok(()));
+    controller.watches.check(Instant::now()).unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,11 +6,11 @@ use kube::ResourceExt as _;
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::container::{Problem, container_problem, seconds_since};
-use super::files::FilesMark;
+use super::files::FilesAnnotation;
 use super::restore::RestoreEnd;
 use super::state_machine::StateMachineView;
 use super::tls::reported;
-use crate::authority::Reported;
+use crate::ca::Reported;
 use crate::controller::observe::nodes::NodeReport;
 use crate::resources::bootstrap;
 use crate::resources::meta::{COMPONENT, FILES, INSTANCE, RESTARTED_AT, REVISION, ROLE};
@@ -31,7 +31,7 @@ pub struct PodView {
     /// The latest `kubectl rollout restart` before its creation.
     pub restarted_at: Option<String>,
     /// The files that its kubelet was made to fetch.
-    pub files: FilesMark,
+    pub files: FilesAnnotation,
     /// How its container for a restore has ended.
     pub restore: Option<RestoreEnd>,
     /// Whether Kubernetes considers it ready.
@@ -90,7 +90,7 @@ impl PodView {
             uid: pod.uid().unwrap_or_default(),
             revision: pod.annotations().get(REVISION).cloned(),
             restarted_at: pod.annotations().get(RESTARTED_AT).cloned(),
-            files: FilesMark::new(pod.annotations().get(FILES).map(String::as_str), now),
+            files: FilesAnnotation::new(pod.annotations().get(FILES).map(String::as_str), now),
             restore: RestoreEnd::of(pod),
             ready,
             deleting: pod.metadata.deletion_timestamp.is_some(),

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use futures::future::join_all;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -203,7 +204,7 @@ async fn ask(
     dialer: &Dialer,
     replicator: SocketAddr,
     from_index: u64,
-) -> Result<Option<GetResultHashesResponse>, String> {
+) -> anyhow::Result<Option<GetResultHashesResponse>> {
     let response = async {
         let mut client = ResultLogClient::new(dialer.connect_to(replicator).await?);
         match client
@@ -212,11 +213,11 @@ async fn ask(
         {
             Ok(response) => Ok(Some(response.into_inner())),
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
-            Err(status) => Err(format!("{replicator}: {}", status.message())),
+            Err(status) => Err(anyhow!("{replicator}: {}", status.message())),
         }
     };
     let response = timeout(RESPONSE_MAX, response).await;
-    response.unwrap_or_else(|_| Err(format!("{replicator} does not respond")))
+    response.unwrap_or_else(|_| Err(anyhow!("{replicator} does not respond")))
 }
 
 async fn compare(shared: Comparisons, dialer: Dialer, question: Question) -> Option<Compared> {
@@ -244,8 +245,8 @@ async fn compare(shared: Comparisons, dialer: Dialer, question: Question) -> Opt
                 executed.insert(node, executed_before);
             }
             Err(error) => {
-                tracing::debug!("cannot compare the results of node {node}: {error}");
-                obstacle = Some(excerpt(&error));
+                tracing::debug!("cannot compare the results of node {node}: {error:#}");
+                obstacle = Some(excerpt(&format!("{error:#}")));
             }
         }
     }

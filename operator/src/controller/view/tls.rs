@@ -5,7 +5,7 @@ use raftlog_proto::v1::NodeStatus;
 use raftlog_tls::Mode;
 
 use super::Observed;
-use crate::authority::{CertificateSet, Member, Reported, Seconds, mode};
+use crate::ca::{CertificateSet, Member, Reported, Seconds, mode};
 use crate::crd::RaftCluster;
 use crate::crd::tls::{ClientTls, PeerTls};
 
@@ -23,9 +23,9 @@ pub fn reported(status: &NodeStatus) -> Option<Reported> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Certificates {
     /// CAs that nodes trust as signers of peer certificates.
-    pub peer_authorities: Vec<String>,
+    pub peer_cas: Vec<String>,
     /// CAs that clients have to trust.
-    pub authorities: Vec<String>,
+    pub cas: Vec<String>,
     /// The end of the peer certificate's validity.
     pub peer_expires: Option<Seconds>,
     /// The end of the validity of the operator's certificate for clients.
@@ -38,8 +38,8 @@ impl Certificates {
     /// The public part of both stocks.
     pub fn new(peers: &CertificateSet, serving: &CertificateSet) -> Self {
         Self {
-            peer_authorities: peers.trusted.clone(),
-            authorities: serving.trusted.clone(),
+            peer_cas: peers.trusted.clone(),
+            cas: serving.trusted.clone(),
             peer_expires: peers.expires(),
             serving_expires: serving.expires(),
             issued: [peers, serving].map(|set| Some(set.certificate.as_ref()?.certificate().to_owned())),

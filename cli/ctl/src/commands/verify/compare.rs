@@ -18,7 +18,7 @@ pub(super) type Replica = usize;
 
 /// Looks up the running hash of an operation that a replicator holds.
 pub(super) trait Hashes {
-    async fn hash(&mut self, replica: Replica, index: u64) -> Result<u64, String>;
+    async fn hash(&mut self, replica: Replica, index: u64) -> anyhow::Result<u64>;
 }
 
 /// The first operation at which logs differ.
@@ -168,7 +168,7 @@ impl<H: Hashes> Comparison<'_, H> {
             return Ok(held.hash);
         }
         let found = self.hashes.hash(replica, index).await;
-        found.map_err(|why| (replica, why))
+        found.map_err(|why| (replica, format!("{why:#}")))
     }
 
     fn held(&self, replica: Replica) -> HeldRange {
@@ -233,11 +233,11 @@ mod tests {
     }
 
     impl Hashes for Logs {
-        async fn hash(&mut self, replica: Replica, index: u64) -> Result<u64, String> {
+        async fn hash(&mut self, replica: Replica, index: u64) -> anyhow::Result<u64> {
             let (first, hashes) = &self.0[replica];
             let at = index.checked_sub(*first).and_then(|at| usize::try_from(at).ok());
             at.and_then(|at| hashes.get(at).copied())
-                .ok_or_else(|| format!("has no operation {index}"))
+                .ok_or_else(|| anyhow::anyhow!("has no operation {index}"))
         }
     }
 

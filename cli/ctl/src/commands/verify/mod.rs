@@ -7,6 +7,7 @@ mod results;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, anyhow};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftlog_client::{Client, Endpoint, OperationLog, Options, ResultComparison};
@@ -128,14 +129,16 @@ async fn verify(common: &Common, timeout: Duration, bar: &ProgressBar) -> Result
     let views = replicators.iter().zip(0..).map(|(endpoint, replica)| {
         let status = statuses.get(&replica);
         let answered = status.and_then(|status| status.as_ref().ok());
-        let unreachable = status.and_then(|status| status.as_ref().err());
+        let unreachable = status
+            .and_then(|status| status.as_ref().err())
+            .map(|why| format!("{why:#}"));
         ReplicatorView {
             endpoint: endpoint.to_string(),
             node: answered.map_or(0, |status| status.node),
             first_index: answered.map_or(0, |status| status.first_index),
             commit_index: answered.map_or(0, |status| status.commit_index),
             agrees: outcome.agree.contains(&replica),
-            problem: unreachable.or(outcome.excluded.get(&replica)).cloned(),
+            problem: unreachable.or_else(|| outcome.excluded.get(&replica).cloned()),
         }
     });
     let missing = missing.into_iter().map(|problem| ReplicatorView {
@@ -182,7 +185,7 @@ fn check_clusters(replicas: impl Iterator<Item = (String, u64)>) -> Result<(), F
     }
 }
 
-type Statuses<T> = BTreeMap<usize, Result<T, String>>;
+type Statuses<T> = BTreeMap<usize, anyhow::Result<T>>;
 
 async fn fetch_node_statuses(client: &Client, timeout: Duration) -> Statuses<NodeStatus> {
     let requests = client.endpoints().into_iter().map(|endpoint| {
@@ -199,7 +202,7 @@ async fn join_all<T>(
     let mut answers = BTreeMap::new();
     for (number, task) in requests.into_iter().enumerate() {
         let answer = match task.await {
-            Ok(answer) => answer.map_err(|error| error.to_string()),
+            Ok(answer) => answer.map_err(anyhow::Error::msg),
             Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
         };
         answers.insert(number, answer);
@@ -264,18 +267,18 @@ impl Lookup<'_> {
         }
     }
 
-    async fn operation(&self, replica: Replica, index: u64) -> Result<At, String> {
-        let endpoint = self.replicators.get(replica).ok_or("no such replicator")?;
+    async fn operation(&self, replica: Replica, index: u64) -> anyhow::Result<At> {
+        let endpoint = self.replicators.get(replica).context("no such replicator")?;
         self.bar.set_message(format!("comparing index {index}"));
         let operation = self.log.operation_of(endpoint, index, self.timeout).await;
         operation
             .map(|operation| At::new(&operation))
-            .map_err(|error| error.to_string())
+            .map_err(anyhow::Error::msg)
     }
 }
 
 impl Hashes for Lookup<'_> {
-    async fn hash(&mut self, replica: Replica, index: u64) -> Result<u64, String> {
+    async fn hash(&mut self, replica: Replica, index: u64) -> anyhow::Result<u64> {
         self.operation(replica, index)
             .await
             .map(|at| at.hashes.combined())
@@ -339,7 +342,7 @@ async fn compare_nodes(
         };
         views.push(match status {
             Err(why) => NodeView {
-                problem: Some(why.clone()),
+                problem: Some(format!("{why:#}")),
                 ..view
             },
             Ok(status) => {
@@ -351,8 +354,8 @@ async fn compare_nodes(
                         .as_ref()
                         .ok()
                         .map(|agreement| *agreement != Agreement::Differs),
-                    attributes_unchecked: agrees == Ok(Agreement::InData),
-                    problem: agrees.err(),
+                    attributes_unchecked: matches!(agrees, Ok(Agreement::InData)),
+                    problem: agrees.err().map(|why| format!("{why:#}")),
                     ..view
                 }
             }
@@ -381,14 +384,14 @@ async fn compare_node(
     status: &NodeStatus,
     agreeing: &[(Replica, &GetLogStatusResponse)],
     lookup: &Lookup<'_>,
-) -> Result<Agreement, String> {
+) -> anyhow::Result<Agreement> {
     let index = status.commit_index;
     if index == 0 {
         return Ok(Agreement::Whole);
     }
     let hash = status
         .commit_hash
-        .ok_or("it does not report the running hash of its committed operations")?;
+        .context("it does not report the running hash of its committed operations")?;
     let holds = |log: &GetLogStatusResponse| {
         has_hash(
             HeldRange {
@@ -400,7 +403,7 @@ async fn compare_node(
         )
     };
     let Some(&(replica, log)) = agreeing.iter().find(|(_, log)| holds(log)) else {
-        return Err(format!(
+        return Err(anyhow!(
             "no replicator that agrees with the others holds index {index}, up to which it committed"
         ));
     };

@@ -189,11 +189,11 @@ impl Report {
     fn not_compared(&self) -> Vec<String> {
         let replicators = self.replicators.iter().filter_map(|replicator| {
             let error = replicator.problem.as_ref()?;
-            let place = match replicator.endpoint.as_str() {
+            let at = match replicator.endpoint.as_str() {
                 "" => String::new(),
                 endpoint => format!(" at {endpoint}"),
             };
-            Some(format!("replicator{place} was not compared: {error}"))
+            Some(format!("replicator{at} was not compared: {error}"))
         });
         let nodes = self.nodes.iter().filter_map(|node| {
             let error = node.problem.as_ref()?;

@@ -85,7 +85,7 @@ fn a_template_is_recorded_once_all_pods_are_ready() {
 }
 
 #[test]
-fn a_rollout_for_a_new_operator_waits_for_the_turn_of_the_cluster() {
+fn a_rollout_for_a_new_operator_waits_for_the_lock() {
     let mut world = World::formed(3);
     // Pods have the template of an earlier version of the operator.
     world.observed.record.good_template.as_mut().unwrap()["metadata"]["annotations"]["raftlog.io/revision"] =
@@ -101,14 +101,14 @@ fn a_rollout_for_a_new_operator_waits_for_the_turn_of_the_cluster() {
     world.rollout_of = None;
     assert!(
         world.plan().wants_rollout,
-        "the turn lasts until the rollout is complete"
+        "the lock is held until the rollout is complete"
     );
     world.add_stateful_set(3);
     world.observed.stateful_set.as_mut().unwrap().origin.by_operator = true;
     assert_eq!(world.next_step(), "evict demo-2");
     world.rollout_of = Some("other".into());
-    assert_eq!(world.plan().step, None, "another cluster holds the turn");
-    // A rollout of a new spec needs no turn.
+    assert_eq!(world.plan().step, None, "another cluster holds the lock");
+    // A rollout of a new spec needs no lock.
     world.set_spec("replicas: 3\nlog: {level: debug}");
     world.add_stateful_set(3);
     assert_eq!(world.next_step(), "evict demo-2");

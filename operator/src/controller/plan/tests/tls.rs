@@ -1,7 +1,7 @@
 use raftlog_tls::Mode;
 
 use super::*;
-use crate::authority::Reported;
+use crate::ca::Reported;
 use crate::controller::view::tls::Certificates;
 use crate::resources::pod;
 use crate::resources::tls::has_certificates;

@@ -2,7 +2,7 @@
 
 use super::resize::is_resize_refusal;
 use super::restore::{RESTORE_FAILED, RESTORE_SKIPPED};
-use super::{Context, word};
+use super::{Context, degraded_by, word};
 use crate::controller::observe::missing_pods::CreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::ConditionState;
@@ -17,14 +17,10 @@ const OVERDUE_SECONDS: i64 = 60;
 /// Reason: a node has been missing for a while.
 pub const NODE_MISSING: &str = "NodeMissing";
 
-pub(super) fn degraded(reason: &str, message: impl Into<String>) -> ConditionState {
-    ConditionState::new("Degraded", true, reason, message)
-}
-
 impl Context<'_> {
     pub(super) fn degraded(&self) -> ConditionState {
         if let Some(message) = self.watch_failure {
-            return degraded(CANNOT_WATCH, message);
+            return degraded_by(CANNOT_WATCH, message);
         }
         // The cause of a missing leader comes first.
         let may_lead = self.raft.leader.is_some() || self.plan.trouble.is_none();
@@ -32,10 +28,10 @@ impl Context<'_> {
             return terminating;
         }
         if let Some((reason, message)) = self.refusal() {
-            return degraded(reason, message);
+            return degraded_by(reason, message);
         }
         if let Some(trouble) = &self.plan.trouble {
-            return degraded(trouble.reason, trouble.message.clone());
+            return degraded_by(trouble.reason, trouble.message.clone());
         }
         self.failed_step()
             .or_else(|| self.pods_not_created())
@@ -56,7 +52,7 @@ impl Context<'_> {
     fn failed_step(&self) -> Option<ConditionState> {
         let mut failures = self.failures.reported();
         let failure = failures.find(|failure| !is_resize_refusal(failure))?;
-        Some(degraded(failure.reason, failure.message.clone()))
+        Some(degraded_by(failure.reason, failure.message.clone()))
     }
 
     pub(super) fn pods_not_created(&self) -> Option<ConditionState> {
@@ -68,7 +64,7 @@ impl Context<'_> {
             ),
         };
         let message = format!("pods are not created: {error}; correct the cause, or the spec");
-        Some(degraded("PodsNotCreated", message))
+        Some(degraded_by("PodsNotCreated", message))
     }
 
     /// The StatefulSet replaces a pod only after its kubelet has confirmed the deletion, which a lost Kubernetes node never does.
@@ -84,7 +80,7 @@ impl Context<'_> {
             None => format!("run kubectl delete pod {name} --force"),
         };
         let message = format!("pod {name} still exists after its grace period: {way_out}");
-        Some(degraded("PodTerminating", message))
+        Some(degraded_by("PodTerminating", message))
     }
 
     fn failing_pod(&self) -> Option<ConditionState> {
@@ -99,7 +95,7 @@ impl Context<'_> {
                 self.pending_claim(node),
                 way_out.unwrap_or_else(|| "correct the spec, or the object that the message mentions".into())
             );
-            Some(degraded(&word(&problem.reason), message))
+            Some(degraded_by(&word(&problem.reason), message))
         })
     }
 
@@ -108,7 +104,7 @@ impl Context<'_> {
         let Some(pod) = self.observed.pods.get(&node) else {
             let set = self.desired.cluster.name_any();
             let message = format!("node {node} has no pod: run kubectl describe statefulset {set}");
-            return Some(degraded(NODE_MISSING, message));
+            return Some(degraded_by(NODE_MISSING, message));
         };
         let name = &pod.name;
         let message = match (&pod.node, &pod.machine) {
@@ -122,7 +118,7 @@ impl Context<'_> {
             ),
             (None, None) => format!("pod {name} does not respond: run kubectl describe pod {name}"),
         };
-        Some(degraded(NODE_MISSING, message))
+        Some(degraded_by(NODE_MISSING, message))
     }
 
     /// A problem with a condition of its own, whose message may change with every attempt.
@@ -137,7 +133,7 @@ impl Context<'_> {
         ];
         let other = others.into_iter().find(|other| other.is == Some(true))?;
         let message = format!("{} is true: its message says what to do", other.kind);
-        Some(degraded(other.kind, message))
+        Some(degraded_by(other.kind, message))
     }
 
     /// A pod's own message does not say which storage class its PVC waits for.

@@ -1,7 +1,6 @@
 //! Lost Kubernetes nodes and volumes, as parts of the condition Degraded, and the way to replace their members.
 
-use super::Context;
-use super::degraded::degraded;
+use super::{Context, degraded_by};
 use crate::controller::plan::lost_volumes::{has_free_machine, lost};
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::pod::PodView;
@@ -27,7 +26,7 @@ impl Context<'_> {
                 _ => return None,
             };
             let message = format!("{cause}: {}", self.replace(node, pod?, false));
-            Some(degraded("VolumeLost", message))
+            Some(degraded_by("VolumeLost", message))
         })
     }
 
@@ -108,7 +107,7 @@ impl Context<'_> {
     }
 }
 
-/// The commands after which a new member with an empty volume takes the place of a member.
+/// The commands after which a new member with an empty volume replaces a member.
 pub(super) fn replacement(claim: &str, pod: &str, is_silent: bool) -> String {
     let force = if is_silent { " --force" } else { "" };
     format!("run kubectl delete pvc {claim} --wait=false and kubectl delete pod {pod}{force}")

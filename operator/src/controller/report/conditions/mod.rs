@@ -180,6 +180,10 @@ impl Context<'_> {
     }
 }
 
+fn degraded_by(reason: &str, message: impl Into<String>) -> ConditionState {
+    ConditionState::new("Degraded", true, reason, message)
+}
+
 /// The text as one word, as reasons of conditions have to be.
 fn word(reason: &str) -> String {
     let word: String = reason.chars().filter(char::is_ascii_alphanumeric).collect();

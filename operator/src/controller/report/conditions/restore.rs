@@ -2,8 +2,7 @@
 
 use kube::ResourceExt as _;
 
-use super::Context;
-use super::degraded::degraded;
+use super::{Context, degraded_by};
 use crate::controller::report::condition::{ConditionState, RESTORED};
 use crate::controller::view::restore::RestoreEnd;
 use crate::resources::bootstrap;
@@ -72,6 +71,6 @@ impl Context<'_> {
     /// Degraded, if Restored has that reason.
     pub(super) fn not_restored(&self, reason: &str) -> Option<ConditionState> {
         let restored = self.restored();
-        (restored.reason == reason).then(|| degraded(reason, restored.message))
+        (restored.reason == reason).then(|| degraded_by(reason, restored.message))
     }
 }

@@ -3,8 +3,7 @@
 use raftlog_health::Writes;
 use raftlog_health::member::{self, Lack};
 
-use super::Context;
-use super::degraded::degraded;
+use super::{Context, degraded_by};
 use crate::controller::report::condition::ConditionState;
 use crate::controller::report::disks::{self, DISK_FILLING};
 
@@ -52,8 +51,8 @@ impl Context<'_> {
     pub(super) fn lack_of_space(&self) -> Option<ConditionState> {
         let lacks = self.observed.statuses().filter_map(member::lack);
         Some(match lacks.min()? {
-            Lack::Disk => degraded(DISK_FULL, self.full_disks()),
-            Lack::Log => degraded(LOG_FULL, self.full_logs()),
+            Lack::Disk => degraded_by(DISK_FULL, self.full_disks()),
+            Lack::Log => degraded_by(LOG_FULL, self.full_logs()),
         })
     }
 
@@ -87,7 +86,7 @@ impl Context<'_> {
                 pod.name,
                 excerpt(&failure.message)
             );
-            Some(degraded(SNAPSHOTS_FAIL, message))
+            Some(degraded_by(SNAPSHOTS_FAIL, message))
         })
     }
 

@@ -1,7 +1,6 @@
 //! PVCs in Terminating, as a part of the condition Degraded.
 
-use super::Context;
-use super::degraded::degraded;
+use super::{Context, degraded_by};
 use crate::controller::plan::terminating::{VOLUME_TERMINATING, held_by_pod, is_needed, warning};
 use crate::controller::report::condition::ConditionState;
 
@@ -32,7 +31,7 @@ impl Context<'_> {
         } else {
             warning(claim, pod, self.raft)
         };
-        Some(degraded(VOLUME_TERMINATING, message))
+        Some(degraded_by(VOLUME_TERMINATING, message))
     }
 
     /// No new pod starts until the PVC of its name is gone.
@@ -46,7 +45,7 @@ impl Context<'_> {
                 claim.name
             );
             (is_unused && claim.deleting_seconds >= GONE_WITHIN_SECONDS)
-                .then(|| degraded(VOLUME_TERMINATING, message))
+                .then(|| degraded_by(VOLUME_TERMINATING, message))
         })
     }
 }

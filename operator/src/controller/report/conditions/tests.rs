@@ -8,7 +8,7 @@ use raftlog_proto::v1::{
 };
 
 use super::*;
-use crate::authority::Reported;
+use crate::ca::Reported;
 use crate::controller::apply::failures::Attempt;
 use crate::controller::fixture::World;
 use crate::controller::observe::access::Applied;
@@ -657,10 +657,10 @@ fn full_disks_are_the_reason_if_they_leave_no_ready_leader() {
         (Role::Follower, &[1, 2, 3], &[], "DiskFull"),
         (Role::Follower, &[2, 3], &[], "DiskFull"),
         (Role::Follower, &[2], &[3], "DiskFull"),
-        // A majority has room.
+        // A majority has free space.
         (Role::Leader, &[1], &[], "NoMajority"),
         (Role::Follower, &[2], &[], "NoLeader"),
-        // Room would not help.
+        // Free space would not help.
         (Role::Follower, &[1], &[2, 3], "NoLeader"),
     ];
     for (number, (role, full, down, reason)) in cases.into_iter().enumerate() {

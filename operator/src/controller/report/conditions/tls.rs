@@ -1,9 +1,8 @@
 //! Conditions `CertificateExpiring` and `AccessUnrestricted`, and certificates or access rules that a node cannot use.
 
-use super::Context;
-use super::degraded::degraded;
-use crate::authority::Seconds;
-use crate::authority::certificate::DAY;
+use super::{Context, degraded_by};
+use crate::ca::Seconds;
+use crate::ca::certificate::DAY;
 use crate::controller::observe::access::Applied;
 use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, ConditionState};
 
@@ -31,7 +30,7 @@ impl Context<'_> {
             format!("check tls.crt and tls.key in Secret {secret}")
         };
         let message = format!("pod {}: {problem}; {way_out}", pod.name);
-        Some(degraded("CertificateUnusable", message))
+        Some(degraded_by("CertificateUnusable", message))
     }
 
     pub(super) fn certificate_expiring(&self) -> ConditionState {

@@ -38,7 +38,7 @@ pub struct Facts<'a> {
     /// The certificate may not be older than this.
     pub issued_since: Option<Seconds>,
     /// The age at which a CA is replaced.
-    pub authority_for: Seconds,
+    pub ca_age_max: Seconds,
     /// Whether a CA is trusted widely enough to sign.
     pub may_sign: &'a dyn Fn(&Certified) -> bool,
     /// Whether a certificate is used widely enough to distrust the signers of earlier certificates.
@@ -53,29 +53,29 @@ impl Facts<'_> {
         on_demand || certified.issued().saturating_add(age) <= self.now
     }
 
-    fn authority(&self) -> Result<Certified, String> {
-        Certified::authority(self.name, self.now)
+    fn new_ca(&self) -> anyhow::Result<Certified> {
+        Certified::new_ca(self.name, self.now)
     }
 }
 
 impl CertificateSet {
     /// The next set. It equals the present set if there is nothing to do.
-    pub fn advance(&self, facts: &Facts<'_>) -> Result<Self, String> {
+    pub fn advance(&self, facts: &Facts<'_>) -> anyhow::Result<Self> {
         let mut set = self.clone();
-        set.advance_authorities(facts)?;
+        set.advance_cas(facts)?;
         set.advance_certificate(facts)?;
         set.advance_trust(facts);
         Ok(set)
     }
 
-    fn advance_authorities(&mut self, facts: &Facts<'_>) -> Result<(), String> {
+    fn advance_cas(&mut self, facts: &Facts<'_>) -> anyhow::Result<()> {
         let is_first = self.trusted.is_empty() && self.certificate.is_none();
         if is_first && self.current.is_none() && self.next.is_none() {
-            self.current = Some(facts.authority()?);
+            self.current = Some(facts.new_ca()?);
         }
-        let is_due = |current: &Certified| facts.is_due(current, facts.authority_for);
+        let is_due = |current: &Certified| facts.is_due(current, facts.ca_age_max);
         if self.next.is_none() && self.current.as_ref().is_none_or(is_due) {
-            self.next = Some(facts.authority()?);
+            self.next = Some(facts.new_ca()?);
         }
         // The next CA has to be published before it signs.
         let is_published =
@@ -87,7 +87,7 @@ impl CertificateSet {
         Ok(())
     }
 
-    fn advance_certificate(&mut self, facts: &Facts<'_>) -> Result<(), String> {
+    fn advance_certificate(&mut self, facts: &Facts<'_>) -> anyhow::Result<()> {
         // Without a certificate that any node can verify, a certificate that only some nodes trust is better than none.
         let substitute = self.next.as_ref().filter(|_| !self.is_verifiable(facts.now));
         let Some(signer) = self.current.as_ref().or(substitute) else {
@@ -112,12 +112,11 @@ impl CertificateSet {
     /// Whether a CA that is trusted, or will be, has signed the certificate.
     fn is_verifiable(&self, now: Seconds) -> bool {
         let own = [&self.current, &self.next].into_iter().flatten();
-        let mut authorities = own
+        let mut cas = own
             .map(Certified::certificate)
             .chain(self.trusted.iter().map(String::as_str));
         let certificate = self.certificate.as_ref();
-        certificate
-            .is_some_and(|certificate| authorities.any(|authority| certificate.is_signed_by(authority, now)))
+        certificate.is_some_and(|certificate| cas.any(|ca| certificate.is_signed_by(ca, now)))
     }
 
     fn advance_trust(&mut self, facts: &Facts<'_>) {
@@ -153,8 +152,8 @@ impl CertificateSet {
     /// When clients or nodes first refuse the certificate.
     pub fn expires(&self) -> Option<Seconds> {
         let certificate = self.certificate.as_ref()?.expires();
-        let authority = self.current.as_ref().map(Certified::expires);
-        Some(authority.map_or(certificate, |authority| authority.min(certificate)))
+        let ca = self.current.as_ref().map(Certified::expires);
+        Some(ca.map_or(certificate, |ca| ca.min(certificate)))
     }
 }
 
@@ -199,7 +198,7 @@ mod tests {
                 now: self.now,
                 renew_before: self.renew_before,
                 issued_since: self.issued_since,
-                authority_for: YEAR,
+                ca_age_max: YEAR,
                 may_sign: &|_| self.trusts,
                 is_used: &|_| self.uses,
             };
@@ -236,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_authority_signs_once_it_is_trusted() {
+    fn the_next_ca_signs_once_it_is_trusted() {
         for on_demand in [false, true] {
             let mut world = World::new();
             let first = world.set.clone();
@@ -275,7 +274,7 @@ mod tests {
 
     /// Nodes cannot know a CA that was created in the same moment.
     #[test]
-    fn an_authority_is_published_before_it_signs() {
+    fn a_ca_is_published_before_it_signs() {
         let mut world = World::new();
         world.now = NOW + YEAR;
         world.advance();
@@ -285,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_authority_is_replaced_while_its_certificate_stays_in_use() {
+    fn a_lost_ca_is_replaced_while_its_certificate_stays_in_use() {
         let mut world = World::new();
         let certificate = world.set.certificate.clone();
         (world.trusts, world.uses) = (false, false);
@@ -337,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_losses_do_not_grow_the_list_of_trusted_authorities_for_ever() {
+    fn repeated_losses_do_not_grow_the_list_of_trusted_cas_for_ever() {
         let mut world = World::new();
         (world.trusts, world.uses) = (false, false);
         for _ in 0..12 {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
+use anyhow::anyhow;
 use raftlog_tls::ca::{Authority, Pair, Purpose, VALIDITY};
 use raftlog_tls::secrets::pem_problem;
 use rustls::RootCertStore;
@@ -38,9 +39,9 @@ impl fmt::Debug for Certified {
 
 impl Certified {
     /// The error says what is corrupt.
-    pub fn new(pair: Pair) -> Result<Self, String> {
+    pub fn new(pair: Pair) -> anyhow::Result<Self> {
         let certificate = der(&pair.certificate)?;
-        let (_, parsed) = X509Certificate::from_der(&certificate).map_err(|error| error.to_string())?;
+        let (_, parsed) = X509Certificate::from_der(&certificate).map_err(anyhow::Error::msg)?;
         let expires = parsed.validity().not_after.timestamp();
         let certified = Self { pair, expires };
         certified.certified_key()?;
@@ -48,19 +49,19 @@ impl Certified {
     }
 
     /// The form for connections. It fails if the key is that of another certificate.
-    pub fn certified_key(&self) -> Result<CertifiedKey, String> {
-        let key =
-            PrivateKeyDer::from_pem_slice(self.pair.key.as_bytes()).map_err(|error| pem_problem(&error))?;
+    pub fn certified_key(&self) -> anyhow::Result<CertifiedKey> {
+        let key = PrivateKeyDer::from_pem_slice(self.pair.key.as_bytes())
+            .map_err(|error| anyhow!(pem_problem(&error)))?;
         let chain = vec![der(&self.pair.certificate)?];
         let certified = CertifiedKey::from_der(chain, key, &ring::default_provider());
-        certified.map_err(|error| error.to_string())
+        certified.map_err(anyhow::Error::msg)
     }
 
     /// A new CA with that name.
-    pub fn authority(name: &str, now: Seconds) -> Result<Self, String> {
+    pub fn new_ca(name: &str, now: Seconds) -> anyhow::Result<Self> {
         // Nodes tell CAs apart by their names, so each has its own.
-        let authority = Authority::create(&format!("{name} {now}"), time(now))?;
-        Self::new(authority.pair().clone())
+        let ca = Authority::create(&format!("{name} {now}"), time(now)).map_err(anyhow::Error::msg)?;
+        Self::new(ca.pair().clone())
     }
 
     /// A new certificate that this CA signs.
@@ -70,9 +71,12 @@ impl Certified {
         name: &str,
         names: &[String],
         now: Seconds,
-    ) -> Result<Self, String> {
-        let authority = Authority::open(self.pair.clone())?;
-        Self::new(authority.issue(name, names, purpose, time(now))?)
+    ) -> anyhow::Result<Self> {
+        let ca = Authority::open(self.pair.clone()).map_err(anyhow::Error::msg)?;
+        Self::new(
+            ca.issue(name, names, purpose, time(now))
+                .map_err(anyhow::Error::msg)?,
+        )
     }
 
     /// The certificate without its key.
@@ -96,10 +100,10 @@ impl Certified {
     }
 
     /// Whether the CA with that certificate signed it, and it is valid now.
-    pub fn is_signed_by(&self, authority: &str, now: Seconds) -> bool {
+    pub fn is_signed_by(&self, ca: &str, now: Seconds) -> bool {
         let verify = || {
             let mut roots = RootCertStore::empty();
-            roots.add(der(authority).ok()?).ok()?;
+            roots.add(der(ca).ok()?).ok()?;
             let own = der(&self.pair.certificate).ok()?;
             let own = ParsedCertificate::try_from(&own).ok()?;
             let algorithms = ring::default_provider().signature_verification_algorithms.all;
@@ -148,8 +152,8 @@ pub fn issued(certificate: &str) -> Option<Seconds> {
 }
 
 /// The certificate in binary form.
-pub fn der(certificate: &str) -> Result<CertificateDer<'static>, String> {
-    CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|error| pem_problem(&error).to_owned())
+pub fn der(certificate: &str) -> anyhow::Result<CertificateDer<'static>> {
+    CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|error| anyhow!(pem_problem(&error)))
 }
 
 fn since_1970(seconds: Seconds) -> Duration {
@@ -171,15 +175,15 @@ pub(crate) mod tests {
 
     pub(crate) const NOW: Seconds = 1_800_000_000;
 
-    pub(crate) fn authority(now: Seconds) -> Certified {
-        Certified::authority("demo", now).unwrap()
+    pub(crate) fn ca(now: Seconds) -> Certified {
+        Certified::new_ca("demo", now).unwrap()
     }
 
     #[test]
-    fn certificates_are_checked_by_authority_time_and_names() {
-        let authority = authority(NOW - YEAR);
+    fn certificates_are_checked_by_ca_time_and_names() {
+        let ca = ca(NOW - YEAR);
         let names = ["*.demo-peers.shop.svc", "10.0.0.7", "fd00::1"].map(str::to_owned);
-        let issued = authority.issue(Purpose::Server, "demo", &names, NOW).unwrap();
+        let issued = ca.issue(Purpose::Server, "demo", &names, NOW).unwrap();
         assert_eq!(issued.issued(), NOW);
         assert!(issued.expires() >= NOW + 10 * YEAR);
         for (at, expected) in [
@@ -188,9 +192,9 @@ pub(crate) mod tests {
             (issued.expires(), true),
             (issued.expires() + 1, false),
         ] {
-            assert_eq!(issued.is_signed_by(authority.certificate(), at), expected, "{at}");
+            assert_eq!(issued.is_signed_by(ca.certificate(), at), expected, "{at}");
         }
-        let other = super::tests::authority(NOW - YEAR);
+        let other = super::tests::ca(NOW - YEAR);
         assert!(!issued.is_signed_by(other.certificate(), NOW));
         assert!(issued.has_names(&names));
         for missing in ["demo", "10.0.0.8", "a.demo-0.demo-peers.shop.svc", ""] {
@@ -209,23 +213,21 @@ pub(crate) mod tests {
         ];
         for name in names.map(str::to_owned) {
             let names = [name];
-            let issued = authority(NOW)
-                .issue(Purpose::Server, "demo", &names, NOW)
-                .unwrap();
+            let issued = ca(NOW).issue(Purpose::Server, "demo", &names, NOW).unwrap();
             assert!(issued.has_names(&names), "{names:?}");
         }
     }
 
     #[test]
     fn corrupt_certificates_and_keys_of_others_are_recognized() {
-        let (one, other) = (authority(NOW), authority(NOW));
+        let (one, other) = (ca(NOW), ca(NOW));
         let parse = |certificate: &str, key: &str| {
             Certified::new(Pair {
                 certificate: certificate.into(),
                 key: key.into(),
             })
         };
-        assert_eq!(parse(one.certificate(), one.key()), Ok(one.clone()));
+        assert_eq!(parse(one.certificate(), one.key()).unwrap(), one);
         let corrupt = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         for (certificate, key) in [
             (one.certificate(), other.key()),
@@ -237,7 +239,7 @@ pub(crate) mod tests {
         }
         let joined = one.key().replace('\n', " ");
         for (certificate, key) in [(one.certificate(), &joined[..]), (&joined, one.key())] {
-            let error = parse(certificate, key).unwrap_err();
+            let error = parse(certificate, key).unwrap_err().to_string();
             assert!(
                 error.contains("line breaks") && !error.contains("45, 45"),
                 "{error}"
