@@ -80,6 +80,10 @@ impl Hello {
     }
 }
 
+/// Identifies a `ReplicateLog` stream from a node. Never reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StreamId(pub u64);
+
 #[cfg(test)]
 mod tests {
     use super::*;

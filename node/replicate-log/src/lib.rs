@@ -16,7 +16,7 @@ mod to_replicator;
 pub use from_replicator::{
     FromReplicator, OperationResult, Position, Progress, QueryRefused, SnapshotChunk, WhyRefused,
 };
-pub use hello::{Hello, PROTOCOL_VERSION};
+pub use hello::{Hello, PROTOCOL_VERSION, StreamId};
 pub use operation::{Operation, OperationPosition, StateSnapshot};
 pub use parking::{Cause, CommittedParking, ParkingReport};
 pub use to_replicator::{Leading, StartAction, ToReplicator};

@@ -1,12 +1,10 @@
 //! raft-replicator: holds the committed operations of its node and executes them in order.
 //!
-//! [`core`] is a pure state machine over the log of [`raftlog_storage`]. `runtime` runs it: gRPC for the node
-//! and for clients, a thread for the disk, the executor, health and metrics. [`scheduler`] is the pure core of
-//! the executors `http` and `exec`.
+//! This crate joins the [log](raftlog_replicator_log) and the [executors](raftlog_replicator_executors) with the stream of the node.
+//! [`core`] does so as a pure state machine. `runtime` runs it: gRPC for the node and for clients, a thread for the disk, health and metrics.
 
 pub mod core;
 mod runtime;
-pub mod scheduler;
 
 #[cfg(feature = "fuzzing")]
 pub use runtime::fuzzing;

@@ -94,6 +94,7 @@ fn table(name: &str) -> Result<String, String> {
             "raft-replicator",
             "raftlog-access",
             "raftlog-net",
+            "raftlog-replicator-executors",
             "raftlog-telemetry",
             "raftlog-tls",
         ])?,

@@ -3,11 +3,13 @@
 //! The input changes the log's own checkpoint by an exclusive or, and may make it longer. The file then gets a valid CRC.
 
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_replicator::core::{Operation, OperationRecord};
+use raftlog_replicator::core::Operation;
+use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, FileName, Wal, WalOptions};
 
-use crate::{changed, wal::OWNER};
+use crate::changed;
+use crate::wal::OWNER;
 
 const VOLUME_BYTES: u64 = 16 << 20;
 /// Enough records of this size for a checkpoint.

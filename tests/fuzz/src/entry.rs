@@ -8,7 +8,8 @@ use bytes::Bytes;
 use raftlog_raft::entry::{Entry, HardState};
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_replicator::core::{Operation, OperationRecord};
+use raftlog_replicator::core::Operation;
+use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::Record;
 
 /// The log index of replicated states.

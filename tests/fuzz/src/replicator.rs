@@ -3,22 +3,24 @@
 //! The lower four bits of a chunk's kind select the event. 0x40 delays the work of the disk and the executor,
 //! and 0x80 sends the message on the previous stream.
 
+use std::collections::VecDeque;
+use std::time::Duration;
+
 use bytes::Bytes;
 use raftlog_raft::attributes::Attributes;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_replicator::core::{
-    Config, Effect, Event, ExecuteOn, FetchId, Operation, OperationRecord, ReadIndexId, Replicator,
-    Retention, StreamId, ToReplicator,
+    Config, Effect, Event, FetchId, Operation, ReadIndexId, Replicator, StreamId, ToReplicator,
 };
 use raftlog_replicator::fuzzing;
+use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, Order};
+use raftlog_replicator_log::{LogConfig, OperationRecord, Retention};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, Op, OpId, Wal, WalOptions};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
-use std::collections::VecDeque;
-use std::time::Duration;
 
 use crate::{Chunk, changed, chunks};
 
@@ -117,12 +119,18 @@ fn change_state(disk: &mut MemoryDisk, change: &[u8]) -> Option<()> {
 
 fn config(execute_on: ExecuteOn) -> Config {
     Config {
-        execute_on,
-        segment_bytes: Some(2 << 20),
-        retention: Retention {
-            operations: Some(1_000),
-            age: Some(Duration::from_secs(60)),
-            bytes: None,
+        log: LogConfig {
+            segment_bytes: Some(2 << 20),
+            retention: Retention {
+                operations: Some(1_000),
+                age: Some(Duration::from_secs(60)),
+                bytes: None,
+            },
+            ..LogConfig::new(1)
+        },
+        execution: ExecutionConfig {
+            execute_on,
+            ..ExecutionConfig::new(1)
         },
         ..Config::new(1)
     }
@@ -216,8 +224,8 @@ impl Rig {
             for effect in effects {
                 match effect {
                     Effect::Disk(id, op) => self.disk_queue.push_back((id, op)),
-                    Effect::Execute(run) => self.executing.push_back(run.operations),
-                    Effect::Revoke => self.taken_back = true,
+                    Effect::Executor(Order::Execute(run)) => self.executing.push_back(run.operations),
+                    Effect::Executor(Order::Revoke) => self.taken_back = true,
                     Effect::Fatal(_) | Effect::Quarantine { .. } | Effect::Stopped => return false,
                     _ => {}
                 }
@@ -230,9 +238,10 @@ impl Rig {
                 self.core.handle(Event::Disk(id, result));
             } else if std::mem::take(&mut self.taken_back) {
                 self.executing.clear();
-                self.core.handle(Event::Released);
+                self.core.handle(Event::Executor(ExecutorEvent::Released));
             } else if let Some(last) = self.executing.pop_front().and_then(|run| run.last().cloned()) {
-                self.core.handle(Event::Executed { through: last.index });
+                self.core
+                    .handle(Event::Executor(ExecutorEvent::Executed { through: last.index }));
             } else if nothing {
                 return true;
             }

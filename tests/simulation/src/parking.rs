@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicator::scheduler::Takeover;
+use raftlog_replicator_executors::scheduler::Takeover;
 
 use crate::invariants::{Verdict, demand};
 

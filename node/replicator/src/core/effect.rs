@@ -4,16 +4,14 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_storage::{FileName, Op, OpId};
-use replicate_log::{Cause, Operation, OperationPosition, ParkingReport, Position, Progress};
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_replicator_executors::{ExecutionEffect, ExecutionNotice, NeedsState, Order, SnapshotState};
+use raftlog_replicator_log::{Busy, FetchError, LogEffect, LogNotice};
+use raftlog_storage::{Op, OpId};
+use replicate_log::{Operation, OperationPosition, ParkingReport, Position, Progress, StreamId};
 use thiserror::Error;
 
-use super::event::{FetchId, ReadIndexId, StreamId};
-use super::execution::Run;
-use super::execution::executor_state::STATE_HEADER_BYTES;
-use super::parking::CommandError;
-use crate::scheduler::{Command, CommandId, Takeover};
+use super::event::{FetchId, ReadIndexId};
 
 /// An action for the driver, which carries out effects one after the other, in order.
 #[derive(Debug)]
@@ -33,61 +31,8 @@ pub enum Effect {
     AskReadIndex(StreamId, ReadIndexId),
     /// End the stream.
     Close(StreamId, Refusal),
-    /// Execute these operations, in order and one at a time. [`Event::Executed`](super::Event::Executed)
-    /// reports them.
-    Execute(Run),
-    /// Revoke every operation that [`Effect::Execute`] handed out and that is not executed: the executor
-    /// begins none of them, and aborts the current operation where it can.
-    /// [`Event::Released`](super::Event::Released) follows once it has released all of them.
-    Revoke,
-    /// The executor `http` or `exec` begins a turn with these parked operations. It precedes the first [`Effect::Execute`] of the turn.
-    TakeOver {
-        /// What earlier turns have left behind.
-        takeover: Takeover,
-        /// As in [`Run`].
-        leader_term: Option<Term>,
-    },
-    /// Whether the executor may park further operations.
-    MayPark(bool),
-    /// The answer to [`Event::LoadParked`](super::Event::LoadParked): those of the operations that are parked.
-    Loaded(Vec<Operation>),
-    /// Pass a command to the executor, which answers in an [`Event::Report`](super::Event::Report).
-    Command {
-        /// The ID from [`Event::Command`](super::Event::Command).
-        id: CommandId,
-        /// The command.
-        command: Command,
-    },
-    /// The drops and skips of these operations are durable, so clients may learn of them.
-    Decided(Vec<(OperationIndex, Cause)>),
-    /// The effect of a command on this many operations is durable, which the executor waits to hear. Or the command has failed.
-    Answer(CommandId, Result<u64, CommandError>),
-    /// Reconnect the executor: [`Event::ExecutorDetached`](super::Event::ExecutorDetached) follows, and then
-    /// [`Event::ExecutorAttached`](super::Event::ExecutorAttached).
-    Reattach,
-    /// Disconnect the executor, because its state does not fit. It may connect again.
-    RefuseExecutor(String),
-    /// Let the executor copy its state after exactly the operations that it was given so far:
-    /// [`Event::CopyBegun`](super::Event::CopyBegun) follows, and then
-    /// [`Event::Copied`](super::Event::Copied).
-    CopyState,
-    /// Replace the executor's state by that of a snapshot. The executor counts as disconnected until it
-    /// attaches again, which it does only after it has reported the result.
-    RestoreBegin {
-        /// Identifies the restore in later events and effects. Never reused.
-        restore: u64,
-        /// The last operation in the snapshot.
-        place: OperationPosition,
-        /// The cluster that the snapshot belongs to.
-        cluster: Option<ClusterId>,
-        /// Size of the whole state.
-        bytes: u64,
-    },
-    /// The next chunk of the state, never empty. [`Event::RestoreTaken`](super::Event::RestoreTaken) answers
-    /// it, and [`Event::Restored`](super::Event::Restored) follows the last chunk.
-    RestoreChunk(Bytes),
-    /// The restore is aborted: no more chunks follow.
-    RestoreAbort(u64),
+    /// Pass this on to the executor.
+    Executor(Order),
     /// Pass a query to the executor, and its answer to the node.
     Query {
         /// The stream that the query came on.
@@ -99,7 +44,7 @@ pub enum Effect {
         /// The query, which only the executor interprets.
         query: Bytes,
     },
-    /// A log line about the progress of operations. It precedes the [`Effect::Execute`] that results from it.
+    /// A log line about the progress of operations. It precedes the [`Order::Execute`] that results from it.
     Story(Story),
     /// The answer to [`Event::Fetch`](super::Event::Fetch).
     Fetched {
@@ -129,6 +74,28 @@ pub enum Effect {
     },
     /// The shutdown that [`Event::Stop`](super::Event::Stop) requested is complete.
     Stopped,
+}
+
+impl From<LogEffect> for Effect {
+    fn from(effect: LogEffect) -> Self {
+        match effect {
+            LogEffect::Disk(id, op) => Self::Disk(id, op),
+            LogEffect::WakeIn(delay) => Self::WakeIn(delay),
+            LogEffect::Committed { commit, total } => Self::Story(Story::Committed { commit, total }),
+            LogEffect::Notice(notice) => Self::Notice(Notice::Log(notice)),
+        }
+    }
+}
+
+impl From<ExecutionEffect> for Effect {
+    fn from(effect: ExecutionEffect) -> Self {
+        match effect {
+            ExecutionEffect::Disk(id, op) => Self::Disk(id, op),
+            ExecutionEffect::Parking(stream, report) => Self::Parking(stream, report),
+            ExecutionEffect::Order(order) => Self::Executor(order),
+            ExecutionEffect::Notice(notice) => Self::Notice(Notice::Execution(notice)),
+        }
+    }
 }
 
 /// Log lines that show the progress of operations.
@@ -206,15 +173,8 @@ pub enum Refusal {
         node: NodeNumber,
     },
     /// The executor has lost its state.
-    #[error(
-        "the executor has operations up to {applied} in its state, and the log here begins with {first}: it needs a snapshot"
-    )]
-    NeedsState {
-        /// The last operation in its state.
-        applied: OperationIndex,
-        /// The first operation in the log, or the next if the log is empty.
-        first: OperationIndex,
-    },
+    #[error(transparent)]
+    NeedsState(NeedsState),
     /// The executor failed to restore a snapshot.
     #[error("the executor did not restore the snapshot: {why}")]
     NotRestored {
@@ -236,49 +196,6 @@ pub struct Snapshot {
     /// The executor's state after that operation.
     pub state: SnapshotState,
 }
-
-/// The state in a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SnapshotState {
-    /// The whole state.
-    Whole(Bytes),
-    /// These bytes, followed by the beginning of a file in the data directory. The driver opens the file before it carries out later
-    /// effects, which may remove it.
-    Parked {
-        /// The first bytes of the state.
-        head: Bytes,
-        /// The file with the parked operations.
-        file: FileName,
-        /// How much of the file follows.
-        bytes: u64,
-    },
-    /// This header, followed by the executor's last copy, which the driver has.
-    Copied {
-        /// The first bytes of the state.
-        header: [u8; STATE_HEADER_BYTES],
-        /// Size of header and copy together.
-        bytes: u64,
-    },
-}
-
-/// Why a request for operations failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum FetchError {
-    /// Too many requests are pending.
-    #[error(transparent)]
-    Busy(Busy),
-    /// The log was compacted beyond the requested index.
-    #[error("earlier operations are only in snapshots: the log begins with {first}")]
-    Compacted {
-        /// The first index in the log, or the next if the log is empty.
-        first: OperationIndex,
-    },
-}
-
-/// A request was refused because this many are pending.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("too many requests: {0} are pending; try again later")]
-pub struct Busy(pub usize);
 
 /// Why there is no read index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -317,13 +234,6 @@ pub enum Notice {
         /// The commit index of this replicator.
         index: OperationIndex,
     },
-    /// The end of the log was truncated, because the node's log differs there.
-    Cut {
-        /// The replicator's node.
-        node: NodeNumber,
-        /// The first truncated operation. None of them was committed.
-        from: OperationIndex,
-    },
     /// The node's log ends before the replicator's commit index.
     Waiting {
         /// The node's number.
@@ -331,56 +241,12 @@ pub enum Notice {
         /// The operation that the node must receive first.
         until: OperationIndex,
     },
-    /// A snapshot has replaced the log.
-    Restored {
-        /// The replicator's node.
-        node: NodeNumber,
-        /// The last operation in the snapshot.
-        index: OperationIndex,
-    },
-    /// The log was compacted.
-    Compacted {
-        /// The replicator's node.
-        node: NodeNumber,
-        /// The first operation in the log, or the next if the log is empty.
-        first: OperationIndex,
-    },
-    /// The executor's state ends with another operation than the executed index on disk.
-    ExecutorGoesOn {
-        /// The replicator's node.
-        node: NodeNumber,
-        /// The last operation in the executor's state.
-        after: OperationIndex,
-        /// The executed index on disk.
-        before: OperationIndex,
-    },
-    /// The node leads, so this replicator executes on behalf of all.
-    ExecutesForAll {
-        /// The replicator's node.
-        node: NodeNumber,
-        /// The term that the node leads.
-        term: Term,
-        /// The last operation that is already executed.
-        after: OperationIndex,
-    },
-    /// The replicator begins to execute without copies of some parked operations, and removes them from the set.
-    ParkedMissing {
-        /// The replicator's node.
-        node: NodeNumber,
-        /// Their number.
-        operations: usize,
-        /// The last of them.
-        last: OperationIndex,
-    },
+    /// An event of the log.
+    Log(LogNotice),
+    /// An event of execution.
+    Execution(ExecutionNotice),
     /// A node's stream was refused.
     Refused(Refusal),
-    /// The disk is full, or has room again.
-    DiskFull {
-        /// The replicator's node.
-        node: NodeNumber,
-        /// Whether the disk is full.
-        full: bool,
-    },
 }
 
 impl fmt::Display for Notice {
@@ -416,50 +282,13 @@ impl fmt::Display for Notice {
                 "Node {node} is of cluster {cluster}, which was recovered from cluster {before}: its replicator goes on \
                  after index {index}"
             ),
-            Self::Cut { node, from } => {
-                write!(f, "Node {node}: uncommitted entries from {from} on are replaced")
-            }
             Self::Waiting { node, until } => write!(
                 f,
                 "Node {node} holds less than its replicator has committed: waiting until it holds index {until}"
             ),
-            Self::Restored { node, index } => {
-                write!(
-                    f,
-                    "Node {node} restored its replicator from a snapshot at index {index}"
-                )
-            }
-            Self::Compacted { node, first } => write!(
-                f,
-                "Node {node}: its replicator holds operations from index {first} on, earlier ones are in snapshots"
-            ),
-            Self::ExecutorGoesOn { node, after, before } => write!(
-                f,
-                "Node {node}: its executor goes on after index {after}, which was at {before} as far as its replicator knew"
-            ),
-            Self::ExecutesForAll { node, term, after } => write!(
-                f,
-                "Node {node} leads term {term}: its replicator executes for all, after index {after}"
-            ),
-            Self::ParkedMissing {
-                node,
-                operations,
-                last,
-            } => write!(
-                f,
-                "Node {node}: {operations} operations up to index {last} are no longer parked, and their outcome is unknown: they had left \
-                 the parked set by the time of a restored snapshot, or this replicator has executed them for itself"
-            ),
+            Self::Log(notice) => notice.fmt(f),
+            Self::Execution(notice) => notice.fmt(f),
             Self::Refused(refusal) => write!(f, "Refused a ReplicateLog stream: {refusal}"),
-            Self::DiskFull { node, full: true } => {
-                write!(
-                    f,
-                    "Node {node}: the replicator's disk is full, its log stays in memory up to a limit: make room"
-                )
-            }
-            Self::DiskFull { node, full: false } => {
-                write!(f, "Node {node}: the replicator's disk has room again")
-            }
         }
     }
 }

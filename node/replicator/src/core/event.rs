@@ -1,15 +1,9 @@
 //! Inputs of the core.
 
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_executors::ExecutorEvent;
 use raftlog_storage::{DiskError, OpId, Outcome};
-use raftlog_time::UnixMicros;
-use replicate_log::{Hello, ToReplicator};
-
-use crate::scheduler::{Command, CommandId, Report};
-
-/// Identifies a `ReplicateLog` stream from a node. Never reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StreamId(pub u64);
+use replicate_log::{Hello, StreamId, ToReplicator};
 
 /// Identifies a request for operations ([`Event::Fetch`]). The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,58 +37,8 @@ pub enum Event {
     },
     /// The result of an [`Effect::Disk`](super::Effect::Disk).
     Disk(OpId, Result<Outcome, DiskError>),
-    /// The executor has executed everything up to here, with effects that survive a kill of this process.
-    Executed {
-        /// Operation index.
-        through: OperationIndex,
-    },
-    /// Changes of the parked set, and answers to commands. [`Event::Executed`] follows for the executed index in the report.
-    Report(Report),
-    /// The executor needs these parked operations. [`Effect::Loaded`](super::Effect::Loaded) answers, unless its turn ends.
-    LoadParked(Vec<OperationIndex>),
-    /// A command of an administrator. The driver chooses the ID and never reuses it. [`Effect::Answer`](super::Effect::Answer) follows.
-    Command(CommandId, Command),
-    /// The executor has released everything that [`Effect::Revoke`](super::Effect::Revoke) revoked. Before
-    /// that, it has reported which of those operations it executed.
-    Released,
-    /// An executor with its own state has connected.
-    ExecutorAttached {
-        /// The last operation in its state.
-        applied: OperationIndex,
-        /// The cluster that its state belongs to; absent if the state is empty.
-        cluster: Option<ClusterId>,
-    },
-    /// A state machine reports its earliest deadline. It counts while that operation is the last executed operation.
-    Deadline {
-        /// The last operation in its state.
-        after: OperationIndex,
-        /// Absent if it has no deadline.
-        wake_at: Option<UnixMicros>,
-    },
-    /// The executor has disconnected. The operations that it was given and has not reported as executed count
-    /// as not executed.
-    ExecutorDetached,
-    /// The executor has begun to copy its state, as of the last operation that it reported as executed.
-    CopyBegun,
-    /// The driver has the complete copy, or the copy failed. The driver reports a failure only after a delay.
-    Copied {
-        /// Size of the copy; absent if it failed.
-        bytes: Option<u64>,
-    },
-    /// The executor has taken a part of a snapshot's state.
-    RestoreTaken {
-        /// The ID from [`Effect::RestoreBegin`](super::Effect::RestoreBegin).
-        restore: u64,
-        /// Size of that part.
-        bytes: usize,
-    },
-    /// The executor has stored the whole state of the snapshot, or the restore failed.
-    Restored {
-        /// The ID from [`Effect::RestoreBegin`](super::Effect::RestoreBegin).
-        restore: u64,
-        /// The error is one line for users.
-        result: Result<(), String>,
-    },
+    /// The executor reports something, or an administrator has a command for it.
+    Executor(ExecutorEvent),
     /// A client requests committed operations.
     Fetch {
         /// Returned with the answer.
@@ -116,7 +60,7 @@ pub enum Event {
         /// The request.
         id: ReadIndexId,
     },
-    /// The current time. [`Retention::tick_interval`](super::Retention::tick_interval) is the interval at
+    /// The current time. [`Retention::tick_interval`](raftlog_replicator_log::Retention::tick_interval) is the interval at
     /// which the core needs it. It affects only the age of operations, and may differ after a restart.
     Tick {
         /// Milliseconds since 1970.

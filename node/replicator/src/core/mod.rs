@@ -24,11 +24,9 @@
 //! }
 //! ```
 //!
-//! [`Replicator`] only routes events and coordinates its parts, each of which owns its state: `log` (operations,
-//! commit index, writing and compaction), `execution` (everything about the executor), `parking` (the
-//! operations that it has passed without executing them), `node_stream` (the
-//! protocol with the node) and `requests` (reads of clients). Their fields state further invariants, which are
-//! asserted after each event.
+//! [`Replicator`] only routes events and coordinates its parts, each of which owns its state: the [log](raftlog_replicator_log), the pure
+//! parts of the [executors](raftlog_replicator_executors), `node_stream` (the protocol with the node) and `requests` (reads of clients).
+//! Their fields state further invariants, which are asserted after each event.
 //!
 //! Invariants:
 //!
@@ -47,10 +45,7 @@
 mod config;
 mod effect;
 mod event;
-mod execution;
-mod log;
 mod node_stream;
-mod parking;
 mod replicator;
 mod requests;
 mod status;
@@ -58,21 +53,13 @@ mod status;
 mod tests;
 
 pub use config::Config;
-pub use effect::{Busy, Effect, FetchError, Notice, ReadIndexError, Refusal, Snapshot, SnapshotState, Story};
-pub use event::{Event, FetchId, ReadIndexId, StreamId};
-pub use execution::Run;
-pub use execution::executor_state::{ExecutorKind, STATE_HEADER_BYTES};
-pub use execution::leadership::ExecuteOn;
-pub use log::record::OperationRecord;
-pub use log::retention::Retention;
-#[cfg(feature = "fuzzing")]
-pub(crate) use parking::fuzz as fuzz_parked;
-pub use parking::{CommandError, Listed, Obstacle, ParkedCounts};
+pub use effect::{Effect, Notice, ReadIndexError, Refusal, Snapshot, Story};
+pub use event::{Event, FetchId, ReadIndexId};
 pub use replicator::Replicator;
 pub use status::{Readiness, Status};
 
 pub use raftlog_raft::replicated_state::Parent;
 pub use replicate_log::{
-    Hello, Leading, Operation, OperationPosition, Position, Progress, StartAction, StateSnapshot,
+    Hello, Leading, Operation, OperationPosition, Position, Progress, StartAction, StateSnapshot, StreamId,
     ToReplicator,
 };

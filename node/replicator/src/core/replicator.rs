@@ -1,30 +1,27 @@
 //! Routes events to the parts of the replicator, and coordinates those parts.
 
+use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_raft::planted::Planted;
+use raftlog_replicator_executors::{Core, Execution, ExecutorEvent, Order, PARKING_FILES, Parking};
+use raftlog_replicator_log::{
+    DurableState, Log, LogNotice, OperationRecord, Pairing, Purpose, STORE_IDENTITY,
+};
 use raftlog_storage::{Disk, OpenError, WalEvent};
 use replicate_log::{
-    Cause, Hello, Operation, OperationPosition, Position, Progress, StartAction, ToReplicator,
+    Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId, ToReplicator,
 };
 
 use super::config::Config;
 use super::effect::{Effect, Notice, Refusal};
-use super::event::{Event, ReadIndexId, StreamId};
-use super::execution::Execution;
-use super::log::durable_state::DurableState;
-use super::log::identity::{Pairing, STORE_IDENTITY};
-use super::log::reader::{self, Purpose};
-use super::log::record::OperationRecord;
-use super::log::{Log, recovery};
+use super::event::{Event, ReadIndexId};
 use super::node_stream::NodeLink;
 use super::node_stream::admission::Admission;
 use super::node_stream::feed::Rejected;
-use super::parking::{Listed, Obstacle, PARKING_FILES, ParkedCounts, Parking};
 use super::requests::{Fetches, ReadIndexes};
 use super::status::{Readiness, Status};
-use crate::scheduler::Selection;
 
 /// The replicator: its log, the execution of that log, the stream of its node, and requests of clients.
 #[derive(Debug)]
@@ -56,7 +53,7 @@ impl Replicator {
     /// The directory belongs to another node or binary, the log is corrupt, the disk fails, or parked operations would be lost with
     /// these settings. Each error is one line.
     pub fn open(config: Config, disk: &mut dyn Disk, random: &mut dyn rand::Rng) -> Result<Self, OpenError> {
-        let (pairing, mut log, state) = recovery::open(&config, disk, random)?;
+        let (pairing, mut log, state) = raftlog_replicator_log::open(&config.log, disk, random)?;
         let mut effects = Vec::new();
         if log.commit().index > OperationIndex(0) {
             log.finish_commit(&mut effects);
@@ -64,8 +61,8 @@ impl Replicator {
         Ok(Self {
             pairing,
             log,
-            execution: Execution::new(config.clone(), state.executed, state.mark),
-            parking: Parking::open(&config, disk, &state)?,
+            execution: Execution::new(config.execution.clone(), state.executed, state.mark),
+            parking: Parking::open(&config.execution, disk, &state)?,
             link: NodeLink::default(),
             fetches: Fetches::new(&config),
             read_indexes: ReadIndexes::new(&config),
@@ -88,8 +85,11 @@ impl Replicator {
             Event::Received { stream, message } => match self.received(stream, message) {
                 Ok(()) => {}
                 Err(Rejected::Protocol(what)) => {
-                    let node = self.config.node;
-                    let refusal = Refusal::Protocol { node, what };
+                    let node = self.config.log.node;
+                    let refusal = Refusal::Protocol {
+                        node,
+                        what: what.to_string(),
+                    };
                     self.close_stream(refusal.clone());
                     self.link.refused(refusal);
                 }
@@ -103,7 +103,7 @@ impl Replicator {
             }
             Event::Disk(PARKING_FILES, outcome) => {
                 if let Err(why) = self.parking.disk_done(outcome) {
-                    self.end(Effect::Fatal(why));
+                    self.end(Effect::Fatal(why.to_string()));
                 }
             }
             Event::Disk(id, outcome) => match self.log.disk_done(id, outcome) {
@@ -114,28 +114,7 @@ impl Replicator {
                 }
                 Err(error) => self.end(Effect::Fatal(error.to_string())),
             },
-            Event::Executed { through } => self.execution.done(through),
-            Event::Report(report) => self.parking.take(report, &mut self.execution, &mut self.effects),
-            Event::LoadParked(indexes) => self.parking.load(indexes),
-            Event::Command(id, command) => self.parking.command(id, command, &mut self.effects),
-            Event::Released => {
-                self.execution.released();
-                self.follow_marks();
-            }
-            Event::ExecutorAttached { applied, cluster } => {
-                self.execution.attached(applied, cluster);
-                self.check_executor_state();
-            }
-            Event::Deadline { after, wake_at } => self.execution.deadline_reported(after, wake_at),
-            Event::ExecutorDetached => self.executor_detached(),
-            Event::CopyBegun => self.execution.copy_begun(),
-            Event::Copied { bytes } => self.execution.copied(bytes),
-            Event::RestoreTaken { restore, bytes } => self.link.restore_taken(restore, bytes),
-            Event::Restored { restore, result } => {
-                if let Err(refusal) = self.link.restored(restore, result) {
-                    self.close_stream(refusal);
-                }
-            }
+            Event::Executor(event) => self.executor_event(event),
             Event::Fetch {
                 id,
                 from,
@@ -180,7 +159,7 @@ impl Replicator {
     /// the executor, or while a complete snapshot waits. Until then, messages stay in the stream, whose flow
     /// control stops the node.
     pub fn takes_feed(&self) -> bool {
-        let is_checked = self.execution.attachment().is_checked();
+        let is_checked = self.execution.is_checked();
         let takes_chunk = self
             .link
             .incoming()
@@ -193,50 +172,9 @@ impl Replicator {
         self.pairing.cluster()
     }
 
-    /// Why an operation that the executor is done with, or that the executed index has passed, does not count as executed.
-    pub fn cause(&self, index: OperationIndex) -> Option<Cause> {
-        self.parking.cause(index)
-    }
-
-    /// Whether the executor has skipped the operation, and that is not durable yet. [`Effect::Decided`] follows, unless its turn ends.
-    pub fn is_undecided(&self, index: OperationIndex) -> bool {
-        self.parking.is_undecided(index)
-    }
-
-    /// Whether the node's next message about the mark may correct the [cause](Self::cause) of an operation.
-    pub fn may_be_outdated(&self, index: OperationIndex) -> bool {
-        self.parking.may_be_outdated(index)
-    }
-
-    /// Whether [`Replicator::parked`] is not outdated. If only the leader's replicator executes, it also needs a read index as proof that
-    /// the node still leads.
-    pub fn is_parking_current(&self) -> bool {
-        self.parking.is_current()
-    }
-
-    /// Up to `limit` of the selected parked operations after an index, in ascending order.
-    pub fn parked(&self, selection: &Selection, after: OperationIndex, limit: usize) -> Vec<Listed> {
-        self.parking.list(selection, after).take(limit).collect()
-    }
-
-    /// Whether the executor can park or skip operations. Other executors keep no record of what became of them.
-    pub fn can_give_up(&self) -> bool {
-        self.config.executor.can_give_up()
-    }
-
-    /// Whether the executor parks operations that it gives up.
-    pub fn parks(&self) -> bool {
-        self.config.parks
-    }
-
-    /// The parked operations in numbers, and why no more can be parked.
-    pub fn parking_status(&self) -> (ParkedCounts, Option<Obstacle>) {
-        (self.parking.counts(), self.parking.obstacle())
-    }
-
-    /// Changes whenever the parked set may have changed without a report of this replicator's executor.
-    pub fn parking_revision(&self) -> u64 {
-        self.parking.revision()
+    /// The operations that the executor has passed without executing them.
+    pub fn parking(&self) -> &Parking {
+        &self.parking
     }
 
     /// The position that a node receives when it connects.
@@ -253,12 +191,12 @@ impl Replicator {
             last,
             commit: self.log.commit(),
             executed: self.execution.executed(),
-            needs_state: self.execution.attachment().needs_state(),
+            needs_state: self.execution.needs_state(),
             on_leader: self.execution.is_on_leader(),
             client_port: self.config.client_port,
             feature_level: FeatureLevel::LATEST,
-            executes_all: self.config.parks && !self.execution.is_on_leader(),
-            retain_all: self.config.retain_all,
+            executes_all: self.config.execution.parks && !self.execution.is_on_leader(),
+            retain_all: self.config.log.retain_all,
         }
     }
 
@@ -283,16 +221,16 @@ impl Replicator {
         let position = self.position();
         let (wal, writing, compaction) = (self.log.wal(), self.log.writing(), self.log.compaction());
         Status {
-            node: self.config.node,
+            node: self.config.log.node,
             cluster: position.cluster_id,
             parent: self.link.parent(),
             member: position.member_id,
-            connected: self.link.stream().map(|_| self.config.node),
+            connected: self.link.stream().map(|_| self.config.log.node),
             compacted_through: wal.compacted_through(),
             before_first: writing.durable_base(),
             history_room_bytes: compaction.room_bytes(),
             history_cut_short: compaction.is_cut_short(),
-            retain_all: self.config.retain_all,
+            retain_all: self.config.log.retain_all,
             first_index: position.first_index,
             last: position.last,
             commit: position.commit,
@@ -320,7 +258,7 @@ impl Replicator {
     /// many as its executor lets it take. It stays ready while the node is disconnected, but not if a node of
     /// another cluster connects instead. Execution does not affect readiness.
     pub fn readiness(&self) -> Readiness {
-        let node = self.config.node;
+        let node = self.config.log.node;
         let commit = self.log.commit().index;
         let is_full = self.log.writing().is_disk_full();
         let not = |reason: String| Readiness {
@@ -360,11 +298,12 @@ impl Replicator {
     /// changes any state.
     fn assert_invariants(&self) {
         // A fatal error may leave a message half applied. Planted bugs test the simulator's own checks.
-        if self.phase == Phase::Ended || self.config.planted != Planted::default() {
+        if self.phase == Phase::Ended || self.config.log.planted != Planted::default() {
             return;
         }
         self.log.assert_invariants();
         self.execution.assert_invariants(self.log.commit().index);
+        self.parking.assert_invariants(&self.execution);
         self.link.assert_invariants(&self.log);
     }
 
@@ -408,9 +347,9 @@ impl Replicator {
     }
 
     fn advance_parking(&mut self) {
-        let urgency = (self.phase == Phase::Stopping, self.snapshot_to_install());
         self.parking.advance(
-            urgency,
+            self.phase == Phase::Stopping,
+            self.snapshot_to_install(),
             &mut self.execution,
             &mut self.log.reader(),
             &mut self.effects,
@@ -423,9 +362,38 @@ impl Replicator {
         }
     }
 
+    fn executor_event(&mut self, event: ExecutorEvent) {
+        match event {
+            ExecutorEvent::Executed { through } => self.execution.done(through),
+            ExecutorEvent::Report(report) => {
+                self.parking.take(report, &mut self.execution, &mut self.effects)
+            }
+            ExecutorEvent::LoadParked(indexes) => self.parking.load(indexes),
+            ExecutorEvent::Command(id, command) => self.parking.command(id, command, &mut self.effects),
+            ExecutorEvent::Released => {
+                self.execution.released();
+                self.follow_marks();
+            }
+            ExecutorEvent::ExecutorAttached { applied, cluster } => {
+                self.execution.attached(applied, cluster);
+                self.check_executor_state();
+            }
+            ExecutorEvent::Deadline { after, wake_at } => self.execution.deadline_reported(after, wake_at),
+            ExecutorEvent::ExecutorDetached => self.executor_detached(),
+            ExecutorEvent::CopyBegun => self.execution.copy_begun(),
+            ExecutorEvent::Copied { bytes } => self.execution.copied(bytes),
+            ExecutorEvent::RestoreTaken { restore, bytes } => self.link.restore_taken(restore, bytes),
+            ExecutorEvent::Restored { restore, result } => {
+                if let Err(refusal) = self.link.restored(restore, result) {
+                    self.close_stream(refusal);
+                }
+            }
+        }
+    }
+
     fn node_opened(&mut self, stream: StreamId, hello: &Hello) {
         let admission = Admission {
-            node: self.config.node,
+            node: self.config.log.node,
             cluster: self.pairing.cluster(),
             connected: self.link.peer().map(|(cluster, _)| cluster),
             commit: self.log.commit(),
@@ -481,7 +449,7 @@ impl Replicator {
             }
             ToReplicator::Parking(_) if !self.execution.is_on_leader() => {
                 let what = "it sent parked operations to a replicator with --execute-on every-node";
-                return Err(Rejected::Protocol(what.to_owned()));
+                return Err(Rejected::Protocol(anyhow!(what)));
             }
             ToReplicator::Parking(parking) => self
                 .parking
@@ -492,9 +460,9 @@ impl Replicator {
                     .answered(ReadIndexId(id), index, committed, effects);
             }
             ToReplicator::Query { .. } if !has_started => {
-                return Err(Rejected::Protocol(
-                    "it sent a query before the start message".to_owned(),
-                ));
+                return Err(Rejected::Protocol(anyhow!(
+                    "it sent a query before the start message"
+                )));
             }
             // The node sends a query only after this replicator has executed enough, so it does not wait.
             ToReplicator::Query { id, query } => effects.push(Effect::Query {
@@ -529,17 +497,17 @@ impl Replicator {
         };
         let taken = self
             .parking
-            .take_chunk(snapshot.place().index, (offset, snapshot.is_complete()), data);
+            .take_chunk(snapshot.place().index, offset, snapshot.is_complete(), data);
         taken.map_err(|why| Rejected::Protocol(snapshot.problem(&why)))
     }
 
     fn start(&mut self, action: StartAction, commit: OperationIndex) -> Result<(), Rejected> {
         if self.is_restoring() {
             let what = "it sent a start message while a snapshot is being restored";
-            return Err(Rejected::Protocol(what.to_owned()));
+            return Err(Rejected::Protocol(anyhow!(what)));
         }
         self.parking.abandon_snapshot();
-        let needs_state = self.execution.attachment().needs_state();
+        let needs_state = self.execution.needs_state();
         self.link.start(
             action,
             commit,
@@ -550,7 +518,7 @@ impl Replicator {
         )?;
         self.pair(matches!(action, StartAction::WaitUntil(_)));
         if let StartAction::WaitUntil(until) = action {
-            let node = self.config.node;
+            let node = self.config.log.node;
             self.notice(Notice::Waiting { node, until });
         }
         // This may close the stream.
@@ -567,7 +535,7 @@ impl Replicator {
         let Some((cluster, member)) = self.link.peer() else {
             return;
         };
-        let node = self.config.node;
+        let node = self.config.log.node;
         match self.pairing.cluster() {
             Some(ours) if ours == cluster && self.pairing.member() == Some(member) => return,
             // A node that is behind cannot tell yet whether both logs agree.
@@ -582,9 +550,9 @@ impl Replicator {
                 });
                 // The executor has to learn the new cluster of its state before it gets operations of that
                 // cluster.
-                if self.config.executor.has_state() {
+                if self.config.execution.executor.has_state() {
                     self.execution.detach();
-                    self.effects.push(Effect::Reattach);
+                    self.effects.push(Effect::Executor(Order::Reattach));
                 }
             }
             _ => {}
@@ -685,17 +653,17 @@ impl Replicator {
 
     fn adopt_when_known(&mut self) {
         if !self.is_restoring()
-            && let Err(refusal) = self
+            && let Err(needs_state) = self
                 .execution
                 .adopt_when_known(&mut self.log.reader(), &mut self.effects)
         {
             // The node learns from the position on the next stream that the executor needs a snapshot.
-            self.close_stream(refusal);
+            self.close_stream(Refusal::NeedsState(needs_state));
         }
     }
 
     fn executor_detached(&mut self) {
-        let needed_state = self.execution.attachment().needs_state();
+        let needed_state = self.execution.needs_state();
         self.execution.detach();
         // The node may prepare a snapshot for the executor's previous state. It learns the next state only
         // on a new stream.
@@ -741,8 +709,8 @@ impl Replicator {
         // Only the executor lacked this state. The log goes further than the snapshot, and stays.
         if snapshot.restore().is_some() {
             self.execution.state_restored(place);
-            let (node, index) = (self.config.node, place.index);
-            self.notice(Notice::Restored { node, index });
+            let (node, index) = (self.config.log.node, place.index);
+            self.notice(Notice::Log(LogNotice::Restored { node, index }));
         }
         self.effects.push(Effect::Position(stream, self.position()));
     }
@@ -761,7 +729,9 @@ impl Replicator {
                 }
                 self.pairing.store(&mut self.effects);
             }
-            WalEvent::Read { id, records } => self.read_back(Purpose::of(id), reader::operations(records)),
+            WalEvent::Read { id, records } => {
+                self.read_back(Purpose::of(id), raftlog_replicator_log::operations(records))
+            }
             WalEvent::Full(full) => self.log.disk_full_changed(full, &mut self.effects),
             // The repair was requested at the start, and nothing waits for it.
             WalEvent::Repaired => {}
@@ -783,7 +753,7 @@ impl Replicator {
             }
             Purpose::Mark => self.execution.mark_read_back(&operations),
             Purpose::SubmissionEnd => self.execution.submission_end_read_back(&operations),
-            Purpose::Parking => self.parking.read_back(operations),
+            Purpose::Copy => self.parking.read_back(operations),
             Purpose::Compaction => self.log.base_read_back(&operations, self.final_executed()),
             Purpose::Fetch(read) => {
                 self.fetches
@@ -817,5 +787,23 @@ impl Replicator {
     fn end(&mut self, last: Effect) {
         self.phase = Phase::Ended;
         self.effects.push(last);
+    }
+}
+
+impl Core for Replicator {
+    fn report(&mut self, event: ExecutorEvent) {
+        self.handle(Event::Executor(event));
+    }
+
+    fn executed(&self) -> OperationIndex {
+        self.execution.executed().index
+    }
+
+    fn parking(&self) -> &Parking {
+        &self.parking
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        self.pairing.cluster()
     }
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::Operation;
+use raftlog_replicator_log::{Busy, FetchError, Purpose, Reader};
+use replicate_log::{Operation, StreamId};
 
 use super::config::Config;
-use super::effect::{Busy, Effect, FetchError, ReadIndexError};
-use super::event::{FetchId, ReadIndexId, StreamId};
-use super::log::reader::{Purpose, Reader};
+use super::effect::{Effect, ReadIndexError};
+use super::event::{FetchId, ReadIndexId};
 
 /// Requests for committed operations.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl Fetches {
         Self {
             pending: BTreeMap::new(),
             pending_max: config.fetches_max,
-            operations_max: 2 * config.run_max().0 as u64,
+            operations_max: 2 * config.execution.run_max().0 as u64,
             last_read: 0,
         }
     }

@@ -2,9 +2,8 @@
 
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::replicated_state::Parent;
+use raftlog_replicator_executors::ParkedCounts;
 use replicate_log::OperationPosition;
-
-use super::parking::ParkedCounts;
 
 /// The status of a replicator. All indexes are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]

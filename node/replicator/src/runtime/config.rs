@@ -3,18 +3,18 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use anyhow::bail;
 use raftlog_net::address;
 use raftlog_process::hostname;
 use raftlog_raft::ids::NodeNumber;
+use raftlog_replicator_executors::{ExecuteOn, ExecutorConfig, ExecutorKind};
+use raftlog_replicator_log::Retention;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
 
-use super::executor_config::ExecutorConfig;
-use super::executor_flags::Executor;
-use super::flags::{ExecuteOn, Flags};
+use super::flags::Flags;
 use super::listen::ListenAddress;
 use super::security_flags::SecurityFlags;
-use crate::core::Retention;
 
 /// The settings of this replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,19 +39,18 @@ pub(super) struct Config {
 
 impl Config {
     /// Checks the flags. The error is one line that says how to correct them.
-    pub(super) fn from_flags(flags: Flags, hostname: &str) -> Result<Self, String> {
+    pub(super) fn from_flags(flags: Flags, hostname: &str) -> anyhow::Result<Self> {
         let node = match (flags.id, flags.id_from_hostname) {
             (Some(node), _) => node,
-            (None, true) => hostname::node_number(hostname)?,
+            (None, true) => hostname::node_number(hostname).map_err(anyhow::Error::msg)?,
             (None, false) => {
-                return Err("the node number is missing: give --id N, or --id-from-hostname".into());
+                bail!("the node number is missing: give --id N, or --id-from-hostname");
             }
         };
-        if (flags.executor.executor, flags.execute_on) == (Executor::StateMachine, ExecuteOn::Leader) {
-            return Err(
+        if (flags.executor.executor, flags.execute_on) == (ExecutorKind::StateMachine, ExecuteOn::Leader) {
+            bail!(
                 "--execute-on leader cannot be combined with --executor state-machine, because every state machine has to apply \
                  all operations: omit --execute-on, or give --execute-on every-node"
-                    .into(),
             );
         }
         let limits = [
@@ -61,11 +60,13 @@ impl Config {
         ];
         let limit = limits.iter().find(|(_, is_given)| *is_given);
         if let (Some((limit, _)), Some(true)) = (limit, flags.retain_all) {
-            return Err(format!(
-                "--retain-all cannot be combined with {limit}, which drops operations: omit one of them"
-            ));
+            bail!("--retain-all cannot be combined with {limit}, which drops operations: omit one of them");
         }
-        flags.security.files(flags.listen.ip()).check()?;
+        flags
+            .security
+            .files(flags.listen.ip())
+            .check()
+            .map_err(anyhow::Error::msg)?;
         Ok(Self {
             node,
             name: flags.name.unwrap_or_else(|| format!("q4node{node}")),
@@ -103,6 +104,7 @@ mod tests {
     fn config(args: &[&str]) -> Result<Config, String> {
         let args = ["raft-replicator"].iter().chain(args);
         Config::from_flags(Flags::try_parse_from(args).map_err(|e| e.to_string())?, "demo-2")
+            .map_err(|error| error.to_string())
     }
 
     #[test]

@@ -4,15 +4,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
+use clap::Parser;
 use raftlog_process::quantity;
+use raftlog_replicator_executors::{ExecuteOn, ExecutorFlags};
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_trace::OtlpEndpoint;
 
-use super::executor_flags::ExecutorFlags;
 use super::listen::ListenAddress;
 use super::security_flags::SecurityFlags;
-use crate::core;
 
 /// The companion of a raft-node: receives operations from the node, executes committed operations in order,
 /// and serves them to clients.
@@ -118,24 +117,4 @@ pub(super) struct Flags {
     /// Settings of TLS and access
     #[command(flatten)]
     pub(super) security: SecurityFlags,
-}
-
-/// Which replicators execute operations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum ExecuteOn {
-    /// Every replicator executes all operations
-    EveryNode,
-    /// Only the leader's replicator executes. After a change of leader, the next leader's replicator continues where the log
-    /// says that execution has arrived
-    Leader,
-}
-
-impl ExecuteOn {
-    /// The corresponding setting of the core.
-    pub(super) fn rule(self) -> core::ExecuteOn {
-        match self {
-            Self::EveryNode => core::ExecuteOn::EveryNode,
-            Self::Leader => core::ExecuteOn::Leader,
-        }
-    }
 }

@@ -20,8 +20,3 @@ pub fn received(stream: StreamId, bytes: Bytes) -> Option<Event> {
     let message = ToReplicator::decode(ReplicateLogRequest::decode(bytes).ok()?).ok()?;
     Some(Event::Received { stream, message })
 }
-
-/// Decodes the bytes as a file with parked operations, and as a frame of such a file whose checksum is valid.
-pub fn parked_file(bytes: &[u8]) {
-    crate::core::fuzz_parked(bytes);
-}

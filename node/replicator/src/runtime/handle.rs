@@ -4,16 +4,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use raftlog_proto::v1::{ExecutionOutcome, ExecutorStatus, ReplicateLogResponse};
+use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicator_executors::scheduler::{Command, Selection};
+use raftlog_replicator_executors::{CommandError, ParkedPage, Source, Wanted};
+use raftlog_replicator_log::FetchError;
 use replicate_log::{Hello, Operation, OperationPosition, ParkingReport, Progress, ToReplicator};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::executor::Wanted;
-use crate::core::{CommandError, FetchError, Listed, ReadIndexError, Status, StreamId};
-use crate::scheduler::{Command, Selection};
+use crate::core::{ReadIndexError, Status, StreamId};
 
 /// Maximum number of requests queued for the core.
 const REQUESTS_MAX: usize = 256;
@@ -24,16 +25,6 @@ const LOOKUPS_MAX: usize = 8;
 
 /// Consecutive operations, and the commit index.
 pub(super) type Fetched = Result<(Vec<Operation>, OperationIndex), FetchError>;
-
-/// The answer to [`Request::ListParked`].
-#[derive(Debug)]
-pub(super) struct ParkedPage {
-    pub(super) parked: Vec<Listed>,
-    /// The known outcomes of the operations that were selected by index.
-    pub(super) outcomes: Vec<(OperationIndex, ExecutionOutcome)>,
-    /// See [`Replicator::is_parking_current`](crate::core::Replicator::is_parking_current).
-    pub(super) is_current: bool,
-}
 
 /// A request to the core's task.
 #[derive(Debug)]
@@ -307,5 +298,18 @@ impl Handle {
     /// The current status of the core.
     pub(super) fn status(&self) -> Status {
         self.status.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+#[tonic::async_trait]
+impl Source for Handle {
+    async fn read(
+        &self,
+        from: OperationIndex,
+        to: OperationIndex,
+        bytes_max: usize,
+    ) -> Option<Result<Vec<Operation>, FetchError>> {
+        let fetched = self.fetch(from, to, bytes_max).await.ok()?;
+        Some(fetched.map(|(operations, _)| operations))
     }
 }

@@ -1,12 +1,12 @@
 //! Listening addresses: a TCP port or a unix socket.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::{fmt, io};
 
+use anyhow::anyhow;
 use raftlog_telemetry::http;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
@@ -19,19 +19,19 @@ pub(super) enum ListenAddress {
 }
 
 impl FromStr for ListenAddress {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         if let Some(path) = text.strip_prefix("unix://") {
             return if path.len() > 1 && path.starts_with('/') {
                 Ok(Self::Unix(path.into()))
             } else {
-                Err("a unix socket is given as unix:///PATH".to_owned())
+                Err(anyhow!("a unix socket is given as unix:///PATH"))
             };
         }
         text.parse()
             .map(Self::Tcp)
-            .map_err(|_| "an address is IP:PORT or unix:///PATH".to_owned())
+            .map_err(|_| anyhow!("an address is IP:PORT or unix:///PATH"))
     }
 }
 
@@ -70,12 +70,15 @@ impl Drop for SocketFile {
 }
 
 /// Binds an address. The error mentions the flag and says what to do.
-pub(super) async fn bind(flag: &str, address: &ListenAddress) -> Result<Listener, String> {
+pub(super) async fn bind(flag: &str, address: &ListenAddress) -> anyhow::Result<Listener> {
     match address {
-        ListenAddress::Tcp(address) => http::bind(flag, *address).await.map(Listener::Tcp),
+        ListenAddress::Tcp(address) => http::bind(flag, *address)
+            .await
+            .map(Listener::Tcp)
+            .map_err(anyhow::Error::msg),
         ListenAddress::Unix(path) => {
             let failed = |error: io::Error| {
-                format!(
+                anyhow!(
                     "cannot listen on {address} ({flag}): {error}; give a path in a directory that this user can write"
                 )
             };
@@ -141,7 +144,11 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let address = ListenAddress::Unix(path.clone());
         let first = bind("--replicate-listen", &address).await.unwrap();
-        let error = bind("--replicate-listen", &address).await.err().unwrap();
+        let error = bind("--replicate-listen", &address)
+            .await
+            .err()
+            .unwrap()
+            .to_string();
         assert!(error.contains("another process listens there"), "{error}");
         drop(first);
         assert!(!path.exists());

@@ -2,9 +2,6 @@
 
 mod config;
 mod driver;
-mod executor;
-mod executor_config;
-mod executor_flags;
 mod executor_status;
 mod flags;
 #[cfg(feature = "fuzzing")]
@@ -12,8 +9,6 @@ pub mod fuzzing;
 mod grpc;
 mod handle;
 mod listen;
-mod query;
-mod result_hashes;
 mod run;
 mod security_flags;
 mod subjects;
@@ -23,16 +18,14 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use clap::{Command, CommandFactory as _, Parser as _};
-use raftlog_process::exit;
-use raftlog_process::hostname;
-use raftlog_process::workers;
+use raftlog_delivery::guard;
+use raftlog_process::{exit, hostname, workers};
 use raftlog_telemetry::logging;
 
 use config::Config;
-use executor::guard;
 use flags::Flags;
-use telemetry::story;
 
 const PROGRAM: &str = "raft-replicator";
 /// Maximum number of threads for everything except the disk and stdout. Otherwise half of the CPUs,
@@ -52,11 +45,11 @@ pub(super) fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
     let config = match Config::from_flags(flags, &hostname::hostname()) {
         Ok(config) => config,
-        Err(wrong) => return exit::usage(PROGRAM, &wrong),
+        Err(wrong) => return exit::usage(PROGRAM, &format!("{wrong:#}")),
     };
     match start(config) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => exit::failed(PROGRAM, &why),
+        Err(why) => exit::failed(PROGRAM, &format!("{why:#}")),
     }
 }
 
@@ -64,8 +57,8 @@ pub(super) fn command() -> Command {
     Flags::command()
 }
 
-fn start(config: Config) -> Result<(), String> {
-    let logging = logging::init(config.log_format, Some(config.node)).map_err(|error| error.to_string())?;
+fn start(config: Config) -> anyhow::Result<()> {
+    let logging = logging::init(config.log_format, Some(config.node)).map_err(anyhow::Error::msg)?;
     let service = raftlog_trace::Service {
         name: PROGRAM,
         node: Some(config.node),
@@ -73,7 +66,7 @@ fn start(config: Config) -> Result<(), String> {
     };
     let tracing = raftlog_trace::start(service, config.otlp_endpoint.as_ref());
     let runtime = workers::runtime("replicator", WORKERS_MAX)
-        .map_err(|error| format!("cannot start threads: {error}"))?;
+        .map_err(|error| anyhow!("cannot start threads: {error}"))?;
     let result = runtime.block_on(run::run(config, &logging));
     runtime.shutdown_timeout(SHUTDOWN_MAX);
     drop(tracing);

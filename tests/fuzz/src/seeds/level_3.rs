@@ -13,8 +13,9 @@ use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_raft::keys::{Digest, KeyStamp};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_replicator::core::{Operation, OperationRecord};
+use raftlog_replicator::core::Operation;
 use raftlog_replicator::fuzzing::subject_file_seed;
+use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::Record;
 use raftlog_time::UnixMicros;
 

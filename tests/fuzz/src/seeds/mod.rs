@@ -3,6 +3,8 @@
 
 mod level_3;
 
+use std::path::Path;
+
 use prost::Message as _;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
@@ -10,10 +12,10 @@ use raftlog_raft::entry::{Entry, HardState, Payload};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{Configuration, Member, OldVoter};
 use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_replicator::core::{Operation, OperationRecord};
+use raftlog_replicator::core::Operation;
+use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::Record;
 use raftlog_storage::identity::{Identity, Program};
-use std::path::Path;
 
 use crate::{Chunk, input, node, replicator, wal};
 

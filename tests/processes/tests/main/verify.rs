@@ -1,13 +1,14 @@
 //! `raftctl verify`: logs that differ although all checksums are valid.
 
+use std::path::Path;
+
 use bytes::{Buf, Bytes};
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
 use raftlog_raft::attributes::Envelope;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::replicated_state::running_hash;
-use raftlog_replicator::core::OperationRecord;
-use std::path::Path;
+use raftlog_replicator_log::OperationRecord;
 
 use crate::forged;
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicator::core::{Effect, Event, Snapshot, SnapshotState, StreamId};
+use raftlog_replicator::core::{Effect, Event, Snapshot, StreamId};
+use raftlog_replicator_executors::{ExecutorEvent, Order, Restore, SnapshotState};
 use rand::RngExt;
 use replicate_log::{FromReplicator, QueryRefused, SnapshotChunk, StateSnapshot, WhyRefused};
 
@@ -57,7 +58,10 @@ impl Cluster {
         pod.machine.link = Link::Attached;
         let applied = pod.machine.state.applied;
         let cluster = pod.machine.cluster;
-        replicator.handle(Event::ExecutorAttached { applied, cluster });
+        replicator.handle(Event::Executor(ExecutorEvent::ExecutorAttached {
+            applied,
+            cluster,
+        }));
         self.report_deadline(number);
         self.count(Seen::MachineAttached);
         self.tell(|| format!("state machine {number} attaches at index {applied}"));
@@ -90,14 +94,14 @@ impl Cluster {
         (pod.machine.copy_requested, pod.machine.copying) = (None, None);
         let event = match std::mem::take(&mut pod.machine.link) {
             Link::Disconnected => None,
-            Link::Attached => Some(Event::ExecutorDetached),
+            Link::Attached => Some(Event::Executor(ExecutorEvent::ExecutorDetached)),
             Link::Restoring(restoring) => {
                 let restore = restoring.restore;
                 if restoring.is_complete() && is_stored {
                     self.restore(number, &restoring);
                 }
                 let result = Err("the connection ended".to_owned());
-                Some(Event::Restored { restore, result })
+                Some(Event::Executor(ExecutorEvent::Restored { restore, result }))
             }
         };
         if let (Some(event), Some(replicator), true) = (event, &mut self.pod(number).replicator, notifies) {
@@ -147,7 +151,7 @@ impl Cluster {
         let done = executing.partition_point(|(operation, _)| operation.index <= through);
         self.apply_operations(number, done);
         if let (1.., Some(replicator)) = (done, &mut self.pod(number).replicator) {
-            replicator.handle(Event::Executed { through });
+            replicator.handle(Event::Executor(ExecutorEvent::Executed { through }));
             self.report_deadline(number);
         }
     }
@@ -196,7 +200,7 @@ impl Cluster {
         if state.applied == at {
             pod.machine.copying = Some(state.encode());
             pod.machine.copy_requested = None;
-            replicator.handle(Event::CopyBegun);
+            replicator.handle(Event::Executor(ExecutorEvent::CopyBegun));
             self.schedule_step(number, Duration::from_millis(300), MachineStep::EndCopy);
         }
     }
@@ -208,11 +212,11 @@ impl Cluster {
             return;
         };
         if fails {
-            return replicator.handle(Event::Copied { bytes: None });
+            return replicator.handle(Event::Executor(ExecutorEvent::Copied { bytes: None }));
         }
         let bytes = Some(copy.len() as u64);
         pod.machine.spool = copy;
-        replicator.handle(Event::Copied { bytes });
+        replicator.handle(Event::Executor(ExecutorEvent::Copied { bytes }));
         self.count(Seen::Copied);
     }
 
@@ -245,21 +249,21 @@ impl Cluster {
     /// Carries out an effect of the replicator that concerns the state machine, except for operations.
     pub(super) fn tell_machine(&mut self, number: NodeNumber, effect: Effect) {
         match effect {
-            Effect::Reattach => {
+            Effect::Executor(Order::Reattach) => {
                 self.detach_machine(number, true);
                 self.attach_soon(number, Duration::from_millis(100));
             }
-            Effect::RefuseExecutor(why) => {
+            Effect::Executor(Order::RefuseExecutor(why)) => {
                 let what = format!("replicator {number} rejects its state machine: {why}");
                 self.judge(violation("replicator accepts its state machine", what));
             }
-            Effect::CopyState => self.copy_state(number),
-            Effect::RestoreBegin {
-                restore,
+            Effect::Executor(Order::CopyState) => self.copy_state(number),
+            Effect::Executor(Order::RestoreBegin(Restore {
+                id: restore,
                 place,
                 cluster,
                 bytes,
-            } => {
+            })) => {
                 self.detach_machine(number, true);
                 self.pod(number).machine.link = Link::Restoring(Restoring {
                     restore,
@@ -270,8 +274,8 @@ impl Cluster {
                     taken: Vec::new(),
                 });
             }
-            Effect::RestoreChunk(data) => self.send_piece(number, data),
-            Effect::RestoreAbort(restore) => self.abort_restore(number, restore),
+            Effect::Executor(Order::RestoreChunk(data)) => self.send_piece(number, data),
+            Effect::Executor(Order::RestoreAbort(restore)) => self.abort_restore(number, restore),
             _ => {}
         }
     }
@@ -293,10 +297,10 @@ impl Cluster {
             return;
         };
         restoring.taken.extend_from_slice(&piece);
-        replicator.handle(Event::RestoreTaken {
+        replicator.handle(Event::Executor(ExecutorEvent::RestoreTaken {
             restore: restoring.restore,
             bytes: piece.len(),
-        });
+        }));
         if restoring.is_complete() {
             self.schedule_step(number, Duration::from_secs(2), MachineStep::EndRestore);
         }
@@ -312,7 +316,7 @@ impl Cluster {
         pod.machine.epoch += 1;
         if let Some(replicator) = &mut pod.replicator {
             let result = Ok(());
-            replicator.handle(Event::Restored { restore, result });
+            replicator.handle(Event::Executor(ExecutorEvent::Restored { restore, result }));
         }
         self.count(Seen::MachineRestored);
         self.attach_soon(number, Duration::from_millis(100));

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicator::core::{Effect, Event, Snapshot, SnapshotState, StreamId};
-use raftlog_replicator::scheduler::{
+use raftlog_replicator::core::{Effect, Event, Snapshot, StreamId};
+use raftlog_replicator_executors::scheduler::{
     Change, Command, CommandId, ParkedState, ParkedStatus, Refused, Report, Selection, Takeover,
 };
+use raftlog_replicator_executors::{ExecutorEvent, Order, SnapshotState};
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use replicate_log::{FromReplicator, Operation, SnapshotChunk, StateSnapshot};
@@ -64,7 +65,7 @@ impl Cluster {
                 changes,
                 ..Report::default()
             };
-            self.tell_replicator(number, Event::Report(report));
+            self.tell_replicator(number, Event::Executor(ExecutorEvent::Report(report)));
         }
     }
 
@@ -74,25 +75,25 @@ impl Cluster {
             Effect::Parking(stream, report) => {
                 self.say_to_node(number, stream, FromReplicator::Parking(report));
             }
-            Effect::TakeOver {
+            Effect::Executor(Order::TakeOver {
                 takeover,
                 leader_term,
-            } => self.take_over(number, takeover, leader_term),
-            Effect::MayPark(may_park) => {
+            }) => self.take_over(number, takeover, leader_term),
+            Effect::Executor(Order::MayPark(may_park)) => {
                 if let Some(turn) = &mut self.pod(number).turn {
                     turn.may_park = may_park;
                 }
             }
-            Effect::Loaded(operations) => self.retry(number, operations),
-            Effect::Command { id, command } => self.apply_command(number, id, &command),
-            Effect::Decided(decided) => {
+            Effect::Executor(Order::Loaded(operations)) => self.retry(number, operations),
+            Effect::Executor(Order::Command { id, command }) => self.apply_command(number, id, &command),
+            Effect::Executor(Order::Decided(decided)) => {
                 if let Some(term) = self.pod(number).turn.as_ref().map(|turn| turn.term) {
                     for (index, _) in decided {
                         self.book(number).confirmed(index, term);
                     }
                 }
             }
-            Effect::Answer(id, result) => {
+            Effect::Executor(Order::Answer(id, result)) => {
                 let dropped = self
                     .pod(number)
                     .turn
@@ -151,10 +152,13 @@ impl Cluster {
         if drops && !chosen.is_empty() {
             self.tell_replicator(
                 number,
-                Event::Command(id, Command::Drop(Selection::Indexes(chosen))),
+                Event::Executor(ExecutorEvent::Command(
+                    id,
+                    Command::Drop(Selection::Indexes(chosen)),
+                )),
             );
         } else if !chosen.is_empty() && !std::mem::replace(&mut turn.is_loading, true) {
-            self.tell_replicator(number, Event::LoadParked(chosen));
+            self.tell_replicator(number, Event::Executor(ExecutorEvent::LoadParked(chosen)));
         }
         self.attend_to_parked_soon(number, turn_number);
     }
@@ -173,7 +177,7 @@ impl Cluster {
         } else {
             report.answers.push((id, Err(Refused::NotParked(index))));
         }
-        self.tell_replicator(number, Event::Report(report));
+        self.tell_replicator(number, Event::Executor(ExecutorEvent::Report(report)));
     }
 
     fn retry(&mut self, number: NodeNumber, operations: Vec<Operation>) {
@@ -283,7 +287,7 @@ impl Cluster {
         }
         let wrong = book
             .undelivered(progress.executed_index)
-            .find(|&index| replicator.cause(index).is_none());
+            .find(|&index| replicator.parking().cause(index).is_none());
         self.judge(demand(wrong.is_none(), "only executed operations are reported as executed", || {
             format!("replicator {number} reports operation {wrong:?} as executed, but it was parked, dropped or skipped")
         }));

@@ -5,9 +5,9 @@ use std::time::Duration;
 use raftlog_core::{Input, Node, NodeConfig, ReadCounts, ReplicatorEvent, SnapshotPolicy};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_replicator::core::{
-    Config as ReplicatorConfig, Event, ExecuteOn, ExecutorKind, Replicator, StreamId,
-};
+use raftlog_replicator::core::{Config as ReplicatorConfig, Event, Replicator, StreamId};
+use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorKind};
+use raftlog_replicator_log::LogConfig;
 use raftlog_time::Time;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -243,18 +243,24 @@ impl Cluster {
         };
         let pod = self.pod(number);
         let config = ReplicatorConfig {
-            cache_bytes: bytes_max / 2,
-            unpersisted_bytes_max: bytes_max,
-            execute_on,
-            planted,
-            executor,
-            trailing_bytes,
-            segment_bytes,
-            retain_all,
-            executing_operations_max,
-            parks,
-            // So that small files with parked operations are rewritten.
-            write_bytes: if parks { bytes_max.min(1 << 20) } else { 1 << 20 },
+            log: LogConfig {
+                cache_bytes: bytes_max / 2,
+                unpersisted_bytes_max: bytes_max,
+                planted,
+                trailing_bytes,
+                segment_bytes,
+                retain_all, // So that small files with parked operations are rewritten.
+                write_bytes: if parks { bytes_max.min(1 << 20) } else { 1 << 20 },
+                ..LogConfig::new(number)
+            },
+            execution: ExecutionConfig {
+                execute_on,
+                planted,
+                executor,
+                executing_operations_max,
+                parks,
+                ..ExecutionConfig::new(number)
+            },
             ..ReplicatorConfig::new(number)
         };
         let corrupt = pod.replicator_disk.is_corrupt();

@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_core::ReplicatorEvent;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, Run, StreamId};
-use raftlog_replicator::scheduler::Change;
+use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, StreamId};
+use raftlog_replicator_executors::scheduler::Change;
+use raftlog_replicator_executors::{ExecutionNotice, ExecutorEvent, Order, Restore, Run};
 use rand::RngExt;
 use replicate_log::{
     FromReplicator, Leading, Malformed, Operation, OperationPosition, Position, ToReplicator,
@@ -139,8 +140,8 @@ impl Cluster {
             Effect::AskReadIndex(stream, id) => {
                 self.say_to_node(number, stream, FromReplicator::ReadIndex { id: id.0 });
             }
-            Effect::Execute(run) => self.execute(number, run),
-            Effect::Revoke => self.take_execution_back(number),
+            Effect::Executor(Order::Execute(run)) => self.execute(number, run),
+            Effect::Executor(Order::Revoke) => self.take_execution_back(number),
             Effect::Query {
                 stream, id, executed, ..
             } => self.answer_query(number, stream, id, (executed.index, executed.term)),
@@ -150,7 +151,7 @@ impl Cluster {
             }
             Effect::ReadIndexReady(id, result) => self.may_fetch(number, id, result.ok()),
             Effect::Fetched { id, result, .. } => self.fetched(id, result.unwrap_or_default().first()),
-            Effect::Close(stream, Refusal::NeedsState { .. } | Refusal::NotRestored { .. }) => {
+            Effect::Close(stream, Refusal::NeedsState(_) | Refusal::NotRestored { .. }) => {
                 if self.pods[&number].stream.id == Some(stream) {
                     self.close_stream(number);
                 }
@@ -159,9 +160,11 @@ impl Cluster {
                 let what = format!("replicator {number} refuses its node: {refusal}");
                 self.judge(violation("node and replicator belong together", what));
             }
-            Effect::Notice(Notice::ParkedMissing { last, .. }) => self.copies_missing(number, last),
+            Effect::Notice(Notice::Execution(ExecutionNotice::ParkedMissing { last, .. })) => {
+                self.copies_missing(number, last)
+            }
             Effect::Notice(notice) => {
-                if let Notice::ExecutesForAll { .. } = notice {
+                if let Notice::Execution(ExecutionNotice::ExecutesForAll { .. }) = notice {
                     self.count(Seen::ExecutesForAll);
                 }
                 self.tell(|| notice.to_string());
@@ -178,18 +181,18 @@ impl Cluster {
             }
             Effect::Close(..) | Effect::Story(_) | Effect::Stopped => {}
             Effect::Parking(..)
-            | Effect::TakeOver { .. }
-            | Effect::MayPark(_)
-            | Effect::Decided(_)
-            | Effect::Loaded(_)
-            | Effect::Command { .. }
-            | Effect::Answer(..) => self.carry_out_parking(number, effect),
-            Effect::Reattach
-            | Effect::RefuseExecutor(_)
-            | Effect::CopyState
-            | Effect::RestoreBegin { .. }
-            | Effect::RestoreChunk(_)
-            | Effect::RestoreAbort(_) => self.tell_machine(number, effect),
+            | Effect::Executor(Order::TakeOver { .. })
+            | Effect::Executor(Order::MayPark(_))
+            | Effect::Executor(Order::Decided(_))
+            | Effect::Executor(Order::Loaded(_))
+            | Effect::Executor(Order::Command { .. })
+            | Effect::Executor(Order::Answer(..)) => self.carry_out_parking(number, effect),
+            Effect::Executor(Order::Reattach)
+            | Effect::Executor(Order::RefuseExecutor(_))
+            | Effect::Executor(Order::CopyState)
+            | Effect::Executor(Order::RestoreBegin(Restore { .. }))
+            | Effect::Executor(Order::RestoreChunk(_))
+            | Effect::Executor(Order::RestoreAbort(_)) => self.tell_machine(number, effect),
         }
     }
 
@@ -272,7 +275,7 @@ impl Cluster {
         changes.extend(self.park_ahead(number));
         self.report_changes(number, changes);
         if let Some(replicator) = &mut self.pod(number).replicator {
-            replicator.handle(Event::Executed { through });
+            replicator.handle(Event::Executor(ExecutorEvent::Executed { through }));
         }
     }
 
@@ -289,7 +292,7 @@ impl Cluster {
     fn execution_taken_back(&mut self, number: NodeNumber) {
         self.execution_breaks_off(number);
         if let Some(replicator) = &mut self.pod(number).replicator {
-            replicator.handle(Event::Released);
+            replicator.handle(Event::Executor(ExecutorEvent::Released));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_replicator::scheduler::{Answer, Executed, Failed, Kind, Outcome};
+use raftlog_delivery::{Answer, Executed, Failed, Kind, Outcome};
 use raftlog_time::Time;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;

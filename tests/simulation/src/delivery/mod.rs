@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::planted::Planted;
-use raftlog_replicator::scheduler::{Command, CommandId, Effect, Event, Scheduler, Selection, Takeover};
+use raftlog_replicator_executors::scheduler::{
+    Command, CommandId, Effect, Event, Scheduler, Selection, Takeover,
+};
 use raftlog_time::Time;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftlog_delivery::{Answer, Kind};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator::scheduler::{
-    Answer, AttemptId, Change, Command, Kind, Notice, OnFailure, ParkedState, Report,
+use raftlog_replicator_executors::scheduler::{
+    AttemptId, Change, Command, Notice, OnFailure, ParkedState, Report,
 };
 use raftlog_time::Time;
 use replicate_log::Operation;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_raft::attributes::{Attributes, Envelope};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::planted::Planted;
-use raftlog_replicator::scheduler::{BatchLimit, Config, OnFailure, Policy};
+use raftlog_replicator_executors::scheduler::{BatchLimit, Config, OnFailure, Policy};
 use raftlog_time::Time;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;

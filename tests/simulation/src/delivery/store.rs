@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator::scheduler::{Change, ParkedEntry, Report, Takeover};
+use raftlog_replicator_executors::scheduler::{Change, ParkedEntry, Report, Takeover};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct State {

@@ -4,10 +4,13 @@ use std::path::Path;
 
 use raftlog_core::SavedSnapshot;
 use raftlog_raft::membership::Member;
-use raftlog_replicator::core::STATE_HEADER_BYTES;
+use raftlog_replicator_executors::STATE_HEADER_BYTES;
 use serde::Serialize;
 
-use crate::{attributes, common::Common, failure::Failure, output::Output, text};
+use crate::common::Common;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::{attributes, text};
 
 #[derive(Serialize)]
 struct SnapshotView {

@@ -1,19 +1,20 @@
 //! Checks the node's start message and operations against the log, and applies them to it.
 
+use anyhow::anyhow;
 use raftlog_raft::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_raft::planted::Bug;
+use raftlog_replicator_log::Log;
 use replicate_log::{Operation, StartAction, StateSnapshot};
 
 use super::incoming::{IncomingSnapshot, check_place};
 use crate::core::config::Config;
 use crate::core::effect::Effect;
-use crate::core::log::Log;
 
 /// Why a message was rejected.
 pub(in crate::core) enum Rejected {
     /// The node violated the protocol. Only the stream has to end.
-    Protocol(String),
+    Protocol(anyhow::Error),
     /// The logs of node and replicator contradict each other. The process has to end.
     Fatal(String),
 }
@@ -27,15 +28,15 @@ pub(super) fn agree(
     needs_state: bool,
     effects: &mut Vec<Effect>,
 ) -> Result<(Option<OperationIndex>, Option<IncomingSnapshot>), Rejected> {
-    let (node, last, commit) = (config.node, log.last().index, log.commit().index);
+    let (node, last, commit) = (config.log.node, log.last().index, log.commit().index);
     match action {
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
         StartAction::WaitUntil(_) => Ok((Some(commit), None)),
         StartAction::Restore(StateSnapshot { place, .. })
-            if config.retain_all && place.index > commit && commit > log.base().index =>
+            if config.log.retain_all && place.index > commit && commit > log.base().index =>
         {
-            Err(Rejected::Protocol(format!(
+            Err(Rejected::Protocol(anyhow!(
                 "it offers a snapshot at index {} instead of the operations after {commit}, which this replicator keeps \
                  (--retain-all): replace this member, or start the replicator with an empty data directory",
                 place.index
@@ -44,15 +45,15 @@ pub(super) fn agree(
         StartAction::Restore(StateSnapshot { place, size }) => {
             let lacks_from = needs_state.then_some(log.base().index);
             check_place(place, commit, lacks_from)
-                .and_then(|()| IncomingSnapshot::new(place, size, config.executor))
+                .and_then(|()| IncomingSnapshot::new(place, size, config.execution.executor))
                 .map(|incoming| (None, Some(incoming)))
                 .map_err(Rejected::Protocol)
         }
         StartAction::ResumeFrom(from) if from > commit && from <= last + 1 => Ok((Some(from - 1), None)),
-        StartAction::ResumeFrom(from) => Err(Rejected::Protocol(format!(
+        StartAction::ResumeFrom(from) => Err(Rejected::Protocol(anyhow!(
             "it resumes from index {from}, but this replicator has committed {commit} and holds {last}"
         ))),
-        StartAction::CutTo(to) if to < commit && !config.planted.has(Bug::CutBelowCommit) => {
+        StartAction::CutTo(to) if to < commit && !config.log.planted.has(Bug::CutBelowCommit) => {
             Err(Rejected::Fatal(format!(
                 "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
                  the node or of the replicator has the log of another cluster, or a different history; nothing was \
@@ -61,7 +62,7 @@ pub(super) fn agree(
                 to + 1
             )))
         }
-        StartAction::CutTo(to) if to > last => Err(Rejected::Protocol(format!(
+        StartAction::CutTo(to) if to > last => Err(Rejected::Protocol(anyhow!(
             "it truncates the log to index {to}, but this replicator's log ends at {last}"
         ))),
         StartAction::CutTo(to) => {
@@ -83,7 +84,7 @@ pub(super) fn take_all(
     for operation in operations {
         let index = operation.index;
         if let Some(next) = next.filter(|next| *next != index) {
-            return Err(Rejected::Protocol(format!(
+            return Err(Rejected::Protocol(anyhow!(
                 "it sent index {index} where {next} comes next"
             )));
         }
@@ -105,7 +106,7 @@ fn take(
     let (index, last) = (operation.index, log.last().index);
     if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
         let bytes = operation.data.len();
-        return Err(Rejected::Protocol(format!("operation {index} has {bytes} bytes")));
+        return Err(Rejected::Protocol(anyhow!("operation {index} has {bytes} bytes")));
     }
     if index <= log.commit().index {
         return Err(Rejected::Fatal(format!(
@@ -116,7 +117,7 @@ fn take(
         )));
     }
     if index > agreed + 1 {
-        return Err(Rejected::Protocol(format!(
+        return Err(Rejected::Protocol(anyhow!(
             "it sent index {index} where {} comes next",
             agreed + 1
         )));

@@ -11,12 +11,13 @@
 //! reports that when it connects. An executor that has lost its state gets a snapshot even if the log here
 //! goes further: then the log stays, and execution goes back.
 
+use anyhow::{anyhow, bail};
 use bytes::{Buf as _, Bytes};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicator_executors::{ExecutorKind, Order, Restore, STATE_HEADER_BYTES};
 use replicate_log::OperationPosition;
 
 use crate::core::effect::Effect;
-use crate::core::execution::executor_state::{ExecutorKind, STATE_HEADER_BYTES};
 
 /// Maximum size of chunks that the executor has not confirmed, in bytes.
 const UNTAKEN_BYTES_MAX: usize = 2 << 20;
@@ -59,12 +60,12 @@ pub(super) struct Recipient {
 
 impl IncomingSnapshot {
     /// Begins with an announced snapshot. The error is a phrase.
-    pub(super) fn new(place: OperationPosition, size: u64, executor: ExecutorKind) -> Result<Self, String> {
+    pub(super) fn new(place: OperationPosition, size: u64, executor: ExecutorKind) -> anyhow::Result<Self> {
         let header = STATE_HEADER_BYTES as u64;
         if size < header {
-            return Err(format!(
+            bail!(
                 "it announces a snapshot of {size} bytes, which is not a valid size for executor {executor}"
-            ));
+            );
         }
         Ok(Self {
             place,
@@ -118,7 +119,7 @@ impl IncomingSnapshot {
         mut data: Bytes,
         recipient: Recipient,
         effects: &mut Vec<Effect>,
-    ) -> Result<bool, String> {
+    ) -> anyhow::Result<bool> {
         self.count(offset, data.len())?;
         let is_first = self.target == Target::Undecided;
         if is_first {
@@ -142,7 +143,7 @@ impl IncomingSnapshot {
             Target::Executor { untaken, .. } => {
                 *untaken += data.len();
                 if !data.is_empty() {
-                    effects.push(Effect::RestoreChunk(data));
+                    effects.push(Effect::Executor(Order::RestoreChunk(data)));
                 }
             }
             Target::Undecided | Target::Skipped => self.complete = is_whole,
@@ -162,12 +163,12 @@ impl IncomingSnapshot {
             return;
         }
         self.target = Target::Executor { restore, untaken: 0 };
-        effects.push(Effect::RestoreBegin {
-            restore,
+        effects.push(Effect::Executor(Order::RestoreBegin(Restore {
+            id: restore,
             place: self.place,
             cluster,
             bytes: self.state_bytes(),
-        });
+        })));
     }
 
     /// The executor has confirmed a part of the state.
@@ -178,9 +179,9 @@ impl IncomingSnapshot {
     }
 
     /// The executor reports that it has stored the whole state. The error is a phrase.
-    pub(super) fn stored(&mut self) -> Result<(), String> {
+    pub(super) fn stored(&mut self) -> anyhow::Result<()> {
         if !self.is_whole() {
-            return Err("it reported success before it had received the whole snapshot".to_owned());
+            bail!("it reported success before it had received the whole snapshot");
         }
         self.complete = true;
         Ok(())
@@ -191,20 +192,20 @@ impl IncomingSnapshot {
     }
 
     /// Checks the position of the next chunk. The error is a phrase.
-    fn count(&mut self, offset: u64, bytes: usize) -> Result<(), String> {
+    fn count(&mut self, offset: u64, bytes: usize) -> anyhow::Result<()> {
         let (have, bytes) = (self.received, bytes as u64);
         if bytes == 0 || offset != have || bytes > self.size - have {
-            return Err(format!(
+            bail!(
                 "it sent {bytes} bytes at offset {offset} of a snapshot of {}, after {have} bytes were received",
                 self.size
-            ));
+            );
         }
         self.received += bytes;
         Ok(())
     }
 
-    pub(in crate::core) fn problem(&self, why: &str) -> String {
-        format!(
+    pub(in crate::core) fn problem(&self, why: &anyhow::Error) -> anyhow::Error {
+        anyhow!(
             "the snapshot's state at index {} cannot be used: {why}",
             self.place.index
         )
@@ -216,16 +217,16 @@ pub(super) fn check_place(
     place: OperationPosition,
     commit: OperationIndex,
     lacks_from: Option<OperationIndex>,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let index = place.index;
     match lacks_from {
         _ if index > commit => Ok(()),
         // The executor lacks operations that the log no longer has.
         Some(base) if index >= base => Ok(()),
-        Some(base) => Err(format!(
+        Some(base) => Err(anyhow!(
             "it restores a snapshot at index {index}, but this replicator's log begins after {base}"
         )),
-        None => Err(format!(
+        None => Err(anyhow!(
             "it restores a snapshot at index {index}, but this replicator has committed {commit}"
         )),
     }

@@ -4,15 +4,16 @@ pub(super) mod admission;
 pub(super) mod feed;
 mod incoming;
 
+use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
 use raftlog_raft::replicated_state::Parent;
-use replicate_log::{Hello, Operation, OperationPosition, Position, Progress, StartAction};
+use raftlog_replicator_executors::{Order, SnapshotState};
+use raftlog_replicator_log::Log;
+use replicate_log::{Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId};
 
 use super::config::Config;
-use super::effect::{Effect, Refusal, Snapshot, SnapshotState, Story};
-use super::event::StreamId;
-use super::log::Log;
+use super::effect::{Effect, Refusal, Snapshot, Story};
 use feed::Rejected;
 use incoming::{IncomingSnapshot, Recipient};
 
@@ -123,11 +124,8 @@ impl NodeLink {
     pub(super) fn close(&mut self, effects: &mut Vec<Effect>) {
         let incoming = self.stream.take().and_then(|stream| stream.incoming);
         let unfinished = incoming.filter(|incoming| !incoming.is_complete());
-        effects.extend(
-            unfinished
-                .and_then(|incoming| incoming.restore())
-                .map(Effect::RestoreAbort),
-        );
+        let restore = unfinished.and_then(|incoming| incoming.restore());
+        effects.extend(restore.map(Order::RestoreAbort).map(Effect::Executor));
     }
 
     /// Keeps the reason for the readiness probe, unless another node is connected.
@@ -163,14 +161,16 @@ impl NodeLink {
         effects: &mut Vec<Effect>,
     ) -> Result<OperationIndex, Rejected> {
         let Some(agreed) = self.stream.as_mut().and_then(|stream| stream.agreed.as_mut()) else {
-            return Err(Rejected::Protocol(
-                "it sent operations before the start message".to_owned(),
-            ));
+            return Err(Rejected::Protocol(anyhow!(
+                "it sent operations before the start message"
+            )));
         };
         if !operations.is_empty() {
-            effects.push(Effect::Story(Story::Replicated { from: config.node }));
+            effects.push(Effect::Story(Story::Replicated {
+                from: config.log.node,
+            }));
         }
-        *agreed = feed::take_all(log, config.node, *agreed, operations, effects)?;
+        *agreed = feed::take_all(log, config.log.node, *agreed, operations, effects)?;
         Ok(*agreed)
     }
 
@@ -232,7 +232,7 @@ impl NodeLink {
         };
         let taken = match self.incoming_mut() {
             Some(incoming) => incoming.take_chunk(offset, data, recipient, effects),
-            None => Err("it sent a chunk of a snapshot that it did not announce".to_owned()),
+            None => Err(anyhow!("it sent a chunk of a snapshot that it did not announce")),
         };
         let begins = taken.map_err(Rejected::Protocol)?;
         self.restores += u64::from(begins);
@@ -257,7 +257,7 @@ impl NodeLink {
             return Ok(());
         };
         result
-            .and_then(|()| incoming.stored())
+            .and_then(|()| incoming.stored().map_err(|why| why.to_string()))
             .map_err(|why| Refusal::NotRestored { why })
     }
 

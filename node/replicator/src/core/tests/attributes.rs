@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_executors::ExecutorKind;
 
 use super::rig::{Rig, fatal, follows, follows_at, log};
 use super::snapshots::fetch;
-use crate::core::{Event, ExecutorKind, Operation, StartAction, StateSnapshot, ToReplicator};
+use crate::core::{Event, Operation, StartAction, StateSnapshot, ToReplicator};
 
 /// Two operations without attributes, and two with the times 10 and 20.
 fn raised() -> Vec<Operation> {

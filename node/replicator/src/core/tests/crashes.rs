@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::ids::OperationIndex;
-use rand::Rng as _;
-use rand::RngExt as _;
+use raftlog_replicator_executors::ExecutionConfig;
+use raftlog_replicator_log::{FetchError, LogConfig, Retention};
+use rand::{Rng as _, RngExt as _};
 
 use super::rig::{NODE, Rig, follows};
 use crate::core::{
-    Config, Effect, Event, FetchError, FetchId, Operation, OperationPosition, Retention, StartAction,
-    StateSnapshot, StreamId, ToReplicator,
+    Config, Effect, Event, FetchId, Operation, OperationPosition, StartAction, StateSnapshot, StreamId,
+    ToReplicator,
 };
 
 const SEED: &str = "REPLICATOR_SEED";
@@ -198,16 +199,22 @@ impl Cluster {
 /// and whether snapshots were restored and taken.
 fn run(seed: u64) -> (bool, bool, bool) {
     let config = Config {
-        cache_bytes: 8 << 10,
-        trailing_bytes: Some(0),
-        unpersisted_bytes_max: 256 << 10,
-        write_bytes: 16 << 10,
-        executing_bytes_max: 16 << 10,
-        retention: Retention {
-            age: (seed.is_multiple_of(2)).then_some(Duration::from_secs(2)),
-            ..Retention::default()
+        log: LogConfig {
+            cache_bytes: 8 << 10,
+            trailing_bytes: Some(0),
+            unpersisted_bytes_max: 256 << 10,
+            write_bytes: 16 << 10,
+            retention: Retention {
+                age: (seed.is_multiple_of(2)).then_some(Duration::from_secs(2)),
+                ..Retention::default()
+            },
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
         },
-        segment_bytes: Some(2 << 20),
+        execution: ExecutionConfig {
+            executing_bytes_max: 16 << 10,
+            ..ExecutionConfig::new(NODE)
+        },
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, seed);

@@ -1,8 +1,11 @@
 //! Execution of committed operations in order, with limits, and with reads from disk.
 
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_executors::{ExecutionConfig, ExecutorEvent};
+use raftlog_replicator_log::LogConfig;
+
 use super::rig::{NODE, Rig, follows, log};
 use crate::core::{Config, Event, Operation, OperationPosition, StartAction, ToReplicator};
-use raftlog_raft::ids::OperationIndex;
 
 #[test]
 fn committed_operations_are_executed_in_order() {
@@ -26,9 +29,15 @@ fn committed_operations_are_executed_in_order() {
 #[test]
 fn slow_executor_delays_only_execution() {
     let config = Config {
-        executing_operations_max: 8,
-        cache_bytes: 4 << 10,
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            cache_bytes: 4 << 10,
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
+        execution: ExecutionConfig {
+            executing_operations_max: 8,
+            ..ExecutionConfig::new(NODE)
+        },
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
@@ -59,8 +68,11 @@ fn slow_executor_delays_only_execution() {
 #[test]
 fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     let config = Config {
-        cache_bytes: 0,
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            cache_bytes: 0,
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
@@ -130,8 +142,14 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
 #[test]
 fn runs_are_limited_in_bytes_but_never_empty() {
     let config = Config {
-        executing_bytes_max: 10_000,
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
+        execution: ExecutionConfig {
+            executing_bytes_max: 10_000,
+            ..ExecutionConfig::new(NODE)
+        },
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
@@ -157,17 +175,17 @@ fn partly_executed_run_counts_partly() {
     let mut rig = Rig::new();
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
-    rig.handle(Event::Executed {
+    rig.handle(Event::Executor(ExecutorEvent::Executed {
         through: OperationIndex(2),
-    });
+    }));
     assert_eq!(rig.progress.executed_index, OperationIndex(2));
     // A report before the executed index, or beyond the operations at the executor, has no effect.
-    rig.handle(Event::Executed {
+    rig.handle(Event::Executor(ExecutorEvent::Executed {
         through: OperationIndex(1),
-    });
+    }));
     assert_eq!(rig.progress.executed_index, OperationIndex(2));
-    rig.handle(Event::Executed {
+    rig.handle(Event::Executor(ExecutorEvent::Executed {
         through: OperationIndex(99),
-    });
+    }));
     assert_eq!(rig.progress.executed_index, OperationIndex(3));
 }

@@ -2,35 +2,45 @@
 
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
+use raftlog_replicator_executors::{
+    ExecutionConfig, ExecutorEvent, ExecutorKind, Order, Restore, SnapshotState,
+};
+use raftlog_replicator_log::LogConfig;
 use raftlog_time::UnixMicros;
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
-    Config, Effect, Event, ExecutorKind, Operation, OperationPosition, Parent, Snapshot, SnapshotState,
-    StartAction, StateSnapshot, StreamId, ToReplicator,
+    Config, Effect, Event, Operation, OperationPosition, Parent, Snapshot, StartAction, StateSnapshot,
+    StreamId, ToReplicator,
 };
 
 fn state_machine() -> Config {
     Config {
-        executor: ExecutorKind::StateMachine,
-        cache_bytes: 64 << 10,
-        trailing_bytes: Some(0),
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            cache_bytes: 64 << 10,
+            trailing_bytes: Some(0),
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
+        execution: ExecutionConfig {
+            executor: ExecutorKind::StateMachine,
+            ..ExecutionConfig::new(NODE)
+        },
         ..Config::new(NODE)
     }
 }
 
 fn attach(rig: &mut Rig, applied: u64, of: Option<ClusterId>) {
-    rig.handle(Event::ExecutorAttached {
+    rig.handle(Event::Executor(ExecutorEvent::ExecutorAttached {
         applied: OperationIndex(applied),
         cluster: of,
-    });
+    }));
     while rig.disk_step() {}
 }
 
 fn detach(rig: &mut Rig) {
     rig.runs.clear();
-    rig.handle(Event::ExecutorDetached);
+    rig.handle(Event::Executor(ExecutorEvent::ExecutorDetached));
 }
 
 /// A replicator with this log, committed and on disk, and executed if a state machine is attached.
@@ -76,14 +86,14 @@ fn compacted() -> (Rig, StreamId, Vec<Operation>) {
 
 fn restores(rig: &mut Rig) -> Vec<String> {
     let told = |effect| match effect {
-        Effect::RestoreBegin {
-            restore,
+        Effect::Executor(Order::RestoreBegin(Restore {
+            id: restore,
             place,
             bytes,
             ..
-        } => Some(format!("begin {restore}: {bytes} at {}", place.index)),
-        Effect::RestoreChunk(data) => Some(format!("chunk of {}", data.len())),
-        Effect::RestoreAbort(restore) => Some(format!("abort {restore}")),
+        })) => Some(format!("begin {restore}: {bytes} at {}", place.index)),
+        Effect::Executor(Order::RestoreChunk(data)) => Some(format!("chunk of {}", data.len())),
+        Effect::Executor(Order::RestoreAbort(restore)) => Some(format!("abort {restore}")),
         _ => None,
     };
     rig.take_others().into_iter().filter_map(told).collect()
@@ -254,7 +264,7 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
         let others = rig.take_others();
         let refusal = others
             .iter()
-            .find(|effect| matches!(effect, Effect::RefuseExecutor(_)));
+            .find(|effect| matches!(effect, Effect::Executor(Order::RefuseExecutor(_))));
         assert_eq!(refusal.is_none(), is_taken, "{refusal:?}");
     }
 }
@@ -285,7 +295,7 @@ fn executor_learns_of_a_recovered_cluster_before_its_operations() {
     assert!(
         rig.take_others()
             .iter()
-            .any(|effect| matches!(effect, Effect::Reattach))
+            .any(|effect| matches!(effect, Effect::Executor(Order::Reattach)))
     );
     assert_eq!(rig.printed, [1, 2], "it serves the cluster of before");
     // The executor reconnects.
@@ -318,7 +328,10 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
     let place = ours[39].place();
     let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 12 }), 50);
     chunk(&mut rig, stream, 0, &[1, 4, 7, 7]);
-    rig.handle(Event::RestoreTaken { restore: 1, bytes: 2 });
+    rig.handle(Event::Executor(ExecutorEvent::RestoreTaken {
+        restore: 1,
+        bytes: 2,
+    }));
     chunk(&mut rig, stream, 4, &[7; 8]);
     assert_eq!(
         restores(&mut rig),
@@ -330,10 +343,10 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
         OperationIndex(50),
         "the log keeps the operations that it has accepted"
     );
-    rig.handle(Event::Restored {
+    rig.handle(Event::Executor(ExecutorEvent::Restored {
         restore: 1,
         result: Ok(()),
-    });
+    }));
     rig.settle();
     let position = rig.take_others().into_iter().find_map(|effect| match effect {
         Effect::Position(to, position) if to == stream => Some(position),
@@ -423,10 +436,10 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     assert_eq!(restores(&mut rig), ["begin 1: 3 at 8", "chunk of 3"]);
     rig.settle();
     assert_eq!(rig.core.position().last.index, OperationIndex(0));
-    rig.handle(Event::Restored {
+    rig.handle(Event::Executor(ExecutorEvent::Restored {
         restore: 1,
         result: Ok(()),
-    });
+    }));
     rig.settle();
     assert_eq!(
         (rig.core.position().last, rig.core.position().executed),
@@ -481,10 +494,10 @@ fn interrupted_restore_is_aborted_and_repeated() {
         (
             "the executor fails",
             |rig, _| {
-                rig.handle(Event::Restored {
+                rig.handle(Event::Executor(ExecutorEvent::Restored {
                     restore: 1,
                     result: Err("disk full".into()),
-                });
+                }));
             },
             true,
         ),
@@ -505,10 +518,10 @@ fn interrupted_restore_is_aborted_and_repeated() {
         let told = restores(&mut rig);
         assert_eq!(told == ["abort 1"], aborts, "{name}: {told:?}");
         // A result for an aborted restore is ignored.
-        rig.handle(Event::Restored {
+        rig.handle(Event::Executor(ExecutorEvent::Restored {
             restore: 1,
             result: Ok(()),
-        });
+        }));
         rig.settle();
         assert_eq!(rig.core.position().last.index, OperationIndex(0), "{name}");
         let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 4 }), 8);
@@ -516,10 +529,10 @@ fn interrupted_restore_is_aborted_and_repeated() {
         restores(&mut rig);
         chunk(&mut rig, stream, 0, &[1, 4, 9, 9]);
         assert_eq!(restores(&mut rig), ["begin 2: 2 at 8", "chunk of 2"], "{name}");
-        rig.handle(Event::Restored {
+        rig.handle(Event::Executor(ExecutorEvent::Restored {
             restore: 2,
             result: Ok(()),
-        });
+        }));
         rig.settle();
         assert_eq!(rig.core.position().executed, place, "{name}");
     }
@@ -542,10 +555,10 @@ fn slow_executor_delays_the_chunks_of_a_snapshot() {
     for number in 0..40 {
         while !rig.core.takes_feed() {
             assert!(untaken > 0);
-            rig.handle(Event::RestoreTaken {
+            rig.handle(Event::Executor(ExecutorEvent::RestoreTaken {
                 restore: 1,
                 bytes: 1 << 20,
-            });
+            }));
             untaken -= 1;
         }
         chunk(&mut rig, stream, 2 + number * (1 << 20), &vec![7; 1 << 20]);
@@ -566,16 +579,16 @@ fn copy_has_the_place_at_which_it_began() {
         let others = rig.take_others();
         others
             .iter()
-            .filter(|effect| matches!(effect, Effect::CopyState))
+            .filter(|effect| matches!(effect, Effect::Executor(Order::CopyState)))
             .count()
     };
     assert_eq!(asked(&mut rig), 1);
-    rig.handle(Event::CopyBegun);
+    rig.handle(Event::Executor(ExecutorEvent::CopyBegun));
     // Execution continues during the copy.
     rig.feed(stream, &ours[5..], 9);
     rig.settle();
     assert_eq!(rig.progress.durable_executed_index, OperationIndex(9));
-    rig.handle(Event::Copied { bytes: Some(100) });
+    rig.handle(Event::Executor(ExecutorEvent::Copied { bytes: Some(100) }));
     let given = rig.take_others().into_iter().find_map(|effect| match effect {
         Effect::Snapshot(to, snapshot) if to == stream => Some(snapshot),
         _ => None,
@@ -595,9 +608,9 @@ fn copy_has_the_place_at_which_it_began() {
         message: ToReplicator::TakeSnapshot { id: 8 },
     });
     assert_eq!(asked(&mut rig), 1);
-    rig.handle(Event::Copied { bytes: None });
+    rig.handle(Event::Executor(ExecutorEvent::Copied { bytes: None }));
     assert_eq!(asked(&mut rig), 1);
-    rig.handle(Event::CopyBegun);
+    rig.handle(Event::Executor(ExecutorEvent::CopyBegun));
     detach(&mut rig);
     attach(&mut rig, 9, Some(cluster(1)));
     assert_eq!(asked(&mut rig), 1);
@@ -615,8 +628,8 @@ fn copy_is_sent_only_after_its_place_is_durable() {
     });
     rig.feed(stream, &ours, 5);
     while rig.execute_step() {}
-    rig.handle(Event::CopyBegun);
-    rig.handle(Event::Copied { bytes: Some(1) });
+    rig.handle(Event::Executor(ExecutorEvent::CopyBegun));
+    rig.handle(Event::Executor(ExecutorEvent::Copied { bytes: Some(1) }));
     let given = |rig: &mut Rig| {
         let others = rig.take_others();
         others.iter().any(|effect| matches!(effect, Effect::Snapshot(..)))
@@ -642,8 +655,8 @@ fn order_without_new_operations_is_answered() {
         stream,
         message: ToReplicator::TakeSnapshot { id: 8 },
     });
-    rig.handle(Event::CopyBegun);
-    rig.handle(Event::Copied { bytes: Some(1) });
+    rig.handle(Event::Executor(ExecutorEvent::CopyBegun));
+    rig.handle(Event::Executor(ExecutorEvent::Copied { bytes: Some(1) }));
     let given = rig.take_others().into_iter().find_map(|effect| match effect {
         Effect::Snapshot(_, snapshot) => Some(snapshot.place.index),
         _ => None,
@@ -657,7 +670,7 @@ fn deadline_is_reported_while_its_operation_is_the_last_executed() {
     let wake_at = Some(UnixMicros(7));
     let report = |rig: &mut Rig, after| {
         let after = OperationIndex(after);
-        rig.handle(Event::Deadline { after, wake_at });
+        rig.handle(Event::Executor(ExecutorEvent::Deadline { after, wake_at }));
         rig.progress.wake_at
     };
     assert_eq!(report(&mut rig, 3), wake_at);

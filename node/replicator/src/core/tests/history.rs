@@ -1,6 +1,7 @@
 //! A replicator that keeps all operations.
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::LogConfig;
 
 use super::rig::{NODE, Rig, fatal};
 use super::snapshots::{fetch, filled, long_log};
@@ -9,11 +10,14 @@ use crate::core::{Config, Effect, Event, Refusal, StartAction, StateSnapshot, To
 /// Without `retain_all`, hardly anything would be kept.
 fn config() -> Config {
     Config {
-        retain_all: true,
-        cache_bytes: 64 << 10,
-        trailing_bytes: Some(0),
-        unexecuted_bytes_max: Some(0),
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            retain_all: true,
+            cache_bytes: 64 << 10,
+            trailing_bytes: Some(0),
+            unexecuted_bytes_max: Some(0),
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
         ..Config::new(NODE)
     }
 }

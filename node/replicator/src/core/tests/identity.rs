@@ -1,11 +1,11 @@
 //! When the identity file is written.
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::STORE_IDENTITY;
 use raftlog_storage::DiskErrorKind;
 use raftlog_storage::identity::Identity;
 
 use super::rig::{Rig, cluster, log, member};
-use crate::core::log::identity::STORE_IDENTITY;
 use crate::core::{Effect, Replicator, StartAction};
 
 fn stored(rig: &mut Rig) -> Identity {

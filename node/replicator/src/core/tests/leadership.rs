@@ -1,18 +1,26 @@
 //! Execution only at the leader's replicator: which replicator executes, and where it continues.
 
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent};
+use raftlog_replicator_log::LogConfig;
+
 use super::rig::{NODE, Rig, follows, log};
 use crate::core::{
-    Config, Effect, Event, ExecuteOn, Leading, Operation, OperationPosition, StartAction, StreamId,
-    ToReplicator,
+    Config, Effect, Event, Leading, Operation, OperationPosition, StartAction, StreamId, ToReplicator,
 };
-use raftlog_raft::ids::{OperationIndex, Term};
 
 fn on_leader() -> Config {
     Config {
-        execute_on: ExecuteOn::Leader,
-        cache_bytes: 0,
-        trailing_bytes: Some(0),
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            cache_bytes: 0,
+            trailing_bytes: Some(0),
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
+        execution: ExecutionConfig {
+            execute_on: ExecuteOn::Leader,
+            ..ExecutionConfig::new(NODE)
+        },
         ..Config::new(NODE)
     }
 }
@@ -85,7 +93,10 @@ fn leadership_is_received_however_many_operations_wait() {
 #[test]
 fn replicator_with_a_slow_disk_begins_no_execution_for_others() {
     let config = Config {
-        unpersisted_bytes_max: 256 << 10,
+        log: LogConfig {
+            unpersisted_bytes_max: 256 << 10,
+            ..on_leader().log
+        },
         ..on_leader()
     };
     let mut rig = Rig::with(config, 1);
@@ -190,9 +201,9 @@ fn end_of_leadership_revokes_operations() {
     let ours = log(&[1; 9]);
     let (mut rig, stream) = fed(&ours);
     leading(&mut rig, stream, Some(3), 0);
-    rig.handle(Event::Executed {
+    rig.handle(Event::Executor(ExecutorEvent::Executed {
         through: OperationIndex(2),
-    });
+    }));
     leading(&mut rig, stream, None, 0);
     assert!(rig.revoked);
     assert_eq!(
@@ -200,15 +211,15 @@ fn end_of_leadership_revokes_operations() {
         (0, None)
     );
     // Operations that were executed nevertheless do not count for this leadership.
-    rig.handle(Event::Executed {
+    rig.handle(Event::Executor(ExecutorEvent::Executed {
         through: OperationIndex(4),
-    });
+    }));
     assert_eq!(rig.progress.executed_index, OperationIndex(2));
     // A new leadership does not begin before the executor has released the operations.
     leading(&mut rig, stream, Some(5), 2);
-    rig.handle(Event::Executed {
+    rig.handle(Event::Executor(ExecutorEvent::Executed {
         through: OperationIndex(5),
-    });
+    }));
     assert_eq!(
         (rig.progress.executed_index, rig.progress.leading_term),
         (OperationIndex(2), None)
@@ -225,9 +236,9 @@ fn execution_for_others_ends_with_the_stream_and_the_process() {
     let ours = log(&[1; 9]);
     let (mut rig, stream) = fed(&ours);
     leading(&mut rig, stream, Some(3), 0);
-    rig.handle(Event::Executed {
+    rig.handle(Event::Executor(ExecutorEvent::Executed {
         through: OperationIndex(4),
-    });
+    }));
     rig.handle(Event::NodeClosed { stream });
     assert!(rig.revoked);
     assert!(executed(&mut rig).is_empty());
@@ -326,14 +337,14 @@ fn switching_execute_on_repeats_no_operation() {
     let ours = log(&[1; 9]);
     let (mut rig, _) = Rig::holding(&ours[..5], 5);
     assert_eq!(rig.printed, [1, 2, 3, 4, 5]);
-    rig.config.execute_on = ExecuteOn::Leader;
+    rig.config.execution.execute_on = ExecuteOn::Leader;
     rig.restart(false);
     rig.printed.clear();
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(6)), 5);
     rig.feed(stream, &ours[5..], 9);
     leading(&mut rig, stream, Some(2), 0);
     assert_eq!(executed(&mut rig), [6, 7, 8, 9]);
-    rig.config.execute_on = ExecuteOn::EveryNode;
+    rig.config.execution.execute_on = ExecuteOn::EveryNode;
     rig.restart(false);
     rig.started(StartAction::ResumeFrom(OperationIndex(10)), 9);
     assert!(executed(&mut rig).is_empty());

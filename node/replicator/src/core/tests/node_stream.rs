@@ -1,12 +1,14 @@
 //! Messages of a node and their effects.
 
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_executors::Order;
+
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
     Effect, Event, Notice, Operation, OperationPosition, Parent, Position, Refusal, StartAction, Status,
     Story, StreamId, ToReplicator,
 };
-use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
 
 /// The replicator's reaction.
 #[derive(Debug, PartialEq, Eq)]
@@ -428,7 +430,7 @@ fn log_lines_are_in_order() {
         .filter_map(|effect| match effect {
             Effect::Story(Story::Replicated { from }) => Some(format!("replicated {from}")),
             Effect::Story(Story::Committed { commit, total }) => Some(format!("commit {commit} of {total}")),
-            Effect::Execute(run) => Some(format!("execute {}", run.operations[0].index)),
+            Effect::Executor(Order::Execute(run)) => Some(format!("execute {}", run.operations[0].index)),
             _ => None,
         })
         .collect();

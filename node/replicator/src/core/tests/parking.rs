@@ -5,24 +5,35 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::parked::{Fate, ParkedSet};
+use raftlog_replicator_executors::scheduler::{
+    Change, Command, CommandId, ParkedState, ParkedStatus, Report, Selection,
+};
+use raftlog_replicator_executors::{
+    ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind, Obstacle, Order, SnapshotState,
+};
+use raftlog_replicator_log::LogConfig;
 use raftlog_storage::FileName;
 use replicate_log::{Cause, CommittedParking};
 
 use super::rig::{NODE, Rig, follows_at, log};
 use crate::core::{
-    Config, Effect, Event, ExecuteOn, ExecutorKind, Leading, Obstacle, Operation, Replicator, SnapshotState,
-    StartAction, StateSnapshot, StreamId, ToReplicator,
+    Config, Effect, Event, Leading, Operation, Replicator, StartAction, StateSnapshot, StreamId, ToReplicator,
 };
-use crate::scheduler::{Change, Command, CommandId, ParkedState, ParkedStatus, Report, Selection};
 
 fn config(execute_on: ExecuteOn) -> Config {
     Config {
-        executor: ExecutorKind::Http,
-        execute_on,
-        parks: true,
-        cache_bytes: 0,
-        write_bytes: 100,
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            cache_bytes: 0,
+            write_bytes: 100,
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
+        execution: ExecutionConfig {
+            executor: ExecutorKind::Http,
+            execute_on,
+            parks: true,
+            ..ExecutionConfig::new(NODE)
+        },
         ..Config::new(NODE)
     }
 }
@@ -36,10 +47,10 @@ fn fed(config: Config, operations: &[Operation]) -> (Rig, StreamId) {
 }
 
 fn report(rig: &mut Rig, changes: impl IntoIterator<Item = Change>) {
-    rig.handle(Event::Report(Report {
+    rig.handle(Event::Executor(ExecutorEvent::Report(Report {
         changes: changes.into_iter().collect(),
         ..Report::default()
-    }));
+    })));
 }
 
 fn parked(operation: &Operation) -> Change {
@@ -51,13 +62,16 @@ fn parked(operation: &Operation) -> Change {
 
 /// The copies of all parked operations.
 fn copies(rig: &mut Rig) -> Vec<Operation> {
-    let listed = rig.core.parked(&Selection::All, OperationIndex(0), usize::MAX);
-    rig.handle(Event::LoadParked(
+    let listed = rig
+        .core
+        .parking()
+        .parked(&Selection::All, OperationIndex(0), usize::MAX);
+    rig.handle(Event::Executor(ExecutorEvent::LoadParked(
         listed.iter().map(|listed| listed.entry.index).collect(),
-    ));
+    )));
     while rig.disk_step() {}
     let loaded = rig.take_others().into_iter().find_map(|effect| match effect {
-        Effect::Loaded(operations) => Some(operations),
+        Effect::Executor(Order::Loaded(operations)) => Some(operations),
         _ => None,
     });
     loaded.expect("the load is answered")
@@ -155,10 +169,10 @@ fn the_counts_do_not_wait_for_the_save() {
         (Change::Executed(OperationIndex(2)), (0, 0, 0)),
     ] {
         report(&mut rig, [change]);
-        let (counts, _) = rig.core.parking_status();
+        let (counts, _) = rig.core.parking().status();
         assert_eq!((counts.operations, counts.given_up, counts.first.0), expected);
         rig.settle();
-        assert_eq!(rig.core.parking_status().0, counts, "after the save");
+        assert_eq!(rig.core.parking().status().0, counts, "after the save");
     }
 }
 
@@ -169,26 +183,35 @@ fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
     while rig.disk_step() || rig.wake_step() {}
     rig.disk.limit_to(rig.disk.used_bytes());
     let id = CommandId(7);
-    rig.handle(Event::Command(id, Command::Retry(Selection::All)));
-    rig.handle(Event::Report(Report {
+    rig.handle(Event::Executor(ExecutorEvent::Command(
+        id,
+        Command::Retry(Selection::All),
+    )));
+    rig.handle(Event::Executor(ExecutorEvent::Report(Report {
         changes: vec![parked(&operations[0])],
         answers: vec![(id, Ok(1))],
         ..Report::default()
-    }));
+    })));
     rig.execute_step();
     for _ in 0..3 {
         rig.wake_step();
         while rig.disk_step() {}
     }
     assert_eq!(rig.progress.durable_executed_index, OperationIndex(0));
-    assert_eq!(rig.core.parking_status().1, Some(Obstacle::DiskFull));
-    assert!(matches!(rig.take_others().last(), Some(Effect::MayPark(false))));
+    assert_eq!(rig.core.parking().status().1, Some(Obstacle::DiskFull));
+    assert!(matches!(
+        rig.take_others().last(),
+        Some(Effect::Executor(Order::MayPark(false)))
+    ));
     rig.disk.limit_to(64 << 20);
     rig.settle();
     assert_eq!(rig.progress.durable_executed_index, OperationIndex(2));
     assert!(matches!(
         rig.take_others()[..],
-        [Effect::MayPark(true), Effect::Answer(CommandId(7), Ok(1))]
+        [
+            Effect::Executor(Order::MayPark(true)),
+            Effect::Executor(Order::Answer(CommandId(7), Ok(1)))
+        ]
     ));
 }
 
@@ -262,7 +285,7 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
         rig.settle();
         assert_eq!(copies(&mut rig), [operations[1].clone(), operations[4].clone()]);
         assert_eq!(
-            [1, 2].map(|index| rig.core.cause(OperationIndex(index))),
+            [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
             [None, Some(Cause::Parked)]
         );
     }
@@ -273,16 +296,19 @@ fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
     let (mut rig, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
     mark(&mut rig, stream, (Some(1), 1), None);
     rig.settle();
-    let refuses = |effect: &Effect| matches!(effect, Effect::TakeOver { takeover, .. } if !takeover.may_park);
+    let refuses = |effect: &Effect| matches!(effect, Effect::Executor(Order::TakeOver { takeover, .. }) if !takeover.may_park);
     assert!(rig.take_others().iter().any(refuses));
-    assert_eq!(rig.core.parking_status().1, Some(Obstacle::FeatureLevel));
+    assert_eq!(rig.core.parking().status().1, Some(Obstacle::FeatureLevel));
     assert_eq!(
-        [1, 2].map(|index| rig.core.cause(OperationIndex(index))),
+        [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
         [Some(Cause::Unknown), None]
     );
     assert_eq!(rig.disk.content(FileName::named("parked")), None);
     mark(&mut rig, stream, (Some(1), 3), Some(&[]));
-    assert!(matches!(rig.take_others()[..], [Effect::MayPark(true)]));
+    assert!(matches!(
+        rig.take_others()[..],
+        [Effect::Executor(Order::MayPark(true))]
+    ));
 }
 
 #[test]
@@ -298,22 +324,25 @@ fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     rig.feed(stream, &old[1..], 2);
     mark(&mut rig, stream, (Some(2), 1), None);
     rig.settle();
-    let refuses = |effect: &Effect| matches!(effect, Effect::TakeOver { takeover, .. } if !takeover.may_park);
+    let refuses = |effect: &Effect| matches!(effect, Effect::Executor(Order::TakeOver { takeover, .. }) if !takeover.may_park);
     assert!(rig.take_others().iter().any(refuses));
-    assert_eq!(rig.core.parking_status().1, Some(Obstacle::FeatureLevel));
+    assert_eq!(rig.core.parking().status().1, Some(Obstacle::FeatureLevel));
 }
 
 #[test]
 fn a_replicator_without_park_copies_parked_operations_and_does_not_execute() {
     let config = Config {
-        parks: false,
+        execution: ExecutionConfig {
+            parks: false,
+            ..config(ExecuteOn::Leader).execution
+        },
         ..config(ExecuteOn::Leader)
     };
     let (mut rig, stream) = fed(config, &log(&[1; 3]));
     mark(&mut rig, stream, (Some(1), 2), Some(&[1]));
     rig.settle();
     assert_eq!((rig.progress.leading_term, rig.printed.len()), (None, 0));
-    assert_eq!(rig.core.parking_status().1, Some(Obstacle::FlagMissing));
+    assert_eq!(rig.core.parking().status().1, Some(Obstacle::FlagMissing));
     assert!(copy_bytes(&rig) > 0);
 }
 
@@ -323,19 +352,27 @@ fn a_load_is_answered_although_its_operation_is_dropped_before_it_has_a_copy() {
     let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
     // A save of the first operation keeps the store busy.
     report(&mut rig, [parked(&operations[0])]);
-    rig.handle(Event::Command(CommandId(1), Command::Retry(Selection::All)));
+    rig.handle(Event::Executor(ExecutorEvent::Command(
+        CommandId(1),
+        Command::Retry(Selection::All),
+    )));
     report(&mut rig, [parked(&operations[1])]);
-    rig.handle(Event::LoadParked(vec![OperationIndex(2)]));
+    rig.handle(Event::Executor(ExecutorEvent::LoadParked(vec![OperationIndex(
+        2,
+    )])));
     report(&mut rig, [Change::Dropped(OperationIndex(2))]);
     rig.settle();
-    let is_answer = |effect: &Effect| matches!(effect, Effect::Loaded(operations) if operations.is_empty());
+    let is_answer = |effect: &Effect| matches!(effect, Effect::Executor(Order::Loaded(operations)) if operations.is_empty());
     assert!(rig.take_others().iter().any(is_answer));
 }
 
 #[test]
 fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_start() {
     let config = Config {
-        parks: false,
+        execution: ExecutionConfig {
+            parks: false,
+            ..config(ExecuteOn::EveryNode).execution
+        },
         ..config(ExecuteOn::EveryNode)
     };
     for (skips, first) in [(vec![], Cause::Unknown), (vec![1], Cause::Skipped)] {
@@ -345,11 +382,11 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
             skips.into_iter().map(OperationIndex).map(Change::Skipped),
         );
         rig.settle();
-        assert_eq!(rig.core.cause(OperationIndex(2)), None);
+        assert_eq!(rig.core.parking().cause(OperationIndex(2)), None);
         rig.restart(false);
         rig.started(StartAction::ResumeFrom(OperationIndex(3)), 2);
         assert_eq!(
-            [1, 2].map(|index| rig.core.cause(OperationIndex(index))),
+            [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
             [Some(first), Some(Cause::Unknown)]
         );
     }
@@ -359,12 +396,12 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
 fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     let mut operations = log(&[1; 2]);
     operations.push(follows_at(operations[1].place(), 10, false, "timed"));
-    let causes = |rig: &Rig| [1, 2].map(|index| rig.core.cause(OperationIndex(index)));
+    let causes = |rig: &Rig| [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index)));
     let (mut rig, stream) = fed(config(ExecuteOn::Leader), &operations);
     mark(&mut rig, stream, (None, 1), None);
     rig.settle();
     rig.restart(false);
-    assert_eq!(rig.core.cause(OperationIndex(1)), Some(Cause::Unknown));
+    assert_eq!(rig.core.parking().cause(OperationIndex(1)), Some(Cause::Unknown));
 
     // The node replays a mark from below level 3.
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(4)), 3);
@@ -380,7 +417,7 @@ fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     // It has no fates, so the disk does not tell.
     rig.restart(false);
     assert_eq!(rig.disk.content(FileName::named("parked")), None);
-    assert_eq!(rig.core.cause(OperationIndex(3)), Some(Cause::Unknown));
+    assert_eq!(rig.core.parking().cause(OperationIndex(3)), Some(Cause::Unknown));
 }
 
 #[test]
@@ -390,14 +427,23 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
     rig.settle();
     let (dropped, skipped) = (OperationIndex(1), OperationIndex(2));
     let shown = |rig: &Rig| {
-        let listed = rig.core.parked(&Selection::All, OperationIndex(0), 9).len();
-        let counted = rig.core.parking_status().0.operations;
-        (listed, counted, rig.core.cause(dropped), rig.core.cause(skipped))
+        let listed = rig
+            .core
+            .parking()
+            .parked(&Selection::All, OperationIndex(0), 9)
+            .len();
+        let counted = rig.core.parking().status().0.operations;
+        (
+            listed,
+            counted,
+            rig.core.parking().cause(dropped),
+            rig.core.parking().cause(skipped),
+        )
     };
     report(&mut rig, [Change::Dropped(dropped), Change::Skipped(skipped)]);
     rig.settle();
     assert_eq!(shown(&rig), (1, 1, Some(Cause::Parked), Some(Cause::Unknown)));
-    assert!(rig.core.is_undecided(skipped));
+    assert!(rig.core.parking().is_undecided(skipped));
 
     let Some(Effect::Parking(_, report)) = rig.take_others().pop() else {
         panic!("the node gets the set");
@@ -409,7 +455,9 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
     };
     announce(&mut rig, stream, (Some(1), 1), committed);
     assert_eq!(shown(&rig), (0, 0, Some(Cause::Dropped), Some(Cause::Skipped)));
-    assert!(matches!(&rig.take_others()[..], [Effect::Decided(decided)] if decided.len() == 2));
+    assert!(
+        matches!(&rig.take_others()[..], [Effect::Executor(Order::Decided(decided))] if decided.len() == 2)
+    );
 }
 
 #[test]
@@ -418,14 +466,14 @@ fn the_set_is_current_only_once_the_node_has_said_that_it_leads() {
     mark(&mut rig, stream, (None, 1), Some(&[1]));
     rig.settle();
     let first = OperationIndex(1);
-    assert!(!rig.core.is_parking_current() && rig.core.may_be_outdated(first));
+    assert!(!rig.core.parking().is_current() && rig.core.parking().may_be_outdated(first));
     mark(&mut rig, stream, (Some(2), 2), Some(&[1, 2]));
     assert!(
-        !rig.core.is_parking_current(),
+        !rig.core.parking().is_current(),
         "the subject of operation 2 is not read yet"
     );
     rig.settle();
-    assert!(rig.core.is_parking_current() && !rig.core.may_be_outdated(first));
+    assert!(rig.core.parking().is_current() && !rig.core.parking().may_be_outdated(first));
 }
 
 #[test]
@@ -437,6 +485,7 @@ fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
     let failure = |rig: &Rig| {
         let status = rig
             .core
+            .parking()
             .parked(&Selection::All, OperationIndex(0), 1)
             .remove(0)
             .entry

@@ -1,10 +1,12 @@
 //! Requests of clients: committed operations, and read indexes for linearizable reads.
 
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::LogConfig;
+
 use super::rig::{NODE, Rig, log};
 use crate::core::{
     Config, Effect, Event, FetchId, ReadIndexError, ReadIndexId, Refusal, StartAction, StreamId, ToReplicator,
 };
-use raftlog_raft::ids::OperationIndex;
 
 fn fetched(rig: &mut Rig, from: u64, to: u64, bytes_max: usize) -> Vec<u64> {
     rig.take_others();
@@ -32,8 +34,11 @@ fn fetches_return_only_committed_operations_from_memory_and_disk() {
     for cache_bytes in [0, 1 << 20] {
         let mut rig = Rig::with(
             Config {
-                cache_bytes,
-                segment_bytes: Some(2 << 20),
+                log: LogConfig {
+                    cache_bytes,
+                    segment_bytes: Some(2 << 20),
+                    ..LogConfig::new(NODE)
+                },
                 ..Config::new(NODE)
             },
             1,
@@ -63,9 +68,12 @@ fn fetches_return_only_committed_operations_from_memory_and_disk() {
 #[test]
 fn number_of_reads_from_disk_is_limited() {
     let config = Config {
-        cache_bytes: 0,
+        log: LogConfig {
+            cache_bytes: 0,
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
         fetches_max: 2,
-        segment_bytes: Some(2 << 20),
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
@@ -175,8 +183,11 @@ fn read_index_from_another_stream_is_ignored() {
 #[test]
 fn number_of_waiting_reads_is_limited_and_abandoned_reads_make_room() {
     let config = Config {
+        log: LogConfig {
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
         read_indexes_max: 2,
-        segment_bytes: Some(2 << 20),
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);

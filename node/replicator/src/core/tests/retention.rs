@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::{FetchError, LogConfig, Retention};
+
 use super::rig::{NODE, Rig, follows, log};
 use super::snapshots::{fetch, filled, long_log};
-use crate::core::{Config, Event, FetchError, OperationPosition, Retention, StartAction, ToReplicator};
-use raftlog_raft::ids::OperationIndex;
+use crate::core::{Config, Event, OperationPosition, StartAction, ToReplicator};
 
 /// Number of operations that fit into a segment.
 const PER_SEGMENT: u64 = 34;
@@ -13,9 +15,12 @@ const AGE: Duration = Duration::from_secs(32);
 
 fn config(retention: Retention) -> Config {
     Config {
-        cache_bytes: 64 << 10,
-        retention,
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            cache_bytes: 64 << 10,
+            retention,
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
         ..Config::new(NODE)
     }
 }
@@ -263,7 +268,7 @@ fn new_age_limit_starts_with_the_current_log() {
     };
     let (mut rig, _) = filled(config(limit), &ours);
     tick(&mut rig, 5_000);
-    rig.config.retention = retention;
+    rig.config.log.retention = retention;
     for (clock, is_dropped) in [(100_000, false), (131_999, false), (132_000, true)] {
         if clock == 100_000 {
             rig.restart(true);

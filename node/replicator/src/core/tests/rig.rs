@@ -6,6 +6,8 @@ use bytes::Bytes;
 use raftlog_raft::attributes::{Attributes, Envelope, Submitter};
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
+use raftlog_replicator_executors::{ExecutorEvent, Order};
+use raftlog_replicator_log::LogConfig;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, Op, OpId};
 use raftlog_time::UnixMicros;
@@ -58,7 +60,7 @@ pub(super) fn log(terms: &[u64]) -> Vec<Operation> {
 }
 
 /// The operation that follows `previous`, with attributes.
-pub(in crate::core) fn follows_at(
+pub(super) fn follows_at(
     previous: OperationPosition,
     time: u64,
     continues: bool,
@@ -110,7 +112,10 @@ impl Rig {
     pub(super) fn new() -> Self {
         Self::with(
             Config {
-                segment_bytes: Some(2 << 20),
+                log: LogConfig {
+                    segment_bytes: Some(2 << 20),
+                    ..LogConfig::new(NODE)
+                },
                 ..Config::new(NODE)
             },
             1,
@@ -163,7 +168,7 @@ impl Rig {
         for effect in self.core.effects() {
             match effect {
                 Effect::Disk(id, op) => self.disk_queue.push_back((id, op)),
-                Effect::Execute(run) => {
+                Effect::Executor(Order::Execute(run)) => {
                     assert!(!run.operations.is_empty());
                     assert!(
                         !self.revoked,
@@ -173,11 +178,11 @@ impl Rig {
                     self.given = run.operations.last().unwrap().index.0;
                     self.runs.push_back(run.operations);
                 }
-                Effect::CopyState => {
+                Effect::Executor(Order::CopyState) => {
                     self.given_at_copy = Some(self.given);
                     self.others.push(effect);
                 }
-                Effect::Revoke => {
+                Effect::Executor(Order::Revoke) => {
                     assert!(
                         !self.revoked && !self.runs.is_empty(),
                         "there is something to take back"
@@ -229,7 +234,7 @@ impl Rig {
         };
         self.printed.extend(run.iter().map(|operation| operation.index.0));
         let through = run.last().unwrap().index;
-        self.handle(Event::Executed { through });
+        self.handle(Event::Executor(ExecutorEvent::Executed { through }));
         true
     }
 
@@ -238,7 +243,7 @@ impl Rig {
         let revoked = std::mem::take(&mut self.revoked);
         if revoked {
             self.runs.clear();
-            self.handle(Event::Released);
+            self.handle(Event::Executor(ExecutorEvent::Released));
         }
         revoked
     }

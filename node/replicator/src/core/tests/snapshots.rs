@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicator_executors::SnapshotState;
+use raftlog_replicator_log::{FetchError, LogConfig, LogNotice};
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
-    Config, Effect, Event, FetchError, FetchId, Notice, Operation, OperationPosition, Readiness, Refusal,
-    Snapshot, SnapshotState, StartAction, StateSnapshot, StreamId, ToReplicator,
+    Config, Effect, Event, FetchId, Notice, Operation, OperationPosition, Readiness, Refusal, Snapshot,
+    StartAction, StateSnapshot, StreamId, ToReplicator,
 };
 
 /// The state of the executor `log`.
@@ -74,9 +76,12 @@ pub(super) fn long_log(operations: u64) -> Vec<Operation> {
 
 fn small() -> Config {
     Config {
-        cache_bytes: 64 << 10,
-        trailing_bytes: Some(0),
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            cache_bytes: 64 << 10,
+            trailing_bytes: Some(0),
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
         ..Config::new(NODE)
     }
 }
@@ -173,10 +178,10 @@ fn restored_snapshot_replaces_the_log() {
             rig.settle();
             assert_eq!(indexes(&rig), (8, 8, 8, 8));
             assert_eq!(rig.progress, rig.core.progress(), "and the node was informed");
-            let told = Notice::Restored {
+            let told = Notice::Log(LogNotice::Restored {
                 node: NODE,
                 index: OperationIndex(8),
-            };
+            });
             let restored = |effect: &Effect| matches!(effect, Effect::Notice(notice) if *notice == told);
             assert!(rig.take_others().iter().any(restored));
             let next = follows(PLACE_8, 4, "operation-9");
@@ -406,7 +411,10 @@ fn compaction_drops_only_whole_unneeded_segments() {
         (None, u64::MAX, 0, 0),
     ] {
         let config = Config {
-            trailing_bytes,
+            log: LogConfig {
+                trailing_bytes,
+                ..small().log
+            },
             ..small()
         };
         let (mut rig, stream) = filled(config, &ours);
@@ -486,7 +494,10 @@ fn disk_usage_is_limited_under_constant_load() {
 #[test]
 fn full_disk_drops_the_log_that_is_kept_for_clients() {
     let config = Config {
-        trailing_bytes: Some(1 << 30),
+        log: LogConfig {
+            trailing_bytes: Some(1 << 30),
+            ..small().log
+        },
         ..small()
     };
     let ours = long_log(300);
@@ -517,7 +528,7 @@ fn full_disk_drops_the_log_that_is_kept_for_clients() {
         .take_others()
         .into_iter()
         .filter_map(|effect| match effect {
-            Effect::Notice(Notice::DiskFull { full, .. }) => Some(full),
+            Effect::Notice(Notice::Log(LogNotice::DiskFull { full, .. })) => Some(full),
             _ => None,
         })
         .collect();

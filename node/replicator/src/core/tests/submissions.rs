@@ -1,11 +1,12 @@
 //! Snapshots end where submissions end.
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind};
+use raftlog_replicator_log::LogConfig;
 
 use super::rig::{NODE, Rig, cluster, follows_at};
 use crate::core::{
-    Config, Effect, Event, ExecuteOn, ExecutorKind, Leading, Operation, OperationPosition, StartAction,
-    StreamId, ToReplicator,
+    Config, Effect, Event, Leading, Operation, OperationPosition, StartAction, StreamId, ToReplicator,
 };
 
 /// Submissions with these numbers of operations.
@@ -20,10 +21,16 @@ fn submissions(counts: &[usize], bytes: usize) -> Vec<Operation> {
 
 fn config(executor: ExecutorKind, cache_bytes: usize) -> Config {
     Config {
-        executor,
-        cache_bytes,
-        trailing_bytes: Some(0),
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            cache_bytes,
+            trailing_bytes: Some(0),
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
+        execution: ExecutionConfig {
+            executor,
+            ..ExecutionConfig::new(NODE)
+        },
         ..Config::new(NODE)
     }
 }
@@ -52,9 +59,9 @@ fn fed(config: Config, log: &[Operation]) -> (Rig, StreamId) {
 
 fn execute_through(rig: &mut Rig, through: u64) {
     while rig.core.status().executed.index.0 < through {
-        rig.handle(Event::Executed {
+        rig.handle(Event::Executor(ExecutorEvent::Executed {
             through: OperationIndex(through),
-        });
+        }));
         write(rig);
     }
 }
@@ -91,7 +98,10 @@ fn an_executor_without_state_rounds_down_from_memory_and_from_disk() {
 fn a_mark_inside_a_submission_is_rounded_down() {
     let ours = submissions(&[2, 50], 10);
     let config = Config {
-        execute_on: ExecuteOn::Leader,
+        execution: ExecutionConfig {
+            execute_on: ExecuteOn::Leader,
+            ..config(ExecutorKind::Http, 0).execution
+        },
         ..config(ExecutorKind::Http, 0)
     };
     let (mut rig, stream) = fed(config, &ours);
@@ -126,14 +136,17 @@ fn a_base_inside_a_submission_is_no_place_for_a_snapshot() {
 #[test]
 fn a_state_machine_gets_a_whole_submission_without_acknowledging_a_part() {
     let config = Config {
-        executing_operations_max: 4,
+        execution: ExecutionConfig {
+            executing_operations_max: 4,
+            ..config(ExecutorKind::StateMachine, 0).execution
+        },
         ..config(ExecutorKind::StateMachine, 0)
     };
     let (mut rig, _) = fed(config, &submissions(&[10, 10], 10));
-    rig.handle(Event::ExecutorAttached {
+    rig.handle(Event::Executor(ExecutorEvent::ExecutorAttached {
         applied: OperationIndex(0),
         cluster: None,
-    });
+    }));
     write(&mut rig);
     assert_eq!(rig.core.status().executing_operations, 10);
 }
@@ -145,15 +158,18 @@ fn a_state_machine_is_copied_at_the_end_of_a_submission() {
     for (applied, end) in [(0, 10), (13, 20), (29, 30), (30, 30)] {
         for cache_bytes in [0, 1 << 20] {
             let config = Config {
-                executing_operations_max: 4,
+                execution: ExecutionConfig {
+                    executing_operations_max: 4,
+                    ..config(ExecutorKind::StateMachine, cache_bytes).execution
+                },
                 ..config(ExecutorKind::StateMachine, cache_bytes)
             };
             let (mut rig, stream) = fed(config, &ours);
             tell(&mut rig, stream, ToReplicator::TakeSnapshot { id: 1 });
-            rig.handle(Event::ExecutorAttached {
+            rig.handle(Event::Executor(ExecutorEvent::ExecutorAttached {
                 applied: OperationIndex(applied),
                 cluster: Some(cluster(1)),
-            });
+            }));
             write(&mut rig);
             while rig.given_at_copy.is_none() {
                 assert!(rig.execute_step(), "it waits for nothing after {applied}");
@@ -165,8 +181,8 @@ fn a_state_machine_is_copied_at_the_end_of_a_submission() {
                 "after {applied}"
             );
             execute_through(&mut rig, end);
-            rig.handle(Event::CopyBegun);
-            rig.handle(Event::Copied { bytes: Some(1) });
+            rig.handle(Event::Executor(ExecutorEvent::CopyBegun));
+            rig.handle(Event::Executor(ExecutorEvent::Copied { bytes: Some(1) }));
             rig.settle();
             assert_eq!(snapshot(&mut rig).map(|place| place.index.0), Some(end));
             assert_eq!(rig.core.status().executed, ours[29].place());

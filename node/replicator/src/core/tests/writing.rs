@@ -1,6 +1,7 @@
 //! Delayed writing, full and failing disks, and shutdown.
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::{LogConfig, LogNotice};
 use raftlog_storage::DiskErrorKind;
 
 use super::rig::{NODE, Rig, fatal, follows, log};
@@ -38,8 +39,11 @@ fn execution_and_progress_do_not_wait_for_the_disk() {
 #[test]
 fn large_amounts_are_written_without_delay() {
     let config = Config {
-        write_bytes: 10_000,
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            write_bytes: 10_000,
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
@@ -70,8 +74,11 @@ fn executed_index_on_disk_is_never_ahead_of_the_executor() {
 #[test]
 fn full_disk_stops_the_feed_until_there_is_room() {
     let config = Config {
-        unpersisted_bytes_max: 4 << 20,
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            unpersisted_bytes_max: 4 << 20,
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
@@ -89,11 +96,10 @@ fn full_disk_stops_the_feed_until_there_is_room() {
         assert!(fed.len() < 1_000, "the feed is held up");
     }
     assert!(rig.core.status().disk_full);
-    assert!(
-        rig.others
-            .iter()
-            .any(|e| matches!(e, Effect::Notice(Notice::DiskFull { full: true, .. })))
-    );
+    assert!(rig.others.iter().any(|e| matches!(
+        e,
+        Effect::Notice(Notice::Log(LogNotice::DiskFull { full: true, .. }))
+    )));
     assert_eq!(rig.progress.executed_index, previous.index, "execution goes on");
     // While the disk is full, the replicator retries from time to time.
     for _ in 0..3 {
@@ -201,8 +207,11 @@ fn log_without_an_identity_is_refused() {
 #[test]
 fn operations_stay_in_memory_until_they_are_on_disk() {
     let config = Config {
-        cache_bytes: 0,
-        segment_bytes: Some(2 << 20),
+        log: LogConfig {
+            cache_bytes: 0,
+            segment_bytes: Some(2 << 20),
+            ..LogConfig::new(NODE)
+        },
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);

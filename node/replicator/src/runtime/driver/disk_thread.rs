@@ -1,12 +1,12 @@
 //! The thread that does all disk operations after the data directory is open.
 
-use std::io;
 use std::sync::mpsc;
-use std::thread;
+use std::{io, thread};
 
-use raftlog_process::volume::Volume;
+use anyhow::anyhow;
+use raftlog_process::volume::{Volume, VolumeSpace};
 use raftlog_storage::{Disk, DiskError, FileDisk, FilesLost, Op, OpId, Outcome};
-use tokio::sync::{mpsc as tokio_mpsc, oneshot};
+use tokio::sync::{mpsc as tokio_mpsc, oneshot, watch};
 
 /// Maximum number of pending operations: the core allows one write, one preparation of a segment, one repair
 /// and a limited number of reads.
@@ -19,21 +19,20 @@ pub(in crate::runtime) type Completion = (OpId, Result<Outcome, DiskError>);
 #[derive(Debug)]
 pub(in crate::runtime) struct DiskThread {
     operations: mpsc::SyncSender<(OpId, Op)>,
+    pub(super) completions: tokio_mpsc::Receiver<Completion>,
+    pub(super) space: watch::Receiver<VolumeSpace>,
 }
 
 impl DiskThread {
     /// Starts the thread; it ends when this is dropped. It measures the volume when the log takes more space.
-    /// Returns the completions, and a receiver that is told if files vanish from the data directory.
+    /// Also returns a receiver that is told if files vanish from the data directory.
     pub(in crate::runtime) fn start(
         mut disk: FileDisk,
         volume: Volume,
-    ) -> io::Result<(
-        Self,
-        tokio_mpsc::Receiver<Completion>,
-        oneshot::Receiver<FilesLost>,
-    )> {
+    ) -> io::Result<(Self, oneshot::Receiver<FilesLost>)> {
         let (operations, queue) = mpsc::sync_channel::<(OpId, Op)>(OPERATIONS_MAX);
         let (completed, completions) = tokio_mpsc::channel(OPERATIONS_MAX);
+        let space = volume.changes();
         let (report, lost) = oneshot::channel();
         thread::Builder::new().name("disk".into()).spawn(move || {
             let mut report = Some(report);
@@ -48,13 +47,20 @@ impl DiskThread {
                 }
             }
         })?;
-        Ok((Self { operations }, completions, lost))
+        Ok((
+            Self {
+                operations,
+                completions,
+                space,
+            },
+            lost,
+        ))
     }
 
     /// Queues an operation without waiting: the queue holds as many operations as the core allows.
-    pub(in crate::runtime) fn submit(&self, id: OpId, op: Op) -> Result<(), String> {
+    pub(in crate::runtime) fn submit(&self, id: OpId, op: Op) -> anyhow::Result<()> {
         self.operations
             .try_send((id, op))
-            .map_err(|error| format!("the disk's thread takes no operations: {error}"))
+            .map_err(|error| anyhow!("the disk's thread takes no operations: {error}"))
     }
 }

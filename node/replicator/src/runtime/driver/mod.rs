@@ -1,10 +1,10 @@
 //! The core's task: it passes events to the core and carries out its effects.
 
 mod age_clock;
-mod calling;
+
 pub(super) mod disk_thread;
 mod notices;
-mod parking;
+
 mod snapshot_chunks;
 
 use std::collections::BTreeMap;
@@ -13,32 +13,28 @@ use std::pin::Pin;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use bytes::Bytes;
-use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicator_executors::{Core as _, Executor, Query};
+use raftlog_replicator_log::LogNotice;
 use raftlog_storage::quarantine;
 use raftlog_telemetry::story::Story;
 use replicate_log::{FromReplicator, OperationPosition, ToReplicator};
-use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::executor::{Executor, FromMachine, Machine, Order, Restore, Spool, ToMachine, Work};
+use super::config::Config;
 use super::grpc::wire;
 use super::handle::{Fetched, FromNode, Inbox, Request, ToNode};
-use super::query::{Answer, Asker, Query, Refused};
 use super::telemetry::metrics::Metrics;
 use super::telemetry::story::{CommitLine, ReplicateLogLine};
-use crate::core::{
-    self, CommandError, Effect, Event, FetchId, Notice, Obstacle, ParkedCounts, ReadIndexError, ReadIndexId,
-    Replicator, StreamId,
-};
-use crate::scheduler::CommandId;
+use crate::core::{self, Effect, Event, FetchId, Notice, ReadIndexError, ReadIndexId, Replicator, StreamId};
 use age_clock::{AgeClock, next_tick};
-use disk_thread::{Completion, DiskThread};
+use disk_thread::DiskThread;
 
 /// Maximum number of rounds that take further events before effects are carried out.
 const BATCH_EVENTS: usize = 64;
@@ -56,11 +52,8 @@ pub(super) struct Driver {
     core: Replicator,
     inbox: Inbox,
     disk: DiskThread,
-    completions: mpsc::Receiver<Completion>,
-    space: watch::Receiver<VolumeSpace>,
+
     executor: Executor,
-    /// The last copy of the state machine's state.
-    spool: Option<Spool>,
     /// The task that sends a snapshot to the node.
     sending: Option<AbortHandle>,
     stories: Stories,
@@ -70,29 +63,20 @@ pub(super) struct Driver {
     streams: BTreeMap<StreamId, ToNode>,
     fetches: BTreeMap<FetchId, oneshot::Sender<Fetched>>,
     read_indexes: BTreeMap<ReadIndexId, oneshot::Sender<Result<OperationIndex, ReadIndexError>>>,
-    commands: BTreeMap<CommandId, oneshot::Sender<Result<u64, CommandError>>>,
-    /// What the status has said of parked operations.
-    parking: (ParkedCounts, Option<Obstacle>),
-    /// The revision of the parked set that the outcomes agree with.
-    parking_revision: u64,
     last_id: u64,
     wake: Pin<Box<Sleep>>,
     wake_set: bool,
     /// Ticks for the age of operations, if there is a limit for it.
     ticks: Option<AgeClock>,
-    end: Option<Result<(), String>>,
+    end: Option<anyhow::Result<()>>,
 }
 
 impl Driver {
     pub(super) fn new(
-        (node, data_dir): (u32, PathBuf),
+        config: &Config,
         core: Replicator,
         inbox: Inbox,
-        (disk, completions, space): (
-            DiskThread,
-            mpsc::Receiver<Completion>,
-            watch::Receiver<VolumeSpace>,
-        ),
+        disk: DiskThread,
         executor: Executor,
         stories: Stories,
         metrics: Metrics,
@@ -101,41 +85,28 @@ impl Driver {
             core,
             inbox,
             disk,
-            completions,
-            space,
             executor,
-            spool: None,
             sending: None,
             stories,
             metrics,
-            node,
-            data_dir,
+            node: config.node,
+            data_dir: config.data_dir.clone(),
             streams: BTreeMap::new(),
             fetches: BTreeMap::new(),
             read_indexes: BTreeMap::new(),
-            commands: BTreeMap::new(),
-            parking: Default::default(),
-            parking_revision: 0,
             last_id: 0,
             wake: Box::pin(sleep_until(Instant::now())),
             wake_set: false,
-            ticks: None,
+            ticks: config.retention.tick_interval().map(AgeClock::ticking),
             end: None,
         }
     }
 
-    /// Sends the core the time at this interval, if any.
-    pub(super) fn ticking(self, every: Option<Duration>) -> Self {
-        let ticks = every.map(AgeClock::ticking);
-        Self { ticks, ..self }
-    }
-
     /// Runs until `stop` is cancelled and everything is written, or until a fatal error.
-    pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), String> {
+    pub(super) async fn run(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         let stop_deadline = sleep_until(Instant::now());
         tokio::pin!(stop_deadline);
-        let (mut stopping, mut executor_ended) = (false, false);
-        let ended = self.executor.ended.clone();
+        let mut stopping = false;
         loop {
             self.carry_out();
             if let Some(end) = self.end.take() {
@@ -144,19 +115,15 @@ impl Driver {
                 return end;
             }
             tokio::select! {
-                completion = self.completions.recv() => match completion {
+                completion = self.disk.completions.recv() => match completion {
                     Some((id, outcome)) => self.core.handle(Event::Disk(id, outcome)),
-                    None => return Err("the disk thread ended".to_owned()),
+                    None => return Err(anyhow!("the disk thread ended")),
                 },
-                Ok(()) = self.space.changed() => {
-                    let bytes = self.space.borrow_and_update().free_bytes;
+                Ok(()) = self.disk.space.changed() => {
+                    let bytes = self.disk.space.borrow_and_update().free_bytes;
                     self.core.handle(Event::FreeSpace { bytes });
                 }
-                Ok(()) = self.executor.executed.changed() => self.take_executed(),
-                () = self.executor.held_runs.released(), if self.executor.held_runs.is_revoked() => self.operations_released(),
-                Ok(()) = self.executor.status.changed() => self.send_executor_status(),
-                Some(message) = next_message(&mut self.executor.machine) => self.take_from_machine(message),
-                Some(message) = calling::next_message(&mut self.executor.calling) => self.take_from_calling(message),
+                () = self.executor.follow(&mut self.core, stopping) => {}
                 Some(request) = self.inbox.requests.recv() => self.take_request(request),
                 Some(message) = self.inbox.feed.recv(), if self.core.takes_feed() => self.take_from_node(message),
                 () = &mut self.wake, if self.wake_set => {
@@ -169,11 +136,6 @@ impl Driver {
                     stop_deadline.as_mut().reset(Instant::now() + STOP_MAX);
                     self.core.handle(Event::Stop);
                 }
-                () = ended.cancelled(), if stopping && !executor_ended => {
-                    executor_ended = true;
-                    self.take_executed();
-                    self.core.handle(Event::ExecutorDetached);
-                }
                 () = &mut stop_deadline, if stopping => {
                     warn!("Node {}: stopping without waiting any longer for the executor or the disk", self.node);
                     self.end = Some(Ok(()));
@@ -185,10 +147,10 @@ impl Driver {
 
     /// Takes further events that are already queued, so that the core handles many at a time.
     fn take_more(&mut self) {
-        self.take_all_from_calling();
+        self.executor.take_queued(&mut self.core);
         for _ in 0..BATCH_EVENTS {
             let mut some = false;
-            if let Ok((id, outcome)) = self.completions.try_recv() {
+            if let Ok((id, outcome)) = self.disk.completions.try_recv() {
                 self.core.handle(Event::Disk(id, outcome));
                 some = true;
             }
@@ -208,142 +170,26 @@ impl Driver {
         }
     }
 
-    fn take_executed(&mut self) {
-        if self.executor.calling.is_some() {
-            return self.take_all_from_calling();
-        }
-        let through = *self.executor.executed.borrow_and_update();
-        self.advance_executed(through);
-    }
-
-    /// The executor has released the revoked operations. It has reported before which of them it executed.
-    fn operations_released(&mut self) {
-        self.take_executed();
-        self.executor.outcomes.released();
-        self.executor.results.released();
-        self.core.handle(Event::Released);
-        self.executor
-            .spans
-            .abandon("the operation was taken back from the executor");
-    }
-
-    fn advance_executed(&mut self, through: OperationIndex) {
-        self.executor.spans.executed(through);
-        let before = self.core.progress().executed_index;
-        self.core.handle(Event::Executed { through });
-        let executed = self.core.progress().executed_index;
-        self.executor.outcomes.completed(before, executed);
-        self.metrics.executed(executed - before);
-    }
-
-    fn take_from_machine(&mut self, message: FromMachine) {
-        let event = match message {
-            FromMachine::Executed { through, wake_at } => {
-                self.core.handle(Event::Deadline {
-                    after: through,
-                    wake_at,
-                });
-                return self.advance_executed(through);
-            }
-            // The state machine is about to reconnect, and counts as disconnected until then.
-            FromMachine::Attached { serves, .. } if self.core.cluster() != Some(serves) => return,
-            FromMachine::Attached {
-                applied,
-                cluster,
-                wake_at,
-                work,
-                ..
-            } => {
-                self.core.handle(Event::Deadline {
-                    after: applied,
-                    wake_at,
-                });
-                if let Some(machine) = &mut self.executor.machine {
-                    machine.work = Some(work);
-                }
-                Event::ExecutorAttached { applied, cluster }
-            }
-            FromMachine::Detached => {
-                self.executor
-                    .spans
-                    .abandon("the state machine failed or disconnected");
-                Event::ExecutorDetached
-            }
-            FromMachine::CopyBegun => Event::CopyBegun,
-            FromMachine::Copied(spool) => {
-                self.spool = spool;
-                let bytes = self.spool.as_ref().map(|spool| spool.bytes);
-                Event::Copied { bytes }
-            }
-            FromMachine::RestoreTaken { restore, bytes } => Event::RestoreTaken { restore, bytes },
-            FromMachine::Restored { restore, result } => Event::Restored { restore, result },
-        };
-        self.core.handle(event);
-    }
-
-    fn send_to_machine(&mut self, message: ToMachine) {
-        let machine = self
-            .executor
-            .machine
-            .as_ref()
-            .expect("the core knows its executor");
-        if let Err(error) = machine.to.try_send(message) {
-            self.end = Some(Err(format!(
-                "the state machine's task takes no messages: {error}"
-            )));
-        }
-    }
-
     fn send_executor_status(&mut self) {
-        let mut status = self.executor.status.borrow_and_update().clone();
-        status.outcomes = Some(self.executor.outcomes.known().clone());
-        self.add_parking(&mut status);
+        let status = self.executor.status(&self.core);
         for to_node in self.streams.values().filter(|stream| stream.knows_executors) {
             to_node.executor.send_replace(Some(status.clone()));
         }
     }
 
-    /// Brings the outcomes up to the executed index, and sends them if they have changed. A node must have them before that index.
-    fn send_outcomes(&mut self) {
-        self.executor.outcomes.passed(self.core.progress().executed_index);
-        self.revise_parked_outcomes();
-        let has_parking_changed = self.take_parking_change();
-        if self.executor.outcomes.take_change() || has_parking_changed {
-            self.send_executor_status();
-        }
-    }
-
     /// Sends nodes the results that they wait for, as far as the operations are executed.
     fn answer_results(&mut self) {
-        let executed = self.core.progress().executed_index;
-        let mut failed = Vec::new();
-        let mut waiting = 0;
-        for (&stream, to_node) in &mut self.streams {
-            let outcomes = self.executor.outcomes.known();
-            for mut results in self
-                .executor
-                .results
-                .answers(&mut to_node.wanted, executed, outcomes)
+        let wanted = self
+            .streams
+            .iter_mut()
+            .map(|(stream, to_node)| (*stream, &mut to_node.wanted));
+        for (stream, results) in self.executor.answers(wanted, &self.core) {
+            let message = FromReplicator::Results(results).encode();
+            if let Some(to_node) = self.streams.get(&stream)
+                && to_node.results.try_send(Ok(message)).is_err()
             {
-                let undecided = results.extract_if(.., |result| self.core.is_undecided(result.index));
-                to_node.wanted.put_back(undecided.map(|result| result.index));
-                if results.is_empty() {
-                    continue;
-                }
-                for result in &mut results {
-                    parking::add_cause(result, &self.core, &self.executor.outcomes);
-                }
-                let message = FromReplicator::Results(results).encode();
-                if to_node.results.try_send(Ok(message)).is_err() {
-                    failed.push(stream);
-                    break;
-                }
+                self.refuse(stream, "the node does not read its results");
             }
-            waiting += to_node.wanted.len();
-        }
-        self.metrics.results_waiting(waiting);
-        for stream in failed {
-            self.refuse(stream, "the node does not read its results");
         }
     }
 
@@ -403,13 +249,13 @@ impl Driver {
                 answer,
             } => {
                 // The caller may have disconnected.
-                let _ = answer.send(self.list_parked(&selection, after, limit));
+                let _ = answer.send(
+                    self.core
+                        .parking()
+                        .page(&selection, after, limit, self.core.executed()),
+                );
             }
-            Request::Command { command, answer } => {
-                let id = CommandId(self.last_id);
-                self.commands.insert(id, answer);
-                self.core.handle(Event::Command(id, command));
-            }
+            Request::Command { command, answer } => self.executor.command(command, answer, &mut self.core),
         }
     }
 
@@ -430,7 +276,7 @@ impl Driver {
         }
         match (message, self.streams.get_mut(&stream)) {
             (ToReplicator::ResultsWanted { mut indexes }, Some(to_node)) => {
-                let outdated = indexes.extract_if(.., |index| self.core.may_be_outdated(*index));
+                let outdated = indexes.extract_if(.., |index| self.core.parking().may_be_outdated(*index));
                 to_node.wanted.postpone(outdated);
                 if !to_node.wanted.add(indexes) {
                     self.refuse(stream, "the node waits for too many results");
@@ -448,7 +294,9 @@ impl Driver {
     fn carry_out(&mut self) {
         loop {
             let effects = self.core.effects();
-            self.send_outcomes();
+            if self.executor.has_new_status(&self.core) {
+                self.send_executor_status();
+            }
             if effects.is_empty() {
                 break;
             }
@@ -484,10 +332,11 @@ impl Driver {
                     self.sending.take().inspect(AbortHandle::abort);
                     self.sending = snapshot_chunks::send(
                         snapshot,
-                        (self.spool.take(), &self.data_dir),
+                        self.executor.take_spool(),
+                        &self.data_dir,
                         to_node.chunks.clone(),
                     );
-                    self.metrics.snapshot_taken();
+                    self.metrics.snapshots_taken.inc();
                 }
             }
             Effect::Parking(stream, report) => {
@@ -495,43 +344,11 @@ impl Driver {
                     to_node.parking.send_replace(Some(report));
                 }
             }
-            Effect::TakeOver {
-                takeover,
-                leader_term,
-            } => self.take_over(takeover, leader_term),
-            Effect::MayPark(may_park) => self.order(Order::MayPark(may_park)),
-            Effect::Loaded(operations) => self.order(Order::Loaded(operations)),
-            Effect::Command { id, command } => self.order(Order::Command { id, command }),
-            Effect::Decided(decided) => {
-                for (index, cause) in decided {
-                    self.note_cause(index, cause);
+            Effect::Executor(order) => {
+                if let Err(error) = self.executor.carry_out(order, &self.core) {
+                    self.end = Some(Err(error));
                 }
             }
-            Effect::Answer(id, result) => {
-                if result.is_ok() {
-                    self.order(Order::Confirmed(id));
-                }
-                if let Some(answer) = self.commands.remove(&id) {
-                    // The caller may have disconnected.
-                    let _ = answer.send(result);
-                }
-            }
-            Effect::Reattach => self.send_to_machine(ToMachine::Reattach),
-            Effect::RefuseExecutor(why) => self.send_to_machine(ToMachine::Refuse(why)),
-            Effect::CopyState => self.give_to_machine(Work::Copy),
-            Effect::RestoreBegin {
-                restore,
-                place,
-                cluster,
-                bytes,
-            } => self.send_to_machine(ToMachine::RestoreBegin(Restore {
-                id: restore,
-                place,
-                cluster,
-                bytes,
-            })),
-            Effect::RestoreChunk(data) => self.send_to_machine(ToMachine::RestorePiece(data)),
-            Effect::RestoreAbort(restore) => self.send_to_machine(ToMachine::RestoreAbort(restore)),
             Effect::AskReadIndex(stream, id) => {
                 if !self.send_to_node(stream, FromReplicator::ReadIndex { id: id.0 }) {
                     let message = ToReplicator::ReadAnswer {
@@ -548,8 +365,7 @@ impl Driver {
                 query,
             } => self.ask_executor(stream, id, executed, query),
             Effect::Close(stream, refusal) => self.end_stream(stream, wire::refused(&refusal)),
-            Effect::Execute(run) => self.execute(run),
-            Effect::Revoke => self.executor.held_runs.revoke(),
+
             Effect::Story(core::Story::Replicated { from }) => {
                 self.stories.replicate_log.say(ReplicateLogLine {
                     node: self.node,
@@ -579,45 +395,18 @@ impl Driver {
                 self.wake_set = true;
             }
             Effect::Notice(notice) => self.note(&notice),
-            Effect::Fatal(why) => self.end = Some(Err(why)),
+            Effect::Fatal(why) => self.end = Some(Err(anyhow!(why))),
             Effect::Quarantine { cluster, why } => self.end = Some(Err(self.begin_quarantine(cluster, why))),
             Effect::Stopped => self.end = Some(Ok(())),
         }
     }
 
-    fn execute(&mut self, run: core::Run) {
-        self.executor.spans.begin(&run.operations);
-        let Some(run) = self.executor.held_runs.hand_over(run) else {
-            self.end = Some(Err(
-                "the executor got operations before it had released the revoked operations".to_owned(),
-            ));
-            return;
-        };
-        if self.executor.machine.is_some() {
-            self.give_to_machine(Work::Apply(run));
-        } else if let Err(error) = self.executor.runs.try_send(run) {
-            self.end = Some(Err(format!("the executor takes no operations: {error}")));
-        }
-    }
-
-    fn give_to_machine(&mut self, work: Work) {
-        let queue = self
-            .executor
-            .machine
-            .as_ref()
-            .and_then(|machine| machine.work.as_ref());
-        // A state machine that has disconnected reports that next.
-        if let Some(Err(error @ TrySendError::Full(_))) = queue.map(|queue| queue.try_send(work)) {
-            self.end = Some(Err(format!("the executor takes no operations: {error}")));
-        }
-    }
-
     /// Marks the data directory for quarantine at the next start, since its files are still open. Returns the
-    /// text of the error.
-    fn begin_quarantine(&self, cluster: ClusterId, why: String) -> String {
+    /// error.
+    fn begin_quarantine(&self, cluster: ClusterId, why: String) -> anyhow::Error {
         match quarantine::begin(&self.data_dir, &cluster) {
-            Ok(_) => why,
-            Err(error) => format!(
+            Ok(_) => anyhow!(why),
+            Err(error) => anyhow!(
                 "{why}; its data in {} could not be marked for that: {error}; move the data away by hand",
                 self.data_dir.display()
             ),
@@ -629,23 +418,15 @@ impl Driver {
         let Some(to_node) = self.streams.get(&stream) else {
             return;
         };
-        let Ok(place) = to_node.answers.clone().try_reserve_owned() else {
+        let Ok(slot) = to_node.answers.clone().try_reserve_owned() else {
             return self.refuse(stream, "too many queries are pending");
         };
-        let asker = Asker { id, place };
-        let query = Query {
+        self.executor.ask(Query {
+            id,
             executed,
             text,
-            asker,
-        };
-        self.metrics.queried();
-        if let Err(TrySendError::Full(query) | TrySendError::Closed(query)) =
-            self.executor.queries.try_send(query)
-        {
-            let busy = "the executor has too many queries: ask again later".to_owned();
-            let result = Err(Refused::Busy(busy));
-            query.asker.answer(Answer { executed, result });
-        }
+            slot,
+        });
     }
 
     fn end_stream(&mut self, stream: StreamId, why: tonic::Status) {
@@ -657,8 +438,8 @@ impl Driver {
     }
 
     fn note(&self, notice: &Notice) {
-        if let Notice::Restored { .. } = notice {
-            self.metrics.snapshot_restored();
+        if let Notice::Log(LogNotice::Restored { .. }) = notice {
+            self.metrics.snapshots_restored.inc();
         }
         notices::log(notice);
     }
@@ -699,13 +480,5 @@ impl Driver {
         self.inbox
             .cluster
             .send_if_modified(|published| std::mem::replace(published, cluster) != cluster);
-    }
-}
-
-/// The next message of the state machine; never returns without a message.
-async fn next_message(machine: &mut Option<Machine>) -> Option<FromMachine> {
-    match machine {
-        Some(machine) => machine.from.recv().await,
-        None => std::future::pending().await,
     }
 }

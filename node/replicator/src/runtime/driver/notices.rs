@@ -1,5 +1,7 @@
 //! Logs the core's notices, with their values as fields for the JSON format.
 
+use raftlog_replicator_executors::ExecutionNotice;
+use raftlog_replicator_log::LogNotice;
 use tracing::{info, warn};
 
 use crate::core::Notice;
@@ -8,15 +10,21 @@ pub(super) fn log(notice: &Notice) {
     match *notice {
         Notice::Paired { member, cluster, .. } => info!(%member, %cluster, "{notice}"),
         Notice::Adopted { cluster, index, .. } => info!(%cluster, index = index.0, "{notice}"),
-        Notice::Cut { from: index, .. }
-        | Notice::Waiting { until: index, .. }
-        | Notice::Restored { index, .. }
-        | Notice::Compacted { first: index, .. }
-        | Notice::ExecutorGoesOn { after: index, .. } => info!(index = index.0, "{notice}"),
-        Notice::ExecutesForAll { term, after, .. } => info!(term = term.0, index = after.0, "{notice}"),
-        Notice::ParkedMissing { last, .. } => warn!(index = last.0, "{notice}"),
+        Notice::Waiting { until: index, .. }
+        | Notice::Log(
+            LogNotice::Cut { from: index, .. }
+            | LogNotice::Restored { index, .. }
+            | LogNotice::Compacted { first: index, .. },
+        )
+        | Notice::Execution(ExecutionNotice::ExecutorGoesOn { after: index, .. }) => {
+            info!(index = index.0, "{notice}")
+        }
+        Notice::Execution(ExecutionNotice::ExecutesForAll { term, after, .. }) => {
+            info!(term = term.0, index = after.0, "{notice}")
+        }
+        Notice::Execution(ExecutionNotice::ParkedMissing { last, .. }) => warn!(index = last.0, "{notice}"),
         Notice::Refused(ref error) => warn!(%error, "{notice}"),
-        Notice::DiskFull { full: true, .. } => warn!("{notice}"),
-        Notice::DiskFull { full: false, .. } => info!("{notice}"),
+        Notice::Log(LogNotice::DiskFull { full: true, .. }) => warn!("{notice}"),
+        Notice::Log(LogNotice::DiskFull { full: false, .. }) => info!("{notice}"),
     }
 }

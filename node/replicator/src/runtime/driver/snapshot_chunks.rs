@@ -6,13 +6,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 use raftlog_proto::v1::ReplicateLogResponse;
+use raftlog_replicator_executors::{SnapshotState, Spool};
 use replicate_log::{FromReplicator, OperationPosition, SnapshotChunk, StateSnapshot};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tracing::warn;
 
-use crate::core::{Snapshot, SnapshotState};
-use crate::runtime::executor::Spool;
+use crate::core::Snapshot;
 
 const CHUNK_BYTES: u64 = 512 << 10;
 
@@ -29,7 +29,8 @@ type Chunks = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
 /// longer exists.
 pub(in crate::runtime) fn send(
     snapshot: Snapshot,
-    (spool, directory): (Option<Spool>, &Path),
+    spool: Option<Spool>,
+    directory: &Path,
     chunks: Chunks,
 ) -> Option<AbortHandle> {
     let Snapshot { id, place, state } = snapshot;

@@ -4,13 +4,13 @@ use raftlog_proto::error::{reason_of, status};
 use raftlog_proto::v1::control_execution_request::Command as Requested;
 use raftlog_proto::{reason, v1};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_executors::scheduler::{Command, ParkedState, Refused, Selection};
+use raftlog_replicator_executors::{CommandError, Listed};
 use tokio::sync::oneshot;
 use tonic::{Code, Status};
 
-use crate::core::{CommandError, Listed};
 use crate::runtime::grpc::{operation_log, wire};
 use crate::runtime::handle::{Handle, Request};
-use crate::scheduler::{Command, ParkedState, Refused, Selection};
 
 /// Maximum number of operations in a page.
 const PAGE_MAX: usize = 1_000;

@@ -16,6 +16,7 @@ use raftlog_proto::v1::{
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicator_executors::Wanted;
 use replicate_log::{FromReplicator, Hello, Progress, ToReplicator};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
@@ -24,7 +25,6 @@ use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::runtime::executor::Wanted;
 use crate::runtime::grpc::reports::Reports;
 use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::grpc::{lookups, parked, wire};

@@ -3,10 +3,10 @@
 use raftlog_proto::v1::result_log_server::ResultLog;
 use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicator_executors::ResultHashes;
 use tonic::{Request, Response, Status};
 
 use crate::runtime::handle::Handle;
-use crate::runtime::result_hashes::ResultHashes;
 
 /// See [`ResultLog`].
 pub(in crate::runtime) struct ResultLogService {

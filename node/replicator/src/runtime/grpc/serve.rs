@@ -10,6 +10,7 @@ use raftlog_proto::v1::operation_log_server::{OperationLogServer, SERVICE_NAME a
 use raftlog_proto::v1::replicator_server::{ReplicatorServer, SERVICE_NAME as REPLICATOR};
 use raftlog_proto::v1::result_log_server::{ResultLogServer, SERVICE_NAME as RESULT_LOG};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, http2, reason};
+use raftlog_replicator_executors::ResultHashes;
 use raftlog_tls::Audience;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +33,6 @@ use crate::runtime::grpc::unread::LargeResponses;
 use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::handle::Handle;
 use crate::runtime::listen::Listener;
-use crate::runtime::result_hashes::ResultHashes;
 use crate::runtime::subjects::SubjectIndex;
 
 /// A silent connection is pinged at this interval, so that dead clients do not keep their slots.

@@ -9,8 +9,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_executors::{ExecuteOn, ExecutorKind};
 
-use crate::core::{ExecuteOn, ExecutorKind, Status};
+use crate::core::Status;
 
 /// The settings that all replicators of a cluster should share.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -80,16 +81,10 @@ raftlog_metrics::declare! {
         node_disconnected: Gauge<f64, AtomicU64> = "raftlog_replicator_node_disconnected_seconds",
         /// 1 while the replicator is ready
         ready: Gauge = "raft_replicator_ready",
-        /// Operations executed by this process
-        operations_executed: Counter = "raft_replicator_operations_executed",
-        /// Queries of the node to the executor
-        queries: Counter = "raft_replicator_queries",
         /// Snapshots that this process sent to the node
-        snapshots_taken: Counter = "raft_replicator_snapshots_taken",
+        pub(in crate::runtime) snapshots_taken: Counter = "raft_replicator_snapshots_taken",
         /// Snapshots of the node that replaced this replicator's log
-        snapshots_restored: Counter = "raft_replicator_snapshots_restored",
-        /// Results that the node waits for, of operations that are not executed yet
-        results_waiting: Gauge = "raft_replicator_results_waiting",
+        pub(in crate::runtime) snapshots_restored: Counter = "raft_replicator_snapshots_restored",
     }
 }
 
@@ -104,32 +99,6 @@ impl Metrics {
             },
         };
         self.settings.get_or_create(&settings).set(1);
-    }
-
-    /// Counts executed operations.
-    pub(in crate::runtime) fn executed(&self, operations: u64) {
-        self.operations_executed.inc_by(operations);
-    }
-
-    /// Counts a query.
-    pub(in crate::runtime) fn queried(&self) {
-        self.queries.inc();
-    }
-
-    /// Counts a snapshot for the node.
-    pub(in crate::runtime) fn snapshot_taken(&self) {
-        self.snapshots_taken.inc();
-    }
-
-    /// Counts a snapshot from the node.
-    pub(in crate::runtime) fn snapshot_restored(&self) {
-        self.snapshots_restored.inc();
-    }
-
-    /// Sets the number of results that nodes wait for.
-    pub(in crate::runtime) fn results_waiting(&self, results: usize) {
-        self.results_waiting
-            .set(i64::try_from(results).unwrap_or(i64::MAX));
     }
 
     /// Updates the gauges.

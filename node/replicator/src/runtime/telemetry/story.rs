@@ -5,9 +5,6 @@ use std::fmt;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_telemetry::story::StoryLine;
 
-use crate::core::Operation;
-use crate::runtime::telemetry::escape::shown;
-
 /// The node sent operations.
 pub(in crate::runtime) struct ReplicateLogLine {
     pub(in crate::runtime) node: NodeNumber,
@@ -49,35 +46,12 @@ impl fmt::Display for CommitLine {
     }
 }
 
-/// An operation is executed: the output of the `log` executor.
-pub(in crate::runtime) struct ExecutesLine<'a> {
-    pub(in crate::runtime) node: NodeNumber,
-    pub(in crate::runtime) operation: &'a Operation,
-}
-
-impl fmt::Display for ExecutesLine<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (op, index) = (shown(&self.operation.data), self.operation.index);
-        write!(f, "Node {} executes op={op} at index={index}", self.node)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use raftlog_raft::ids::Term;
-
     use super::*;
 
     #[test]
     fn log_lines_have_the_documented_format() {
-        let operation = Operation {
-            index: OperationIndex(1),
-            term: Term(1),
-            running_hash: 0,
-            data: Bytes::from_static(b"operation-1"),
-            attributes: None,
-        };
         for (line, expected) in [
             (
                 ReplicateLogLine { node: 1, from: 1 }.to_string(),
@@ -91,14 +65,6 @@ mod tests {
                 }
                 .to_string(),
                 "Node 1: commitIndex=1, total entries=1",
-            ),
-            (
-                ExecutesLine {
-                    node: 2,
-                    operation: &operation,
-                }
-                .to_string(),
-                "Node 2 executes op=operation-1 at index=1",
             ),
         ] {
             assert_eq!(line, expected);

@@ -1,0 +1,162 @@
+//! What an attempt has achieved, and whether another can succeed.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+/// The longest wait that an endpoint can ask for.
+pub const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
+
+/// The result of an attempt.
+pub type Outcome = Result<Executed, Failed>;
+
+/// The result of an attempt at one or more operations.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// All operations have this outcome. A result counts only if there is a single operation.
+    Whole(Outcome),
+    /// The outcomes of the first operations, and of at least one. The others were not attempted.
+    Each(Vec<Outcome>),
+}
+
+impl Answer {
+    /// The outcome of the operation at this position; `None` if it was not attempted.
+    pub fn of(&self, position: usize) -> Option<&Outcome> {
+        match self {
+            Self::Whole(outcome) => Some(outcome),
+            Self::Each(outcomes) => outcomes.get(position),
+        }
+    }
+
+    /// Whether any operation has failed.
+    pub fn has_failure(&self) -> bool {
+        match self {
+            Self::Whole(outcome) => outcome.is_err(),
+            Self::Each(outcomes) => outcomes.iter().any(Result::is_err),
+        }
+    }
+}
+
+/// The operation is executed.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Executed {
+    /// Absent where it is not known.
+    pub result: Option<Bytes>,
+}
+
+/// The operation is not executed, as far as is known.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failed {
+    /// One line, for users.
+    pub why: String,
+    /// Whether another attempt can succeed.
+    pub kind: Kind,
+    /// Present where `why` quotes the endpoint or command, which may repeat subjects and data.
+    summary: Option<String>,
+}
+
+/// Whether another attempt can succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// The attempt was not made, because local configuration is missing or invalid: the operation is tried again
+    /// until that is fixed.
+    Unsent,
+    /// No endpoint or command has answered; another attempt may succeed.
+    Unreached,
+    /// Another attempt may succeed, after this time at the earliest.
+    Later(Duration),
+    /// The endpoint has seen a later leader than this replicator's node: that leader's replicator has to
+    /// execute the operation or give it up.
+    Fenced,
+    /// Every further attempt would fail in the same way.
+    Never,
+}
+
+impl Kind {
+    /// Whether the attempt counts towards the limit.
+    pub fn is_counted(self) -> bool {
+        !matches!(self, Self::Unsent | Self::Fenced)
+    }
+
+    /// Whether an endpoint or command has answered.
+    pub fn is_answered(self) -> bool {
+        !matches!(self, Self::Unsent | Self::Unreached)
+    }
+
+    /// The wait that the endpoint has asked for, up to its limit.
+    pub fn retry_after(self) -> Duration {
+        match self {
+            Self::Later(retry_after) => retry_after.min(RETRY_AFTER_MAX),
+            _ => Duration::ZERO,
+        }
+    }
+}
+
+impl Failed {
+    /// `why` must not quote the endpoint or command: see [`Failed::quoting`].
+    pub fn new(kind: Kind, why: impl Into<String>) -> Self {
+        Self {
+            why: why.into(),
+            kind,
+            summary: None,
+        }
+    }
+
+    /// Local configuration is missing or invalid.
+    pub fn unsent(why: impl Into<String>) -> Self {
+        Self::new(Kind::Unsent, why)
+    }
+
+    /// No endpoint or command has answered.
+    pub fn unreached(why: impl Into<String>) -> Self {
+        Self::new(Kind::Unreached, why)
+    }
+
+    /// Another attempt may succeed.
+    pub fn later(why: impl Into<String>) -> Self {
+        Self::new(Kind::Later(Duration::ZERO), why)
+    }
+
+    /// The endpoint has seen a later leader.
+    pub fn fenced(why: impl Into<String>) -> Self {
+        Self::new(Kind::Fenced, why)
+    }
+
+    /// No further attempt can succeed.
+    pub fn never(why: impl Into<String>) -> Self {
+        Self::new(Kind::Never, why)
+    }
+
+    /// Adds what the endpoint or command has said, if anything, and keeps it out of the status.
+    #[must_use]
+    pub fn quoting(mut self, quote: &str) -> Self {
+        if !quote.is_empty() {
+            self.summary.get_or_insert_with(|| self.why.clone());
+            self.why = format!("{}: {quote}", self.why);
+        }
+        self
+    }
+
+    /// Makes the status show `summary` instead of `why`.
+    #[must_use]
+    pub fn summarized(mut self, summary: impl Into<String>) -> Self {
+        self.summary = Some(summary.into());
+        self
+    }
+
+    /// Adds text that quotes neither endpoint nor command.
+    pub fn append(&mut self, text: &str) {
+        self.why.push_str(text);
+        if let Some(summary) = &mut self.summary {
+            summary.push_str(text);
+        }
+    }
+
+    /// The line for the status, which needs no permission and so must not contain subjects or data.
+    pub fn for_status(&self) -> String {
+        match &self.summary {
+            Some(summary) => format!("{summary}; see the replicator's log"),
+            None => self.why.clone(),
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The interface of the transports: `http`, and both modes of `exec`.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::answer::Answer;
+use crate::operation::Operation;
+
+/// Characters that log lines and statuses take from the output of an endpoint or command.
+const LINE_CHARS_MAX: usize = 500;
+
+/// A URL or a command that executes operations. A value makes one attempt at a time.
+pub trait Endpoint: fmt::Display + Send + 'static {
+    /// Another value for the same URL or command, for attempts at the same time.
+    fn another(&self) -> Self;
+
+    /// Makes a single attempt. No part of it runs on after its end, except on the other side of a connection.
+    fn attempt(&mut self, call: &Call<'_>) -> impl Future<Output = Answer> + Send;
+
+    /// Ends an attempt that was dropped, and everything else that still runs.
+    fn end(&mut self) -> impl Future<Output = ()> + Send;
+}
+
+/// Operations to be executed.
+#[derive(Debug)]
+pub struct Call<'a> {
+    /// The node of the replicator that calls.
+    pub node: u32,
+    /// The cluster that committed the operations.
+    pub cluster: &'a str,
+    /// In log order, and never empty. There are several only if `is_batch`.
+    pub operations: &'a [Operation<'a>],
+    /// Whether `--batch` is given.
+    pub is_batch: bool,
+    /// The term in which the node leads, with `--execute-on leader`: an endpoint that has seen a higher term
+    /// may refuse the call.
+    pub leader_term: Option<u64>,
+    /// Timeout of an attempt.
+    pub timeout: Duration,
+}
+
+impl Call<'_> {
+    /// The idempotency key: the same in every attempt and from every replicator, and unique to the operation.
+    pub(crate) fn key_of(&self, operation: &Operation<'_>) -> String {
+        format!("{}/{}", self.cluster, operation.index)
+    }
+}
+
+/// The first line that is not blank, without control characters, and truncated.
+pub(crate) fn printable_line(text: &[u8]) -> String {
+    let text = String::from_utf8_lossy(text);
+    let line = text.lines().map(str::trim).find(|line| !line.is_empty());
+    let chars = line.unwrap_or_default().chars();
+    chars.filter(|it| !it.is_control()).take(LINE_CHARS_MAX).collect()
+}

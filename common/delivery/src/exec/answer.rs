@@ -1,0 +1,256 @@
+//! The only place that interprets the exit of a command and the answers of a process.
+
+use std::fmt;
+
+use anyhow::{anyhow, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use raftlog_proto::RESULT_BYTES_MAX;
+use serde::Deserialize;
+use serde::de::{self, Deserializer, Visitor};
+
+use crate::answer::{Executed, Failed, Outcome};
+use crate::endpoint::printable_line;
+
+/// `EX_DATAERR` of `sysexits.h`: the operation itself is invalid.
+const NEVER: i32 = 65;
+/// `EX_TEMPFAIL`: a command that gets the leader's term has seen a later leader.
+const FENCED: i32 = 75;
+
+/// How a command ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Exit(i32),
+    Signal(i32),
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exit(code) => write!(f, "exit code {code}"),
+            Self::Signal(signal) => write!(f, "signal {signal}"),
+        }
+    }
+}
+
+/// The outcome of a command. `error_line` is its last line on stderr; `is_fenced`: it was given the leader's
+/// term.
+pub(super) fn of_command(end: End, stdout: Bytes, error_line: &str, is_fenced: bool) -> Outcome {
+    match end {
+        End::Exit(0) => Ok(Executed { result: Some(stdout) }),
+        End::Exit(NEVER) => Err(Failed::never(end.to_string()).quoting(error_line)),
+        End::Exit(FENCED) if is_fenced => Err(Failed::fenced(end.to_string()).quoting(error_line)),
+        End::Exit(_) | End::Signal(_) => Err(Failed::later(end.to_string()).quoting(error_line)),
+    }
+}
+
+/// A line that a process answers.
+#[derive(Debug, Deserialize)]
+struct Line {
+    index: u64,
+    #[serde(default)]
+    ok: bool,
+    /// In base64.
+    #[serde(default)]
+    result: Option<String>,
+    #[serde(default)]
+    error: Option<Text>,
+    /// Whether to try again after an error.
+    #[serde(default = "yes")]
+    retry: bool,
+    /// Whether the process reports that it has seen a later leader.
+    #[serde(default)]
+    fenced: bool,
+}
+
+/// A string that need not be valid Unicode: the process may use another encoding, and a long text is cut anywhere.
+#[derive(Debug)]
+struct Text(Vec<u8>);
+
+impl<'de> Deserialize<'de> for Text {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct OfBytes;
+        impl Visitor<'_> for OfBytes {
+            type Value = Text;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a string")
+            }
+
+            fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Text, E> {
+                Ok(Text(bytes.to_vec()))
+            }
+        }
+        deserializer.deserialize_bytes(OfBytes)
+    }
+}
+
+fn yes() -> bool {
+    true
+}
+
+/// The outcome that a process's line reports for an operation; the error describes an invalid line.
+/// `is_fenced` as in [`of_command`].
+pub(super) fn of_line(line: &[u8], index: u64, is_fenced: bool) -> anyhow::Result<Outcome> {
+    let quoted = || {
+        format!(
+            "it answers '{}'",
+            printable_line(line).chars().take(100).collect::<String>()
+        )
+    };
+    let answer: Line = serde_json::from_slice(line)
+        .map_err(|error| anyhow!("{}, which is not the JSON of an answer: {error}", quoted()))?;
+    if answer.index != index {
+        bail!("{}, where operation {index} is without an answer", quoted());
+    }
+    match (answer.ok, answer.error) {
+        (true, None) => {
+            let result = STANDARD
+                .decode(answer.result.unwrap_or_default())
+                .map_err(|error| anyhow!("{}, whose result is not base64: {error}", quoted()))?;
+            let result = Bytes::from(result);
+            let kept = result.len().min(RESULT_BYTES_MAX);
+            let result = Some(result.slice(..kept));
+            Ok(Ok(Executed { result }))
+        }
+        (false, Some(Text(error))) => {
+            let error = printable_line(&error);
+            let failed = match (answer.fenced && is_fenced, answer.retry) {
+                (true, _) => Failed::fenced(error),
+                (false, true) => Failed::later(error),
+                (false, false) => Failed::never(error),
+            };
+            Ok(Err(failed.summarized("it answers with an error")))
+        }
+        (true, Some(_)) | (false, None) => Err(anyhow!(
+            "{}, which has to have either \"ok\": true or an \"error\"",
+            quoted()
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::answer::Kind;
+
+    fn kind(outcome: &Outcome) -> &'static str {
+        match outcome.as_ref().map_err(|failed| failed.kind) {
+            Ok(_) => "executed",
+            Err(Kind::Later(_)) => "later",
+            Err(Kind::Never) => "never",
+            Err(Kind::Fenced) => "fenced",
+            Err(Kind::Unreached) => "unreached",
+            Err(Kind::Unsent) => "unsent",
+        }
+    }
+
+    #[test]
+    fn exit_code_and_signal_decide_the_outcome() {
+        for (end, expected, detail) in [
+            (End::Exit(0), "executed", ""),
+            (End::Exit(65), "never", "exit code 65: no such thing"),
+            (End::Exit(1), "later", "exit code 1: no such thing"),
+            (End::Exit(64), "later", "exit code 64: no such thing"),
+            (End::Exit(66), "later", "exit code 66: no such thing"),
+            (End::Exit(255), "later", "exit code 255: no such thing"),
+            (End::Signal(9), "later", "signal 9: no such thing"),
+            (End::Signal(15), "later", "signal 15: no such thing"),
+        ] {
+            let outcome = of_command(end, Bytes::from_static(b"out"), "no such thing", false);
+            assert_eq!(kind(&outcome), expected, "{end:?}");
+            match outcome {
+                Ok(executed) => assert_eq!(executed.result.as_deref(), Some(&b"out"[..])),
+                Err(failed) => assert_eq!(failed.why, detail),
+            }
+        }
+        let silent = of_command(End::Exit(2), Bytes::new(), "", false).unwrap_err();
+        assert_eq!(silent.why, "exit code 2");
+        for (code, is_fenced, expected) in [(75, true, "fenced"), (75, false, "later"), (1, true, "later")] {
+            let outcome = of_command(End::Exit(code), Bytes::new(), "", is_fenced);
+            assert_eq!(kind(&outcome), expected, "{code} {is_fenced}");
+        }
+    }
+
+    #[test]
+    fn a_line_answers_only_the_current_operation() {
+        for (line, expected, detail) in [
+            (r#"{"index":7,"ok":true}"#, "executed", ""),
+            (r#"{"index":7,"ok":true,"result":"aGk="}"#, "executed", "hi"),
+            (r#"{"index":7,"error":"busy"}"#, "later", "busy"),
+            (
+                r#"{"index":7,"error":"busy","retry":true,"more":[]}"#,
+                "later",
+                "busy",
+            ),
+            (r#"{"index":7,"error":"no\nway","retry":false}"#, "never", "no"),
+            (
+                r#"{"index":7,"error":"term 6","fenced":true}"#,
+                "fenced",
+                "term 6",
+            ),
+        ] {
+            let outcome = of_line(line.as_bytes(), 7, true).unwrap();
+            assert_eq!(kind(&outcome), expected, "{line}");
+            let found = match outcome {
+                Ok(executed) => String::from_utf8(executed.result.unwrap().to_vec()).unwrap(),
+                Err(failed) => failed.why,
+            };
+            assert_eq!(found, detail, "{line}");
+        }
+        for (line, why) in [
+            (
+                r#"{"index":6,"ok":true}"#,
+                "where operation 7 is without an answer",
+            ),
+            (
+                r#"{"index":8,"error":"x"}"#,
+                "where operation 7 is without an answer",
+            ),
+            (r#"{"index":7}"#, "either"),
+            (r#"{"index":7,"ok":true,"error":"x"}"#, "either"),
+            (r#"{"index":7,"ok":false}"#, "either"),
+            (r#"{"index":7,"ok":true,"result":"?"}"#, "base64"),
+            (r#"{"index":-7,"ok":true}"#, "JSON"),
+            (r#"{"ok":true}"#, "JSON"),
+            ("7 ok", "JSON"),
+            ("", "JSON"),
+            ("\u{1b}[31m", "JSON"),
+        ] {
+            let found = of_line(line.as_bytes(), 7, true).unwrap_err().to_string();
+            assert!(
+                found.contains(why) && !found.contains('\u{1b}'),
+                "{line}: {found}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_error_need_not_be_valid_unicode() {
+        for (error, expected) in [
+            (&b"caf\xe9"[..], "caf\u{fffd}"),
+            (br"caf\u00e9", "café"),
+            (br"cut \ud83d", "cut \u{fffd}\u{fffd}\u{fffd}"),
+        ] {
+            let line = [br#"{"index":7,"retry":false,"error":""#, error, br#""}"#].concat();
+            let outcome = of_line(&line, 7, false).unwrap();
+            let failed = outcome.unwrap_err();
+            assert_eq!(failed.why, expected);
+            assert_eq!(
+                failed.for_status(),
+                "it answers with an error; see the replicator's log"
+            );
+        }
+    }
+
+    #[test]
+    fn a_long_result_is_truncated() {
+        let line = format!(
+            r#"{{"index":1,"ok":true,"result":"{}"}}"#,
+            STANDARD.encode(vec![b'x'; RESULT_BYTES_MAX + 9])
+        );
+        let executed = of_line(line.as_bytes(), 1, true).unwrap().unwrap();
+        assert_eq!(executed.result.unwrap().len(), RESULT_BYTES_MAX);
+    }
+}

@@ -1,0 +1,321 @@
+//! One process for many operations. It reads a line of JSON per operation from stdin, and answers each with a
+//! line on stdout, in order. It gets further lines once it has answered all those of a call. A process that ends,
+//! times out or gives an invalid answer is replaced, and the new process gets the unanswered operations again.
+
+use std::future::ready;
+use std::time::Duration;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use raftlog_trace::TraceContext;
+use serde::Serialize;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::ChildStdout;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+
+use super::guarded::{Guarded, Output};
+use super::long_answer::{AnswerLine, next_answer};
+use super::{CommandLine, answer, environment, output};
+use crate::answer::{Answer, Executed, Failed, Outcome};
+use crate::endpoint::{Call, Endpoint};
+use crate::operation::{Base64, Fields};
+
+/// An ended process has written all its output already, but processes that it left running may keep the pipe
+/// open for ever.
+const ERROR_LINE_WAIT: Duration = Duration::from_secs(1);
+/// Answers count only at the end of their call, and a leader that shows no progress hands over. So a call ends with the first answer after
+/// this time, or after the timeout of an attempt if that is longer.
+const CALL_TIME_MIN: Duration = Duration::from_secs(20);
+/// The results of a call beyond this size are dropped, as no more are kept for clients.
+const RESULTS_BYTES_MAX: usize = 64 << 20;
+
+/// One process at a time.
+pub struct ByLines {
+    command: CommandLine,
+    running: Option<Running>,
+    /// Kills a process, and returns why. The task completes even if the attempt that waits for it is dropped.
+    ending: Option<JoinHandle<Option<Failed>>>,
+}
+
+struct Running {
+    guarded: Guarded,
+    stdout: BufReader<ChildStdout>,
+    /// Its last line on stderr, once it has ended.
+    error_line: JoinHandle<String>,
+}
+
+/// Why a process has to be replaced.
+enum Fault {
+    Ended,
+    /// It works, but its call takes too long. No operation has failed.
+    Slow,
+    /// Its answer is invalid for this reason, which quotes it.
+    Invalid(String),
+    /// It is killed for this reason.
+    Other(String),
+}
+
+/// The line that a process reads for an operation.
+#[derive(Debug, Serialize)]
+struct OperationLine<'a> {
+    index: u64,
+    term: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader_term: Option<u64>,
+    key: String,
+    operation: Base64<'a>,
+    /// Absent for an operation from before feature level 3.
+    #[serde(flatten)]
+    fields: Option<&'a Fields<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    traceparent: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tracestate: Option<&'a str>,
+}
+
+impl ByLines {
+    /// Starts nothing before the first attempt.
+    pub fn new(command: CommandLine) -> Self {
+        Self {
+            command,
+            running: None,
+            ending: None,
+        }
+    }
+
+    /// The running process, started if there is none.
+    async fn running(&mut self, call: &Call<'_>) -> io::Result<&mut Running> {
+        // A process that ended between two operations has not failed at either.
+        if self.running.as_mut().is_some_and(|it| it.guarded.has_ended()) {
+            self.end().await;
+        }
+        match &mut self.running {
+            Some(running) => Ok(running),
+            none => Ok(none.insert(Running::start(&self.command, call)?)),
+        }
+    }
+
+    /// Waits until the process that is being killed has ended, and returns why it is killed.
+    async fn ended(&mut self) -> Option<Failed> {
+        let ending = self.ending.as_mut()?;
+        // Fails only where the replicator ends, and then the guard kills the process.
+        let reason = ending.await.unwrap_or_default();
+        self.ending = None;
+        reason
+    }
+}
+
+impl Running {
+    fn start(command: &CommandLine, call: &Call<'_>) -> io::Result<Self> {
+        let (guarded, Output { stdout, stderr }) = Guarded::start(command, None, environment(call))?;
+        let error_line = async {
+            let mut last = String::new();
+            output::each_line(stderr, |line| last = line).await;
+            last
+        };
+        Ok(Self {
+            guarded,
+            stdout: BufReader::new(stdout),
+            error_line: tokio::spawn(error_line),
+        })
+    }
+
+    /// Sends the lines of a call, and adds an outcome for each answer.
+    async fn ask(&mut self, lines: &[u8], call: &Call<'_>, outcomes: &mut Vec<Outcome>) -> Result<(), Fault> {
+        // Output that is there before the lines are sent does not answer them.
+        let has_unexpected_output = tokio::select! {
+            biased;
+            output = self.stdout.fill_buf() => output.is_ok_and(|output| !output.is_empty()),
+            () = ready(()) => false,
+        };
+        if has_unexpected_output {
+            return Err(Fault::Other(
+                "it is killed, as it answers more than it was asked".to_owned(),
+            ));
+        }
+        let (stdin, mut ending) = self.guarded.parts();
+        let asking = async {
+            let writing = async {
+                // A failed write needs no handling: the process has ended, or will not answer.
+                let _ = stdin.write_all(lines).await;
+            };
+            let mut writing = std::pin::pin!(writing);
+            let mut reading = std::pin::pin!(read_answers(&mut self.stdout, call, outcomes));
+            tokio::select! {
+                biased;
+                () = &mut writing => reading.await,
+                read = &mut reading => {
+                    read?;
+                    // The next line must not begin in the middle of this one.
+                    timeout(call.timeout, writing).await.map_err(|_| Fault::Slow)
+                }
+            }
+        };
+        tokio::select! {
+            // An answer that was written before the end counts.
+            biased;
+            answered = asking => answered,
+            // Processes that it left running may keep its output open.
+            _ = ending.wait() => Err(Fault::Ended),
+        }
+    }
+
+    /// Kills the process, and returns why, with its last line on stderr.
+    async fn kill_for(mut self, fault: Fault) -> Failed {
+        let end = self.guarded.end().await;
+        let error_line = if let Ok(error_line) = timeout(ERROR_LINE_WAIT, &mut self.error_line).await {
+            error_line.unwrap_or_default()
+        } else {
+            self.error_line.abort();
+            String::new()
+        };
+        let reason = match (fault, end) {
+            (Fault::Invalid(reason), _) => {
+                return Failed::later(reason)
+                    .summarized("its answer is invalid")
+                    .quoting(&error_line);
+            }
+            (Fault::Other(reason), _) => reason,
+            (Fault::Slow, _) => "it is killed, as it takes too long".to_owned(),
+            (Fault::Ended, Some(end)) => format!("it ended without an answer, by {end}"),
+            (Fault::Ended, None) => "it ended without an answer".to_owned(),
+        };
+        Failed::later(reason).quoting(&error_line)
+    }
+}
+
+impl fmt::Display for ByLines {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the process {}", self.command)
+    }
+}
+
+impl Endpoint for ByLines {
+    fn another(&self) -> Self {
+        Self::new(self.command.clone())
+    }
+
+    async fn attempt(&mut self, call: &Call<'_>) -> Answer {
+        let lines = match lines(call) {
+            Ok(lines) => lines,
+            Err(error) => return Answer::Each(vec![Err(Failed::later(error.to_string()))]),
+        };
+        let running = match self.running(call).await {
+            Ok(running) => running,
+            Err(error) => {
+                let failed = Failed::unreached(format!("it cannot be started: {error}"));
+                return Answer::Each(vec![Err(failed)]);
+            }
+        };
+        let mut outcomes = Vec::with_capacity(call.operations.len());
+        if let Err(fault) = running.ask(&lines, call, &mut outcomes).await {
+            let has_failed = !matches!(fault, Fault::Slow) && outcomes.len() < call.operations.len();
+            self.ending = self
+                .running
+                .take()
+                .map(|running| tokio::spawn(async move { Some(running.kill_for(fault).await) }));
+            let failed = self
+                .ended()
+                .await
+                .unwrap_or_else(|| Failed::later("it is killed"));
+            outcomes.extend(has_failed.then_some(Err(failed)));
+        }
+        Answer::Each(outcomes)
+    }
+
+    async fn end(&mut self) {
+        if let Some(running) = self.running.take() {
+            // No attempt needs the reason, so its output is not read.
+            self.ending = Some(tokio::spawn(async move {
+                running.guarded.end().await;
+                None
+            }));
+        }
+        self.ended().await;
+    }
+}
+
+/// Each answer has the timeout of an attempt, from the answer before it.
+async fn read_answers(
+    stdout: &mut (impl AsyncBufRead + Unpin),
+    call: &Call<'_>,
+    outcomes: &mut Vec<Outcome>,
+) -> Result<(), Fault> {
+    let limit = call.timeout;
+    let (until, mut result_bytes) = (Instant::now() + limit.max(CALL_TIME_MIN), 0);
+    for operation in call.operations {
+        if !outcomes.is_empty() && Instant::now() > until {
+            return Err(Fault::Slow);
+        }
+        let answer = timeout(limit, next_answer(stdout)).await;
+        let answer = answer
+            .map_err(|_| Fault::Other(format!("it is killed, as it has not answered within {limit:?}")))?;
+        let mut outcome = match answer.ok_or(Fault::Ended)? {
+            // The process has handled the operation, and would answer the same again.
+            AnswerLine::TooLong => Err(Failed::never(
+                "its answer is too long to be read: answer only with the documented fields",
+            )),
+            AnswerLine::Readable(answer) => {
+                answer::of_line(&answer, operation.index, call.leader_term.is_some())
+                    .map_err(|why| Fault::Invalid(why.to_string()))?
+            }
+        };
+        if let Ok(Executed { result }) = &mut outcome {
+            result_bytes += result.as_ref().map_or(0, Bytes::len);
+            result.take_if(|_| result_bytes > RESULTS_BYTES_MAX);
+        }
+        outcomes.push(outcome);
+    }
+    Ok(())
+}
+
+fn lines(call: &Call<'_>) -> serde_json::Result<Vec<u8>> {
+    let mut lines = Vec::new();
+    for operation in call.operations {
+        let line = OperationLine {
+            index: operation.index,
+            term: operation.term,
+            leader_term: call.leader_term,
+            key: call.key_of(operation),
+            operation: Base64(&operation.data),
+            fields: operation.fields.as_ref(),
+            traceparent: operation.trace.map(TraceContext::traceparent),
+            tracestate: operation.trace.and_then(TraceContext::tracestate),
+        };
+        serde_json::to_writer(&mut lines, &line)?;
+        lines.push(b'\n');
+    }
+    Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::operation::tests::{call, operation};
+
+    #[tokio::test(start_paused = true)]
+    async fn each_line_has_its_own_timeout_and_a_long_call_ends_without_a_failure() {
+        let operations: Vec<_> = (1..=9).map(|index| operation(index, "", &[])).collect();
+        // Seconds for each answer and for the timeout; the number of answers, and whether the rest is left without a failure.
+        for (each, limit, answers, is_slow) in
+            [(2, 3, 9, None), (4, 3, 0, Some(false)), (11, 30, 3, Some(true))]
+        {
+            let (mut process, stdout) = tokio::io::duplex(1 << 10);
+            tokio::spawn(async move {
+                for index in 1..=9 {
+                    sleep(Duration::from_secs(each)).await;
+                    let answer = format!("{{\"index\":{index},\"ok\":true}}\n");
+                    let _ = process.write_all(answer.as_bytes()).await;
+                }
+            });
+            let (mut call, mut outcomes) = (call(&operations), Vec::new());
+            call.timeout = Duration::from_secs(limit);
+            let read = read_answers(&mut BufReader::new(stdout), &call, &mut outcomes).await;
+            let found = read.err().map(|fault| matches!(fault, Fault::Slow));
+            assert_eq!((outcomes.len(), found), (answers, is_slow), "{each}");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! One command per operation, which gets the operation on stdin.
+
+use std::fmt;
+
+use raftlog_proto::RESULT_BYTES_MAX;
+use tokio::io::AsyncWriteExt as _;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::answer::End;
+use super::guarded::{Guarded, Output};
+use super::{CommandLine, answer, environment, output};
+use crate::answer::{Answer, Failed, Outcome};
+use crate::endpoint::{Call, Endpoint};
+use crate::operation::Operation;
+
+/// One command at a time.
+pub struct PerOperation {
+    command: CommandLine,
+    running: Option<Guarded>,
+    /// Kills a command. The task completes even if the attempt that waits for it is dropped.
+    ending: Option<JoinHandle<Option<End>>>,
+}
+
+impl PerOperation {
+    /// Starts nothing before the first attempt.
+    pub fn new(command: CommandLine) -> Self {
+        Self {
+            command,
+            running: None,
+            ending: None,
+        }
+    }
+
+    async fn run(&mut self, call: &Call<'_>, operation: &Operation<'_>) -> Outcome {
+        let fields = operation.fields_or_empty();
+        let mut environment = environment(call);
+        environment.extend([
+            ("RAFTLOG_INDEX", operation.index.to_string()),
+            ("RAFTLOG_TERM", operation.term.to_string()),
+            ("RAFTLOG_IDEMPOTENCY_KEY", call.key_of(operation)),
+            ("RAFTLOG_SUBJECT", fields.subject.to_owned()),
+            ("RAFTLOG_TIME", fields.time.clone().unwrap_or_default()),
+            ("RAFTLOG_SUBMITTER", fields.submitter.to_owned()),
+            ("RAFTLOG_HEADERS", fields.headers.to_json()),
+        ]);
+        environment.extend(
+            call.leader_term
+                .map(|term| ("RAFTLOG_LEADER_TERM", term.to_string())),
+        );
+        if let Some(trace) = operation.trace {
+            environment.push(("TRACEPARENT", trace.traceparent()));
+            environment.extend(trace.tracestate().map(|state| ("TRACESTATE", state.to_owned())));
+        }
+        let started = Guarded::start(&self.command, Some(operation.data.len()), environment);
+        let (running, Output { stdout, stderr }) =
+            started.map_err(|error| Failed::unreached(format!("it cannot be started: {error}")))?;
+        let running = self.running.insert(running);
+        let (stdin, mut ending) = running.parts();
+        let mut error_line = String::new();
+        let running = async {
+            // A failed write is no failure: a command need not read its input.
+            let writing = stdin.write_all(&operation.data);
+            let stdout = output::beginning(stdout, RESULT_BYTES_MAX);
+            let stderr = output::each_line(stderr, |line| error_line = line);
+            tokio::join!(ending.wait(), stdout, stderr, writing)
+        };
+        let ran = timeout(call.timeout, running).await;
+        let Ok((end, stdout, ..)) = ran else {
+            self.end().await;
+            let limit = call.timeout;
+            let failed = Failed::later(format!("it is killed, as it has not ended within {limit:?}"));
+            return Err(failed.quoting(&error_line));
+        };
+        self.running = None;
+        let end = end.map_err(|error| Failed::later(format!("its exit status cannot be read: {error}")))?;
+        let outcome = answer::of_command(end, stdout, &error_line, call.leader_term.is_some());
+        outcome.map_err(|failed| match end {
+            // The codes of the guard and of shells for a command that cannot be started.
+            End::Exit(126 | 127) => {
+                failed.summarized(format!("{end}: cannot run {}, or a command in it", self.command))
+            }
+            End::Exit(_) | End::Signal(_) => failed,
+        })
+    }
+}
+
+impl fmt::Display for PerOperation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the command {}", self.command)
+    }
+}
+
+impl Endpoint for PerOperation {
+    fn another(&self) -> Self {
+        Self::new(self.command.clone())
+    }
+
+    async fn attempt(&mut self, call: &Call<'_>) -> Answer {
+        let [operation] = call.operations else {
+            unreachable!("--batch is refused with a command per operation");
+        };
+        Answer::Whole(self.run(call, operation).await)
+    }
+
+    async fn end(&mut self) {
+        if let Some(running) = self.running.take() {
+            self.ending = Some(tokio::spawn(running.end()));
+        }
+        if let Some(ending) = &mut self.ending {
+            // Fails only where the replicator ends, and then the guard kills the command.
+            let _ = ending.await;
+            self.ending = None;
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The only place that interprets the status of a response.
+//!
+//! | status | outcome |
+//! | --- | --- |
+//! | 2xx | executed |
+//! | 401, 403, 404 | retried: a gateway or a token is being renewed |
+//! | 409 | retried: an earlier attempt is still running, as in the IETF draft for `Idempotency-Key` |
+//! | 407 | retried: the proxy has refused, not the endpoint |
+//! | 413 with `Retry-After` | retried: RFC 9110 defines that as temporary |
+//! | 421 | retried on a new connection, as after every failure |
+//! | 408, 425, 429, 503 | retried |
+//! | other 5xx | retried |
+//! | 3xx | not retried: the URL is wrong |
+//! | 412 | not retried; with `--execute-on leader` retried, as the endpoint has seen a later leader |
+//! | other 4xx | not retried |
+//! | any other | retried |
+//!
+//! No retry of a 4xx or 503 comes before its `Retry-After`.
+
+use std::time::{Duration, SystemTime};
+
+use crate::answer::{Kind, RETRY_AFTER_MAX};
+use crate::endpoint::printable_line;
+
+/// The status and headers of a response that decide the outcome.
+#[derive(Debug, Clone)]
+pub(super) struct Head<'a> {
+    pub(super) status: u16,
+    pub(super) retry_after: Option<&'a str>,
+    /// The target of a redirect, without secrets.
+    pub(super) location: Option<String>,
+}
+
+/// The meaning of a response.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Meaning {
+    Executed,
+    /// With a message for the user where the response does not say what to do.
+    Failed(Kind, Option<String>),
+}
+
+/// `is_fenced`: the request carried the leader's term.
+pub(super) fn meaning(head: Head<'_>, is_fenced: bool, now: SystemTime) -> Meaning {
+    let retry_after = head.retry_after.and_then(|text| wait(text, now));
+    let later = Meaning::Failed(Kind::Later(retry_after.unwrap_or_default()), None);
+    match head.status {
+        200..=299 => Meaning::Executed,
+        401 | 403 | 404 | 407 | 408 | 409 | 421 | 425 | 429 | 503 => later,
+        413 if retry_after.is_some() => later,
+        412 if is_fenced => Meaning::Failed(Kind::Fenced, None),
+        300..=399 => {
+            let to = head.location.map_or_else(String::new, |location| {
+                format!(" to {}", printable_line(location.as_bytes()))
+            });
+            let message = format!(
+                "it redirects{to}, which is not followed: give --http-url the address that executes operations"
+            );
+            Meaning::Failed(Kind::Never, Some(message))
+        }
+        400..=499 => Meaning::Failed(Kind::Never, None),
+        _ => Meaning::Failed(Kind::Later(Duration::ZERO), None),
+    }
+}
+
+/// The wait that `Retry-After` asks for, in seconds or until a date; `None` for any other value.
+fn wait(text: &str, now: SystemTime) -> Option<Duration> {
+    let text = text.trim();
+    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        // A number that overflows is above the longest wait.
+        return Some(text.parse().map_or(RETRY_AFTER_MAX, Duration::from_secs));
+    }
+    let date = httpdate::parse_http_date(text).ok()?;
+    Some(date.duration_since(now).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sun, 06 Nov 1994 08:49:37 GMT.
+    fn now() -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_777)
+    }
+
+    fn head(status: u16, retry_after: Option<&str>) -> Head<'_> {
+        Head {
+            status,
+            retry_after,
+            location: None,
+        }
+    }
+
+    #[test]
+    fn the_status_decides_the_outcome() {
+        let later = Meaning::Failed(Kind::Later(Duration::ZERO), None);
+        let never = Meaning::Failed(Kind::Never, None);
+        for (statuses, expected) in [
+            (&[200, 201, 202, 204, 206, 299][..], &Meaning::Executed),
+            (
+                &[
+                    401, 403, 404, 407, 408, 409, 421, 425, 429, 500, 501, 502, 503, 504, 599,
+                ],
+                &later,
+            ),
+            (&[400, 402, 405, 410, 412, 413, 415, 422, 451, 499], &never),
+            (&[100, 101, 199, 600, 999], &later),
+        ] {
+            for &status in statuses {
+                assert_eq!(&meaning(head(status, None), false, now()), expected, "{status}");
+            }
+        }
+    }
+
+    #[test]
+    fn status_412_is_retried_only_with_a_leader_term() {
+        for (is_fenced, kind) in [(true, Kind::Fenced), (false, Kind::Never)] {
+            let expected = Meaning::Failed(kind, None);
+            assert_eq!(meaning(head(412, None), is_fenced, now()), expected);
+        }
+    }
+
+    #[test]
+    fn status_413_is_retried_only_with_a_valid_retry_after() {
+        for (text, kind) in [
+            ("0", Kind::Later(Duration::ZERO)),
+            ("7", Kind::Later(Duration::from_secs(7))),
+            ("soon", Kind::Never),
+        ] {
+            assert_eq!(
+                meaning(head(413, Some(text)), false, now()),
+                Meaning::Failed(kind, None)
+            );
+        }
+    }
+
+    #[test]
+    fn a_redirect_names_the_flag_to_change() {
+        for location in [None, Some("https://other/")] {
+            for status in [300, 301, 302, 303, 304, 307, 308] {
+                let head = Head {
+                    location: location.map(str::to_owned),
+                    ..head(status, Some("9"))
+                };
+                let Meaning::Failed(Kind::Never, Some(message)) = meaning(head, false, now()) else {
+                    panic!("{status}");
+                };
+                assert!(
+                    message.contains("--http-url") && message.contains(location.unwrap_or("redirects")),
+                    "{message}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date() {
+        for (text, expected) in [
+            ("7", 7),
+            (" 7 ", 7),
+            ("0", 0),
+            ("18446744073709551616", RETRY_AFTER_MAX.as_secs()),
+            ("Sun, 06 Nov 1994 08:50:00 GMT", 23),
+            ("Sunday, 06-Nov-94 08:50:00 GMT", 23),
+            ("Sun, 06 Nov 1994 08:49:00 GMT", 0),
+            ("", 0),
+            ("-7", 0),
+            ("7.5", 0),
+            ("soon", 0),
+        ] {
+            for (status, heeded) in [(404, true), (409, true), (429, true), (503, true), (500, false)] {
+                let retry_after = Duration::from_secs(if heeded { expected } else { 0 });
+                let found = meaning(head(status, Some(text)), false, now());
+                assert_eq!(
+                    found,
+                    Meaning::Failed(Kind::Later(retry_after), None),
+                    "{status} {text:?}"
+                );
+            }
+        }
+    }
+}

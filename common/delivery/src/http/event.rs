@@ -1,0 +1,269 @@
+//! Operations as CloudEvents: one in binary mode, where its attributes are headers and its data are the body, or several as a batch.
+
+use std::borrow::Cow;
+
+use anyhow::anyhow;
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use serde::{Serialize, Serializer};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::media_type;
+use crate::endpoint::Call;
+use crate::operation::{Base64, Fields, Operation};
+
+const BATCH_TYPE: &str = "application/cloudevents-batch+json";
+/// A longer `--http-content-type` is left out of batches, whose size has to be known beforehand. RFC 6838 allows no longer name.
+const DEFAULT_TYPE_BYTES_MAX: usize = 255;
+const SPEC_VERSION: &str = "1.0";
+const EVENT_TYPE: &str = "io.raftlog.operation";
+/// What the HTTP binding of CloudEvents encodes in the values of headers, besides all that is not ASCII.
+const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
+
+/// The part of a request that depends on its operations.
+pub(super) struct Message {
+    /// The idempotency key. The same key always comes with the same body.
+    pub(super) key: String,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Bytes,
+}
+
+/// An element of a batch. Indexes and terms are strings, as the integers of CloudEvents have only 32 bits.
+#[derive(Serialize)]
+struct Event<'a> {
+    specversion: &'static str,
+    id: String,
+    source: &'a str,
+    r#type: &'static str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    subject: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    datacontenttype: Option<&'a str>,
+    #[serde(serialize_with = "as_string")]
+    raftlogindex: u64,
+    #[serde(serialize_with = "as_string")]
+    raftlogterm: u64,
+    raftlogsubmitter: &'a str,
+    raftlogheaders: String,
+    data_base64: Base64<'a>,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn as_string<S: Serializer>(number: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(number)
+}
+
+impl Message {
+    /// `default_type` is the content type of an operation that has none of its own. The error is one line.
+    pub(super) fn of(call: &Call<'_>, default_type: &str) -> anyhow::Result<Self> {
+        let message = match call.operations {
+            [operation] if !call.is_batch => Self::single(call, operation, default_type),
+            _ => Self::batch(call, default_type),
+        };
+        message.map_err(|error| anyhow!("cannot make the request: {error}"))
+    }
+
+    fn single(call: &Call<'_>, operation: &Operation<'_>, default_type: &str) -> Result<Self, Error> {
+        let (key, fields) = (call.key_of(operation), operation.fields_or_empty());
+        let name = HeaderName::from_static;
+        let mut headers = HeaderMap::with_capacity(24);
+        headers.extend([
+            (name("raftlog-index"), operation.index.into()),
+            (name("raftlog-term"), operation.term.into()),
+            (name("ce-specversion"), HeaderValue::from_static(SPEC_VERSION)),
+            (name("ce-id"), HeaderValue::from_str(&key)?),
+            (name("ce-source"), source(call).try_into()?),
+            (name("ce-type"), HeaderValue::from_static(EVENT_TYPE)),
+            (name("ce-raftlogindex"), operation.index.into()),
+            (name("ce-raftlogterm"), operation.term.into()),
+            (CONTENT_TYPE, own_type(fields).unwrap_or(default_type).try_into()?),
+        ]);
+        if let Some(term) = call.leader_term {
+            headers.insert(name("raftlog-leader-term"), term.into());
+            headers.insert(name("ce-raftlogleaderterm"), term.into());
+        }
+        for (header, text) in [
+            ("ce-subject", fields.subject),
+            ("ce-time", fields.time.as_deref().unwrap_or_default()),
+            ("raftlog-submitter", fields.submitter),
+        ] {
+            if !text.is_empty() {
+                headers.insert(name(header), encoded(text)?);
+            }
+        }
+        for (header, text) in &fields.headers.0 {
+            let header = HeaderName::try_from(format!("raftlog-header-{header}"))?;
+            headers.insert(header, encoded(text)?);
+        }
+        let body = operation.data.clone();
+        Ok(Self { key, headers, body })
+    }
+
+    /// The leader's term is only a header, so that a repeat by another leader has the same body.
+    fn batch(call: &Call<'_>, default_type: &str) -> Result<Self, Error> {
+        let default_type = Some(default_type).filter(|it| it.len() <= DEFAULT_TYPE_BYTES_MAX);
+        let source = source(call);
+        let events = call.operations.iter().map(|operation| {
+            let fields = operation.fields_or_empty();
+            Event {
+                specversion: SPEC_VERSION,
+                id: call.key_of(operation),
+                source: &source,
+                r#type: EVENT_TYPE,
+                subject: fields.subject,
+                datacontenttype: own_type(fields).or(default_type),
+                raftlogindex: operation.index,
+                raftlogterm: operation.term,
+                raftlogsubmitter: fields.submitter,
+                raftlogheaders: fields.headers.to_json(),
+                time: fields.time.as_deref(),
+                data_base64: Base64(&operation.data),
+            }
+        });
+        let mut body = Vec::new();
+        serde_json::Serializer::new(&mut body).collect_seq(events)?;
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(BATCH_TYPE));
+        if let Some(term) = call.leader_term {
+            headers.insert(HeaderName::from_static("raftlog-leader-term"), term.into());
+        }
+        let (key, body) = (batch_key(call), body.into());
+        Ok(Self { key, headers, body })
+    }
+}
+
+type Error = Box<dyn std::error::Error>;
+
+fn source(call: &Call<'_>) -> String {
+    format!("/raftlog/{}", call.cluster)
+}
+
+/// `CLUSTER/FIRST-LAST-HASH`, with a hash of all indexes: batches of several subjects can differ in the middle.
+fn batch_key(call: &Call<'_>) -> String {
+    let indexes = || call.operations.iter().map(|operation| operation.index);
+    let mut hash = Xxh3::new();
+    indexes().for_each(|index| hash.update(&index.to_le_bytes()));
+    let [first, last] = [indexes().next(), indexes().next_back()].map(Option::unwrap_or_default);
+    format!("{}/{first}-{last}-{:032x}", call.cluster, hash.digest128())
+}
+
+/// The operation's header `content-type`, if it may be used.
+fn own_type<'a>(fields: &Fields<'a>) -> Option<&'a str> {
+    let (_, text) = fields
+        .headers
+        .0
+        .iter()
+        .find(|(name, _)| *name == "content-type")?;
+    media_type::of_submitter(text)
+}
+
+fn encoded(text: &str) -> Result<HeaderValue, Error> {
+    Ok(HeaderValue::from_str(&Cow::from(utf8_percent_encode(
+        text, ENCODED,
+    )))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::operation::batch_bytes;
+    use crate::operation::tests::{call, operation};
+
+    fn single(operation: Operation<'_>) -> HeaderMap {
+        let operations = [operation];
+        let mut call = call(&operations);
+        call.is_batch = false;
+        Message::of(&call, "a/b").unwrap().headers
+    }
+
+    #[test]
+    fn users_text_is_percent_encoded_and_stays_under_its_prefix() {
+        let headers = single(operation(
+            7,
+            "Euro € \"100%\"/a+b",
+            &[("ce-id", ""), ("host", " x")],
+        ));
+        for (name, value) in [
+            ("ce-subject", "Euro%20%E2%82%AC%20%22100%25%22/a+b"),
+            ("ce-time", "2027-01-15T08:00:00.000001Z"),
+            ("raftlog-submitter", "cn:Ann%20%22A%22"),
+            ("raftlog-header-host", "%20x"),
+            ("raftlog-header-ce-id", ""),
+            ("ce-id", "00000000000000c1/7"),
+            ("content-type", "a/b"),
+        ] {
+            assert_eq!(headers[name], value, "{name}");
+        }
+        assert_eq!(headers.len(), 14, "{headers:?}");
+        let mut old = operation(7, "", &[]);
+        old.fields = None;
+        assert_eq!(single(old).len(), 9);
+    }
+
+    #[test]
+    fn a_batch_is_an_array_whose_body_does_not_depend_on_the_leader() {
+        let mut operations = [
+            operation(7, "a", &[("content-type", "text/plain")]),
+            operation(1 << 40, "", &[]),
+        ];
+        operations[1].fields = None;
+        let mut call = call(&operations);
+        let message = Message::of(&call, "a/b").unwrap();
+        let expected = json!([
+            {
+                "specversion": "1.0", "id": "00000000000000c1/7", "source": "/raftlog/00000000000000c1",
+                "type": "io.raftlog.operation", "subject": "a", "time": "2027-01-15T08:00:00.000001Z",
+                "datacontenttype": "text/plain", "raftlogindex": "7", "raftlogterm": "2", "raftlogsubmitter": "cn:Ann \"A\"",
+                "raftlogheaders": r#"{"content-type":"text/plain"}"#, "data_base64": "/2hp",
+            },
+            {
+                "specversion": "1.0", "id": "00000000000000c1/1099511627776", "source": "/raftlog/00000000000000c1",
+                "type": "io.raftlog.operation", "datacontenttype": "a/b", "raftlogindex": "1099511627776", "raftlogterm": "2",
+                "raftlogsubmitter": "", "raftlogheaders": "{}", "data_base64": "/2hp",
+            },
+        ]);
+        assert_eq!(serde_json::from_slice::<Value>(&message.body).unwrap(), expected);
+        call.leader_term = Some(9);
+        let again = Message::of(&call, "a/b").unwrap();
+        assert_eq!(again.headers["raftlog-leader-term"], "9");
+        assert_eq!((again.key, again.body), (message.key, message.body));
+    }
+
+    #[test]
+    fn the_key_of_a_batch_depends_on_all_its_indexes() {
+        let keys = [&[1, 2, 4][..], &[1, 3, 4], &[1, 4]].map(|indexes| {
+            let operations: Vec<_> = indexes.iter().map(|index| operation(*index, "", &[])).collect();
+            batch_key(&call(&operations))
+        });
+        assert!(keys[0].starts_with("00000000000000c1/1-4-"), "{keys:?}");
+        assert!(keys[0] != keys[1] && keys[1] != keys[2] && keys[0] != keys[2]);
+    }
+
+    #[test]
+    fn no_event_is_larger_than_its_bound() {
+        let quotes = format!("a/b;c=\"{}\"", "\\\"".repeat(2000));
+        let names: Vec<String> = ('a'..='p').map(String::from).collect();
+        let many: Vec<_> = names.iter().map(|name| (name.as_str(), "")).collect();
+        for headers in [&[("content-type", quotes.as_str())][..], &many, &[]] {
+            for default_type in ["\"".repeat(DEFAULT_TYPE_BYTES_MAX), "x".repeat(9999)] {
+                let subject = "\"".repeat(256);
+                let field_bytes = headers
+                    .iter()
+                    .fold(subject.len(), |sum, (name, value)| sum + name.len() + value.len());
+                let mut operations = [operation(u64::MAX, &subject, headers)];
+                operations[0].term = u64::MAX;
+                let body = Message::of(&call(&operations), &default_type).unwrap().body;
+                assert!(
+                    body.len() <= batch_bytes(operations[0].data.len(), field_bytes),
+                    "{}",
+                    body.len()
+                );
+            }
+        }
+    }
+}

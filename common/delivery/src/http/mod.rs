@@ -1,0 +1,349 @@
+//! Posts operations to a URL, with a key by which the endpoint recognizes a repeat.
+
+mod answer;
+mod connection;
+mod event;
+mod file;
+mod flags;
+mod headers;
+mod media_type;
+mod signature;
+mod url;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{anyhow, bail};
+use bytes::Bytes;
+use raftlog_proto::RESULT_BYTES_MAX;
+use raftlog_tls::{secrets, web};
+use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
+use reqwest::{Request, Response};
+use rustls::ClientConfig;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use crate::answer::{Answer, Executed, Failed, Outcome};
+use crate::endpoint::{Call, Endpoint, printable_line};
+use answer::{Head, Meaning, meaning};
+use connection::{Connection, Lease};
+use event::Message;
+use file::FromFile;
+use signature::Secrets;
+
+pub use flags::HttpFlags;
+use flags::KeyFormat;
+pub use url::SecretUrl;
+
+/// Limits for reading the body of a failure, whose first line goes into messages.
+const REASON_BYTES_MAX: usize = 4 << 10;
+const REASON_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// One URL, and at most one connection to it.
+pub struct Http {
+    connection: Connection,
+    url: SecretUrl,
+    content_type: String,
+    key_format: KeyFormat,
+    /// Shared by all values for the same URL.
+    files: Arc<Mutex<Files>>,
+}
+
+/// The settings that can change while the replicator runs.
+struct Files {
+    trust: Trust,
+    /// The user's headers. The last file has precedence.
+    headers: Vec<FromFile<Arc<HeaderMap>>>,
+    secrets: Option<FromFile<Arc<Secrets>>>,
+    /// The last result, and the time just before the files were read for it.
+    last: Option<(Instant, Result<Settings, Failed>)>,
+}
+
+/// The contents of the files for an attempt.
+#[derive(Clone)]
+struct Settings {
+    tls: Arc<ClientConfig>,
+    headers: Vec<Arc<HeaderMap>>,
+    secrets: Option<Arc<Secrets>>,
+}
+
+impl Files {
+    /// The contents at `begin` or later. Attempts that wait for the same read share the next.
+    async fn since(&mut self, begin: Instant) -> Result<Settings, Failed> {
+        if let Some((_, settings)) = self.last.as_ref().filter(|(read, _)| *read > begin) {
+            return settings.clone();
+        }
+        let (now, settings) = (Instant::now(), self.read().await.map_err(unsent));
+        self.last.insert((now, settings)).1.clone()
+    }
+
+    async fn read(&mut self) -> anyhow::Result<Settings> {
+        let tls = match &mut self.trust {
+            Trust::System(tls) => Arc::clone(tls),
+            Trust::Private(file) => Arc::clone(file.value().await?),
+        };
+        let mut headers = Vec::new();
+        for file in &mut self.headers {
+            headers.push(Arc::clone(file.value().await?));
+        }
+        let secrets = match &mut self.secrets {
+            Some(file) => Some(Arc::clone(file.value().await?)),
+            None => None,
+        };
+        Ok(Settings {
+            tls,
+            headers,
+            secrets,
+        })
+    }
+}
+
+impl fmt::Display for Http {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the endpoint {}", self.url)
+    }
+}
+
+enum Trust {
+    /// The CAs that the system trusts.
+    System(Arc<ClientConfig>),
+    /// The CAs in a file.
+    Private(FromFile<Arc<ClientConfig>>),
+}
+
+/// The body of a response.
+enum Body {
+    /// The whole body, or as much as was requested.
+    Read(Bytes),
+    /// The connection broke, or the time ran out.
+    Broken,
+}
+
+impl Http {
+    /// Posts to `url`, as the other flags say. The error is one line.
+    pub fn new(url: SecretUrl, flags: &HttpFlags) -> anyhow::Result<Self> {
+        let trust = match &flags.http_ca {
+            Some(path) => Trust::Private(FromFile::new("--http-ca", path.clone(), trusting)),
+            None => Trust::System(trusting_the_system(&url, flags)?),
+        };
+        let lines = flags.http_headers.clone();
+        let lines = lines.map(|path| {
+            FromFile::new("--http-headers", path, |text| {
+                headers::of_lines(text).map(Arc::new)
+            })
+        });
+        let token = flags.http_token_file.clone();
+        let token = token.map(|path| {
+            FromFile::new("--http-token-file", path, |text| {
+                headers::of_token(text).map(Arc::new)
+            })
+        });
+        let secrets = flags.http_signing_secret_file.clone();
+        let secrets = secrets.map(|path| {
+            FromFile::new("--http-signing-secret-file", path, |text| {
+                Secrets::parse(text).map(Arc::new)
+            })
+        });
+        Ok(Self {
+            connection: Connection::new(flags.http_proxy.clone()),
+            url,
+            content_type: flags.content_type().to_owned(),
+            key_format: flags.key_format(),
+            files: Arc::new(Mutex::new(Files {
+                trust,
+                headers: lines.into_iter().chain(token).collect(),
+                secrets,
+                last: None,
+            })),
+        })
+    }
+
+    /// Sends the request, and returns the head of the response with its connection.
+    async fn send(&mut self, call: &Call<'_>) -> Result<(Response, Lease, Settings), Failed> {
+        let begin = Instant::now();
+        let settings = self.files.lock().await.since(begin).await?;
+        let lease = self.connection.take(&settings.tls, begin);
+        let lease =
+            lease.map_err(|error| Failed::unsent(format!("cannot call --http-url: {}", chain(&error))))?;
+        let request = self.request(&lease, call, &settings).map_err(unsent)?;
+        match lease.client.execute(request).await {
+            Ok(response) => Ok((response, lease, settings)),
+            Err(error) => Err(self.no_answer(&format!(": {}", chain(&error)))),
+        }
+    }
+
+    fn no_answer(&self, detail: &str) -> Failed {
+        Failed::unreached(match self.connection.proxy() {
+            Some(proxy) => format!("no answer through the proxy {proxy}{detail}"),
+            None => format!("no answer{detail}"),
+        })
+    }
+
+    /// The error is one line.
+    fn request(&self, lease: &Lease, call: &Call<'_>, settings: &Settings) -> anyhow::Result<Request> {
+        let Message {
+            key,
+            mut headers,
+            body,
+        } = Message::of(call, &self.content_type)?;
+        let invalid = |error| anyhow!("cannot make the request: {error}");
+        let idempotency_key = match self.key_format {
+            KeyFormat::Plain => HeaderValue::from_str(&key),
+            KeyFormat::Quoted => format!("\"{key}\"").try_into(),
+        };
+        headers.insert(
+            HeaderName::from_static("idempotency-key"),
+            idempotency_key.map_err(invalid)?,
+        );
+        // The builder turns a user and a password in the URL into a header, which the user's headers replace.
+        let mut request = lease.client.post(self.url.expose().clone()).headers(headers);
+        for headers in &settings.headers {
+            request = request.headers(HeaderMap::clone(headers));
+        }
+        let mut last = HeaderMap::new();
+        if let Some(secrets) = &settings.secrets {
+            last.extend(secrets.sign(&key, &body, SystemTime::now()).map_err(invalid)?);
+        }
+        if let Some(trace) = call.operations.iter().find_map(|operation| operation.trace) {
+            trace.add_to(&mut last);
+        }
+        let request = request.headers(last).body(body).build();
+        request.map_err(|error| anyhow!("cannot call --http-url: {}", chain(&error)))
+    }
+
+    /// The first line in the body of a failure. Endpoints answer "invalid token ..." and the like, so the user's headers, the signing
+    /// secrets and the secrets of both URLs are hidden in it.
+    async fn reason(&self, response: Response, settings: &Settings, until: Instant) -> String {
+        let until = until.min(Instant::now() + REASON_TIME_MAX);
+        let Body::Read(text) = body(response, REASON_BYTES_MAX, until).await else {
+            return String::new();
+        };
+        let headers = settings.headers.iter().flat_map(|headers| headers.values());
+        let signing = settings.secrets.iter().flat_map(|secrets| secrets.texts());
+        let text = secrets::hide(
+            &text,
+            headers.filter_map(|value| value.to_str().ok()).chain(signing),
+        );
+        let urls = self.connection.proxy().into_iter().chain([&self.url]);
+        printable_line(urls.fold(text, |text, url| url.hide_in(&text)).as_bytes())
+    }
+
+    async fn post(&mut self, call: &Call<'_>) -> Outcome {
+        let until = Instant::now() + call.timeout;
+        let Ok(sent) = timeout_at(until, self.send(call)).await else {
+            return Err(self.no_answer(&format!(" within {:?}", call.timeout)));
+        };
+        let (response, lease, settings) = sent?;
+        let head = head(&response, &self.url);
+        let (kind, message) = match meaning(head, call.leader_term.is_some(), SystemTime::now()) {
+            // The endpoint has executed the operation, even where its body breaks off.
+            Meaning::Executed => {
+                let result = match body(response, RESULT_BYTES_MAX, until).await {
+                    Body::Read(result) if !call.is_batch => Some(result),
+                    Body::Read(_) | Body::Broken => None,
+                };
+                self.connection.keep(lease);
+                return Ok(Executed { result });
+            }
+            Meaning::Failed(kind, message) => (kind, message),
+        };
+        let status = response.status();
+        if let Some(message) = message {
+            return Err(Failed::new(kind, format!("{status}: {message}")));
+        }
+        let reason = self.reason(response, &settings, until).await;
+        Err(Failed::new(kind, status.to_string()).quoting(&reason))
+    }
+}
+
+impl Endpoint for Http {
+    fn another(&self) -> Self {
+        Self {
+            connection: Connection::new(self.connection.proxy().cloned()),
+            url: self.url.clone(),
+            content_type: self.content_type.clone(),
+            key_format: self.key_format,
+            files: Arc::clone(&self.files),
+        }
+    }
+
+    async fn attempt(&mut self, call: &Call<'_>) -> Answer {
+        Answer::Whole(self.post(call).await)
+    }
+
+    /// Nothing to do: dropping an attempt closes its connection.
+    async fn end(&mut self) {}
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for map_err")]
+fn unsent(error: anyhow::Error) -> Failed {
+    Failed::unsent(format!("{error:#}"))
+}
+
+/// Trusts these CAs only.
+fn trusting(authorities: &[u8]) -> anyhow::Result<Arc<ClientConfig>> {
+    let authorities = web::authorities_in(authorities).map_err(anyhow::Error::msg)?;
+    web::config(authorities, None)
+        .map(Arc::new)
+        .map_err(anyhow::Error::msg)
+}
+
+/// Trusts the CAs of the system, which `http://` does not need.
+fn trusting_the_system(url: &SecretUrl, flags: &HttpFlags) -> anyhow::Result<Arc<ClientConfig>> {
+    let authorities = web::system_authorities();
+    let mut urls = flags.http_proxy.iter().chain([url]);
+    if let Some(url) = urls.find(|url| url.expose().scheme() == "https")
+        && authorities.is_empty()
+    {
+        bail!("cannot call {url}: this system trusts no CA; give the server's CA with --http-ca");
+    }
+    web::config(authorities, None)
+        .map(Arc::new)
+        .map_err(anyhow::Error::msg)
+}
+
+fn head<'a>(response: &'a Response, url: &SecretUrl) -> Head<'a> {
+    let header = |name| response.headers().get(name)?.to_str().ok();
+    Head {
+        status: response.status().as_u16(),
+        retry_after: header(header::RETRY_AFTER),
+        location: header(header::LOCATION).and_then(|location| url.shown_redirect(location)),
+    }
+}
+
+/// Reads at most `bytes_max` bytes of the body. The connection is closed if there is more, and reused
+/// otherwise.
+async fn body(mut response: Response, bytes_max: usize, until: Instant) -> Body {
+    let mut read = Vec::new();
+    loop {
+        match timeout_at(until, response.chunk()).await {
+            Ok(Ok(Some(chunk))) => {
+                let room = bytes_max.saturating_sub(read.len());
+                read.extend_from_slice(chunk.get(..room).unwrap_or(&chunk));
+                if chunk.len() > room {
+                    return Body::Read(read.into());
+                }
+            }
+            Ok(Ok(None)) => return Body::Read(read.into()),
+            Ok(Err(_)) | Err(_) => return Body::Broken,
+        }
+    }
+}
+
+/// The causes of an error. The outermost error is left out: it says little, and contains the URL with its
+/// password.
+fn chain(error: &reqwest::Error) -> String {
+    let mut causes: Vec<String> = Vec::new();
+    for source in raftlog_text::causes(error).skip(1) {
+        let text = source.to_string();
+        // Some errors repeat their source.
+        if !causes.iter().any(|before| before.contains(&text)) {
+            causes.push(text);
+        }
+    }
+    if causes.is_empty() {
+        return "it broke off".to_owned();
+    }
+    causes.join(": ")
+}

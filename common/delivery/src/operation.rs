@@ -1,0 +1,145 @@
+//! An operation as endpoints and commands get it.
+
+use std::fmt::Write as _;
+use std::time::{Duration, UNIX_EPOCH};
+
+use base64::display::Base64Display;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use raftlog_trace::TraceContext;
+use serde::{Serialize, Serializer};
+
+/// Limit for the sum of [`batch_bytes`] in a call with several operations. The brackets and commas of a batch fit into those bounds.
+pub const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// An operation to deliver.
+#[derive(Debug)]
+pub struct Operation<'a> {
+    /// Its index in the log.
+    pub index: u64,
+    /// Term of the leader that appended it.
+    pub term: u64,
+    /// The data that the client submitted.
+    pub data: Bytes,
+    /// Absent for an operation from before feature level 3.
+    pub fields: Option<Fields<'a>>,
+    /// The context of this attempt's span, if the operation is traced.
+    pub trace: Option<&'a TraceContext>,
+}
+
+impl<'a> Operation<'a> {
+    /// Its fields, which are empty for an operation from before feature level 3.
+    pub(crate) fn fields_or_empty(&self) -> &Fields<'a> {
+        static EMPTY: Fields<'static> = Fields {
+            subject: "",
+            time: None,
+            submitter: "",
+            headers: Headers(Vec::new()),
+        };
+        self.fields.as_ref().unwrap_or(&EMPTY)
+    }
+}
+
+/// What an operation has besides its data.
+#[derive(Debug, Serialize)]
+pub struct Fields<'a> {
+    /// Empty if it has none.
+    pub subject: &'a str,
+    /// From [`rfc3339`].
+    pub time: Option<String>,
+    /// The identity of its client.
+    pub submitter: &'a str,
+    /// Its own headers.
+    pub headers: Headers<'a>,
+}
+
+/// A time in microseconds since 1970, as text; `None` beyond the year 9999.
+pub fn rfc3339(micros: u64) -> Option<String> {
+    let time = humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(micros));
+    let mut text = String::new();
+    write!(text, "{time}").is_ok().then_some(text)
+}
+
+/// Names and values, which are an object in JSON.
+#[derive(Debug)]
+pub struct Headers<'a>(pub Vec<(&'a str, &'a str)>);
+
+impl Headers<'_> {
+    pub(crate) fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("a map of strings is JSON")
+    }
+}
+
+impl Serialize for Headers<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().copied())
+    }
+}
+
+/// Bytes that are a string of base64 in JSON.
+#[derive(Debug)]
+pub(crate) struct Base64<'a>(pub(crate) &'a [u8]);
+
+impl Serialize for Base64<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&Base64Display::new(self.0, &STANDARD))
+    }
+}
+
+/// An upper bound for the size of an operation as an event of a batch, or as a line. `field_bytes` counts its subject, submitter and
+/// headers.
+pub fn batch_bytes(data_bytes: usize, field_bytes: usize) -> usize {
+    /// Names, numbers, the key, the time and the default content type.
+    const FIXED: usize = 1 << 10;
+    /// A quote in the header `content-type` is escaped once as the content type, and twice among the headers.
+    const ESCAPED: usize = 6;
+    FIXED + data_bytes.div_ceil(3) * 4 + field_bytes * ESCAPED
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::Call;
+
+    pub(crate) fn operation<'a>(
+        index: u64,
+        subject: &'a str,
+        headers: &[(&'a str, &'a str)],
+    ) -> Operation<'a> {
+        Operation {
+            index,
+            term: 2,
+            data: Bytes::from_static(b"\xffhi"),
+            fields: Some(Fields {
+                subject,
+                time: rfc3339(1_800_000_000_000_001),
+                submitter: "cn:Ann \"A\"",
+                headers: Headers(headers.to_vec()),
+            }),
+            trace: None,
+        }
+    }
+
+    pub(crate) fn call<'a>(operations: &'a [Operation<'a>]) -> Call<'a> {
+        Call {
+            node: 1,
+            cluster: "00000000000000c1",
+            operations,
+            is_batch: true,
+            leader_term: None,
+            timeout: Duration::from_secs(30),
+        }
+    }
+
+    #[test]
+    fn a_time_beyond_the_year_9999_is_absent() {
+        let mut operation = operation(1, "a", &[("b", "c")]);
+        let json = |operation: &Operation<'_>| serde_json::to_string(&operation.fields).unwrap();
+        assert_eq!(
+            json(&operation),
+            r#"{"subject":"a","time":"2027-01-15T08:00:00.000001Z","submitter":"cn:Ann \"A\"","headers":{"b":"c"}}"#
+        );
+        operation.fields.as_mut().unwrap().time = rfc3339(u64::MAX);
+        assert!(json(&operation).contains(r#""time":null"#));
+    }
+}

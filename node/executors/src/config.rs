@@ -1,0 +1,75 @@
+//! Who executes, and how many operations an executor gets at a time.
+
+use clap::ValueEnum;
+use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::planted::Planted;
+
+use crate::snapshot_header::ExecutorKind;
+
+/// Limits for the operations that are handed to the executor at a time.
+const RUN_OPERATIONS_MAX: usize = 4096;
+const RUN_BYTES_MAX: usize = 1 << 20;
+
+/// Which replicators execute operations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum ExecuteOn {
+    /// Every replicator executes all operations
+    EveryNode,
+    /// Only the leader's replicator executes. After a change of leader, the next leader's replicator continues where the log
+    /// says that execution has arrived
+    Leader,
+}
+
+/// Settings of [`Execution`](crate::Execution) and [`Parking`](crate::Parking).
+#[derive(Debug, Clone)]
+pub struct ExecutionConfig {
+    /// The replicator's own node.
+    pub node: NodeNumber,
+    /// The kind of executor.
+    pub executor: ExecutorKind,
+    /// Whether every replicator executes, or only the leader's. An executor with its own state always runs
+    /// next to every node.
+    pub execute_on: ExecuteOn,
+    /// The executor parks operations that it gives up.
+    pub parks: bool,
+    /// The executor gets no more operations while it has this many bytes of them.
+    pub executing_bytes_max: usize,
+    /// The executor gets no more operations while it has this many of them.
+    pub executing_operations_max: usize,
+    /// Bugs that tests of the simulator plant.
+    pub planted: Planted,
+}
+
+impl ExecutionConfig {
+    /// The defaults for the replicator of `node`.
+    pub fn new(node: NodeNumber) -> Self {
+        Self {
+            node,
+            executor: ExecutorKind::Log,
+            execute_on: ExecuteOn::EveryNode,
+            parks: false,
+            executing_bytes_max: 2 * RUN_BYTES_MAX,
+            executing_operations_max: 2 * RUN_OPERATIONS_MAX,
+            planted: Planted::default(),
+        }
+    }
+
+    /// Whether only the leader's replicator executes.
+    pub fn is_on_leader(&self) -> bool {
+        self.execute_on == ExecuteOn::Leader
+    }
+
+    /// Lets the executor have more than this many operations and bytes, so that it can tell when its window holds others back.
+    pub fn feed_window(&mut self, operations: usize, bytes: usize) {
+        self.executing_operations_max = operations + 2 * RUN_OPERATIONS_MAX;
+        self.executing_bytes_max = bytes + 2 * RUN_BYTES_MAX;
+    }
+
+    /// The operations and bytes that the executor gets at a time: a run costs less than single operations.
+    pub fn run_max(&self) -> (usize, usize) {
+        (
+            (self.executing_operations_max / 2).min(RUN_OPERATIONS_MAX),
+            (self.executing_bytes_max / 2).min(RUN_BYTES_MAX),
+        )
+    }
+}

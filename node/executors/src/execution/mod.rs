@@ -1,0 +1,484 @@
+//! Hands committed operations to the executor, in order and in runs of limited size. It reads the log, and
+//! never changes it.
+
+mod attachment;
+mod copying;
+mod leadership;
+mod submission_end;
+mod window;
+
+use anyhow::bail;
+use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
+use raftlog_raft::planted::Bug;
+use raftlog_raft::replicated_state::Parent;
+use raftlog_replicator_log::{Log, Purpose, Reader};
+use raftlog_time::UnixMicros;
+use replicate_log::{Leading, Operation, OperationPosition};
+
+use super::config::ExecutionConfig;
+use super::effect::{NeedsState, SnapshotState};
+use crate::effect::{Effects, Order, Run};
+use crate::snapshot_header::STATE_HEADER_BYTES;
+use attachment::Attachment;
+use copying::Copying;
+use leadership::Leadership;
+use submission_end::SubmissionEnd;
+use window::Window;
+
+/// Everything that the core knows about the executor.
+#[derive(Debug)]
+pub struct Execution {
+    config: ExecutionConfig,
+    window: Window,
+    attachment: Attachment,
+    leadership: Leadership,
+    copying: Copying,
+    submission_end: SubmissionEnd,
+    /// The last operation in the state of a state machine, and its earliest deadline then.
+    deadline: Option<(OperationIndex, UnixMicros)>,
+    /// If every replicator executes: the last operation that was executed before the cluster was restored. It is
+    /// above the commit index until the node has sent those operations.
+    executed_by_parent: OperationIndex,
+    /// The durable executed place does not pass this place, because changes of the parked set after it are not on disk.
+    held: Option<OperationPosition>,
+    /// The node's snapshots cover the operations up to here.
+    covered: OperationIndex,
+}
+
+impl Execution {
+    /// Continues after the executed place and the mark that are on disk.
+    pub fn new(
+        config: ExecutionConfig,
+        executed: OperationPosition,
+        mark: Option<OperationPosition>,
+    ) -> Self {
+        Self {
+            window: Window::new(executed),
+            attachment: Attachment::new(config.executor),
+            // Without a mark, every replicator has executed these operations.
+            leadership: Leadership::new(mark.unwrap_or(executed)),
+            copying: Copying::default(),
+            submission_end: SubmissionEnd::default(),
+            deadline: None,
+            executed_by_parent: OperationIndex(0),
+            held: None,
+            covered: OperationIndex(0),
+            config,
+        }
+    }
+
+    /// Checks what the fields of its parts state, in constant time.
+    pub fn assert_invariants(&self, commit: OperationIndex) {
+        self.window.assert_invariants(commit);
+        self.leadership
+            .assert_invariants(self.config.execute_on, commit, &self.window);
+        assert!(
+            self.window.is_idle() || self.attachment.is_agreed(),
+            "an executor has operations only while its state agrees: {:?}",
+            self.attachment
+        );
+    }
+
+    /// Everything up to here is executed.
+    pub fn executed(&self) -> OperationPosition {
+        self.window.executed()
+    }
+
+    /// The executed place for the next write.
+    pub fn executed_to_record(&self) -> OperationPosition {
+        if self.config.planted.has(Bug::ExecutedRecordedEarly) {
+            self.window.given()
+        } else {
+            self.executed_unless_held()
+        }
+    }
+
+    fn executed_unless_held(&self) -> OperationPosition {
+        self.held
+            .filter(|held| held.index < self.executed().index)
+            .unwrap_or(self.executed())
+    }
+
+    pub(crate) fn held(&self) -> Option<OperationPosition> {
+        self.held
+    }
+
+    pub(crate) fn hold_at(&mut self, place: Option<OperationPosition>) {
+        self.held = place;
+    }
+
+    /// The executor may call its endpoint without any operation in the window, until it is revoked.
+    pub(crate) fn retries_parked(&mut self) {
+        self.leadership.retries_parked();
+    }
+
+    /// What was done after the mark no longer counts. The executor must have no operations.
+    pub(crate) fn go_back_to_mark(&mut self) {
+        self.leadership.continue_after_mark(&mut self.window);
+    }
+
+    /// The executed place that would survive a crash. An executor with its own state may have less than the
+    /// disk records.
+    pub fn durable_executed(&self, on_disk: OperationPosition) -> OperationPosition {
+        std::cmp::min_by_key(on_disk, self.executed_unless_held(), |place| place.index)
+    }
+
+    /// The last operation that no replicator will execute again, even after crashes and changes of the
+    /// leader.
+    pub fn final_executed(&self, on_disk: OperationPosition) -> OperationPosition {
+        let executed = self.durable_executed(on_disk);
+        self.mark()
+            .filter(|mark| mark.index < executed.index)
+            .unwrap_or(executed)
+    }
+
+    /// The last operation in the executor's own state, if execution can continue after it.
+    pub fn applied(&self) -> Option<OperationIndex> {
+        self.attachment.applied(self.executed().index)
+    }
+
+    /// Whether the executor is connected, with a state that belongs to this cluster.
+    pub fn is_checked(&self) -> bool {
+        self.attachment.is_checked()
+    }
+
+    /// Whether the log begins after the operations that the executor needs.
+    pub fn needs_state(&self) -> bool {
+        self.attachment.needs_state()
+    }
+
+    /// Whether only the leader's replicator executes.
+    pub fn is_on_leader(&self) -> bool {
+        self.config.is_on_leader()
+    }
+
+    /// The mark, if only the leader's replicator executes.
+    pub fn mark(&self) -> Option<OperationPosition> {
+        self.is_on_leader().then(|| self.leadership.mark())
+    }
+
+    /// The term in which the node leads and this replicator executes for all.
+    pub fn leader_term(&self) -> Option<Term> {
+        self.leadership.term()
+    }
+
+    /// Number of operations at the executor.
+    pub fn operations(&self) -> usize {
+        self.window.operations()
+    }
+
+    /// The executor has no operations, and none are being read for it.
+    pub fn is_quiet(&self) -> bool {
+        self.window.is_idle() && !self.window.is_reading()
+    }
+
+    /// Whether the executor lags, and can catch up while the node's messages are held back.
+    ///
+    /// With marks it cannot: the messages about leadership and marks would be stuck behind operations that wait
+    /// for those very messages. The nodes' logs are the limit then. And an executor that is ahead needs the very
+    /// operations that would be held back.
+    pub fn can_catch_up(&self, commit: OperationIndex) -> bool {
+        !self.is_on_leader() && !self.attachment.is_ahead_of(commit) && self.executed().index < commit
+    }
+
+    fn may_execute(&self, commit: OperationIndex) -> bool {
+        let has_turn = !self.is_on_leader() || self.leadership.may_execute(self.executed().index, commit);
+        !self.window.is_reading() && self.attachment.is_agreed() && has_turn
+    }
+
+    fn is_full(&self) -> bool {
+        let (count, bytes) = self.config.run_max();
+        self.window.bytes() + bytes > self.config.executing_bytes_max
+            || self.window.operations() + count > self.config.executing_operations_max
+    }
+
+    /// Hands out committed operations while the executor has room.
+    pub fn execute_more(&mut self, log: &mut Reader<'_>, effects: &mut dyn Effects) {
+        let last = if self.config.planted.has(Bug::ExecutedUncommitted) {
+            log.last()
+        } else {
+            log.commit()
+        };
+        let (count, bytes) = self.config.run_max();
+        while self.may_execute(log.commit()) {
+            let first = self.window.given().index + 1;
+            // A state machine may acknowledge only whole submissions, so it always gets the rest of one.
+            let needs_rest =
+                self.config.executor.has_state() && self.window.given_ends_submission() == Some(false);
+            if first > last || self.is_full() && !needs_rest {
+                return;
+            }
+            let last = last.min(first.saturating_add(count as u64));
+            let cached = log.cached(first, last, bytes);
+            match cached.or_else(|| log.read(Purpose::Execution, first, last, bytes)) {
+                Some(run) => self.hand_out(run, effects),
+                None => self.window.begin_read(),
+            }
+        }
+    }
+
+    /// Takes the next run from disk. If execution `is_paused`, the run is read again later.
+    pub fn run_read_back(
+        &mut self,
+        run: Vec<Operation>,
+        commit: OperationIndex,
+        is_paused: bool,
+        effects: &mut dyn Effects,
+    ) {
+        if self.window.end_read() && !is_paused && self.may_execute(commit) {
+            self.hand_out(run, effects);
+        }
+    }
+
+    fn hand_out(&mut self, mut operations: Vec<Operation>, effects: &mut dyn Effects) {
+        let stops_at_end = self.copying == Copying::Draining || self.is_full();
+        let end = stops_at_end.then(|| operations.iter().position(Operation::ends_submission));
+        if let Some(end) = end.flatten() {
+            // The others follow the request for the copy, or wait for room.
+            operations.truncate(end + 1);
+        }
+        self.window.hand_out(&operations);
+        let leader_term = self.leader_term();
+        effects.order(Order::Execute(Run {
+            operations,
+            leader_term,
+        }));
+        if end.flatten().is_some() {
+            self.copying.drained(effects);
+        }
+    }
+
+    /// The executor reports that it has executed everything up to `through`.
+    pub fn done(&mut self, through: OperationIndex) {
+        self.window.done(through);
+    }
+
+    /// The executor has connected and reported its state.
+    pub fn attached(&mut self, applied: OperationIndex, cluster: Option<ClusterId>) {
+        self.window.revoke();
+        self.attachment.attached(applied, cluster);
+    }
+
+    /// A state machine reports its earliest deadline after an operation.
+    pub fn deadline_reported(&mut self, after: OperationIndex, wake_at: Option<UnixMicros>) {
+        self.deadline = wake_at.map(|wake_at| (after, wake_at));
+    }
+
+    /// The earliest deadline after the executed index. That of a state which execution does not continue from is left out.
+    pub fn wake_at(&self) -> Option<UnixMicros> {
+        let (after, wake_at) = self.deadline?;
+        (after == self.executed().index).then_some(wake_at)
+    }
+
+    /// The executor gets nothing more until it connects again.
+    pub fn detach(&mut self) {
+        self.window.revoke();
+        self.attachment.detached();
+        self.copying.executor_gone();
+    }
+
+    /// Checks whether a newly reported state belongs to the cluster `ours`, or to its `parent`. Returns whether this call has accepted it.
+    pub fn check_state(
+        &mut self,
+        ours: ClusterId,
+        parent: Option<Parent>,
+        is_node_connected: bool,
+        effects: &mut dyn Effects,
+    ) -> bool {
+        self.attachment.check(ours, parent, is_node_connected, effects)
+    }
+
+    /// Continues after the executor's last applied operation, once its place is known.
+    pub fn adopt_when_known(
+        &mut self,
+        log: &mut Reader<'_>,
+        effects: &mut dyn Effects,
+    ) -> Result<(), NeedsState> {
+        self.attachment
+            .adopt_when_known(&self.config, &mut self.window, log, effects)
+    }
+
+    /// Takes the result of a read for [`Purpose::Adoption`]. The log begins after `base` now.
+    pub fn adoption_read_back(
+        &mut self,
+        operations: &[Operation],
+        base: OperationIndex,
+        effects: &mut dyn Effects,
+    ) {
+        self.attachment
+            .read_back(operations, base, &self.config, &mut self.window, effects);
+    }
+
+    /// Checks the node's report of whether it leads, and of the mark. The error is its violation of the protocol.
+    pub fn check_leading(
+        &mut self,
+        leading: Leading,
+        has_started: bool,
+        commit: OperationIndex,
+    ) -> anyhow::Result<()> {
+        let mark = leading.execute_after;
+        if !self.is_on_leader() {
+            if leading.leads.is_some() {
+                bail!("it sent its leadership status to a replicator with --execute-on every-node");
+            }
+            self.executed_by_parent = mark;
+            return Ok(());
+        }
+        if !has_started {
+            bail!("it sent its leadership status before the start message");
+        }
+        if mark > commit {
+            bail!("it reported index {mark} as executed, but this replicator's commit index is {commit}");
+        }
+        Ok(())
+    }
+
+    /// Follows a checked report of the node, if only the leader's replicator executes.
+    pub fn leading(&mut self, leading: Leading, effects: &mut dyn Effects) {
+        if leading.leads.is_some() {
+            self.leadership.announce(self.covered);
+        }
+        self.leadership
+            .reported(leading, &self.config, &mut self.window, effects);
+    }
+
+    /// Without its node, a replicator does not execute for all.
+    pub fn node_disconnected(&mut self, effects: &mut dyn Effects) {
+        self.submission_end.abandon();
+        self.leadership.stop_leading(&mut self.window, effects);
+    }
+
+    /// The executor has released all revoked operations.
+    pub fn released(&mut self) {
+        self.leadership.released();
+    }
+
+    /// Moves the executed place to the mark, and begins to execute if the node leads.
+    pub fn follow_marks(&mut self, log: &mut Reader<'_>, effects: &mut dyn Effects) {
+        if self.is_on_leader() {
+            self.leadership
+                .follow_marks(&self.config, &mut self.window, log, effects);
+        }
+    }
+
+    /// Takes the result of a read for [`Purpose::Mark`].
+    pub fn mark_read_back(&mut self, operations: &[Operation]) {
+        self.leadership.read_back(operations);
+    }
+
+    /// Takes the result of a read for [`Purpose::SubmissionEnd`].
+    pub fn submission_end_read_back(&mut self, operations: &[Operation]) {
+        self.submission_end.read_back(operations);
+    }
+
+    /// Operations in the node's snapshots are executed. If they are beyond the mark, they were executed
+    /// before there were marks, or the node does not have their mark yet. If that mark `may_park` some of them, they count only once
+    /// the node leads, and so has all marks.
+    pub fn covered_by_snapshots(&mut self, index: OperationIndex, may_park: bool) {
+        self.covered = self.covered.max(index);
+        if !may_park {
+            self.leadership.announce(index);
+        }
+    }
+
+    /// Restored operations count as executed as soon as they are committed, so that both reach the disk together. A
+    /// state machine needs them for its state.
+    pub fn skip_restored(&mut self, log: &Log) {
+        let index = self.executed_by_parent.min(log.commit().index);
+        if index > self.window.given().index
+            && !self.config.executor.has_state()
+            && let Some(place) = log.place(index)
+        {
+            self.window.continue_after(place);
+        }
+    }
+
+    /// The executor has the state of a snapshot within the log, which it lacked.
+    pub fn state_restored(&mut self, place: OperationPosition) {
+        self.window.continue_after(place);
+    }
+
+    /// A snapshot has replaced the log.
+    pub fn log_restored(&mut self, place: OperationPosition) {
+        self.window.continue_after(place);
+        self.leadership.restored(place);
+        self.held = self.held.map(|_| place);
+    }
+
+    /// The executor has begun to copy its state.
+    pub fn copy_begun(&mut self) {
+        self.copying.begun(self.window.executed());
+    }
+
+    /// The copy is complete and has this size, or has failed.
+    pub fn copied(&mut self, bytes: Option<u64>) {
+        self.copying
+            .ended(bytes, self.window.executed(), self.config.planted);
+    }
+
+    /// Returns a snapshot for the node, as soon as there are durably executed operations. `on_disk` is the
+    /// executed place on disk, and `kept` the index that the node's snapshots already cover.
+    ///
+    /// A snapshot pairs a state with the last operation in it. A replicator that has lost everything else can
+    /// continue directly after it, for these reasons:
+    ///
+    /// - Its place is at or below the executed place on disk, which is written after the operations
+    ///   themselves and only after the executor has executed them. So after a crash the replicator has never
+    ///   executed less than the snapshot contains, although the node may have dropped those operations.
+    /// - Place and state match. An executor without its own state has the same state everywhere. An executor
+    ///   with its own state copies it between two operations, and the snapshot has the place of the first of
+    ///   them, however long the copy takes and however many operations are executed meanwhile.
+    /// - If only the leader's replicator executes, the place is at or below the execution mark: the next
+    ///   leader's replicator continues there and needs all later operations.
+    /// - The place is the end of a submission, since the node's log has one entry for all of it. Without a state, an
+    ///   earlier place is as good. An executor with its own state gets the rest of the submission before it copies.
+    /// - The place includes the term and the running hash of its operation, and a node accepts the snapshot
+    ///   only if its own log has the same there.
+    pub fn snapshot(
+        &mut self,
+        on_disk: OperationPosition,
+        kept: OperationIndex,
+        log: &mut Reader<'_>,
+        effects: &mut dyn Effects,
+    ) -> Option<(OperationPosition, SnapshotState)> {
+        let executor = self.config.executor;
+        if !executor.has_state() {
+            let place = self.submission_end(self.final_executed(on_disk), log)?;
+            return (place.index > OperationIndex(0))
+                .then(|| (place, SnapshotState::Whole(executor.empty_state())));
+        }
+        let durable = self.durable_executed(on_disk).index;
+        let can_copy = self.attachment.is_agreed() && self.executed().index > OperationIndex(0);
+        let copied = self.copying.take_or_drain(durable, kept, can_copy);
+        if self.copying == Copying::Draining && can_copy && self.is_drained(log) {
+            self.copying.drained(effects);
+        }
+        let (place, bytes) = copied?;
+        let state = SnapshotState::Copied {
+            header: executor.header(),
+            bytes: bytes.saturating_add(STATE_HEADER_BYTES as u64),
+        };
+        Some((place, state))
+    }
+
+    /// Whether the operations that the executor was given are known to end with a whole submission.
+    fn is_drained(&mut self, log: &mut Reader<'_>) -> bool {
+        let given = self.window.given();
+        match self.window.given_ends_submission() {
+            Some(ends) => ends || self.config.planted.has(Bug::HalfSubmissionInSnapshot),
+            None => self.submission_end(given, log) == Some(given),
+        }
+    }
+
+    /// See [`SubmissionEnd::at_or_before`].
+    fn submission_end(
+        &mut self,
+        place: OperationPosition,
+        log: &mut Reader<'_>,
+    ) -> Option<OperationPosition> {
+        if self.config.planted.has(Bug::HalfSubmissionInSnapshot) {
+            return Some(place);
+        }
+        self.submission_end.at_or_before(place, log)
+    }
+}

@@ -1,0 +1,434 @@
+//! The runtime of the [scheduler](crate::scheduler), for executors that call an [`Endpoint`].
+
+mod attempt;
+mod dead_letters;
+mod link;
+mod metrics;
+mod reporter;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use prometheus_client::registry::Registry;
+use raftlog_delivery::{Answer, BATCH_BYTES_MAX, Endpoint};
+use raftlog_raft::attributes::Attributes;
+use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_time::Time;
+use replicate_log::Operation;
+use tokio::sync::mpsc;
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::error;
+
+use super::config::CallingConfig;
+use super::held_runs::{Lease, Run};
+use super::link::Link;
+use super::query::{self, Query};
+use crate::effect::ExecutorEvent;
+use crate::scheduler::{
+    AttemptId, BatchLimit, Effect, Event, Failure, OnFailure, Refused, Report, Scheduler, Takeover,
+};
+use attempt::Attempt;
+pub(super) use dead_letters::DeadLetters;
+use link::ToDriver;
+pub(super) use link::{Calling, ToCalling};
+use metrics::CallMetrics;
+use reporter::Reporter;
+
+/// How long the current attempts may take when the process stops: an attempt that succeeds is not repeated
+/// after the restart.
+const STOP_GRACE: Duration = Duration::from_secs(2);
+/// Bytes of operations that are read at a time beyond the window.
+const LOOKAHEAD_BYTES: usize = 1 << 20;
+
+/// Everything that the executor needs in addition to its endpoint and its link.
+pub(super) struct CallingSetup {
+    config: CallingConfig,
+    runs_max: usize,
+    /// Present where the policy is to skip operations, unless the files cannot be used.
+    dead_letters: Option<DeadLetters>,
+    /// To open the dead letters again after an error.
+    directory: PathBuf,
+    metrics: CallMetrics,
+}
+
+impl CallingSetup {
+    pub(super) fn new(
+        node: NodeNumber,
+        config: CallingConfig,
+        runs_max: usize,
+        directory: &Path,
+        registry: &mut Registry,
+    ) -> Self {
+        let skips = config.schedule.policy.on_failure == OnFailure::Skip;
+        let dead_letters = skips.then(|| DeadLetters::open(directory, config.dead_letters_bytes_max));
+        // The replicator starts nevertheless: it can serve its operations until a dead letter has to be recorded.
+        if let Some(Err(error)) = &dead_letters {
+            error!(
+                %error,
+                "Node {node}: cannot open the dead letters in {}: {error}; make them writable, or move them away, before a \
+                 dead letter has to be recorded",
+
+                directory.display()
+            );
+        }
+        let metrics = CallMetrics::default();
+        metrics.register(registry);
+        Self {
+            config,
+            runs_max,
+            dead_letters: dead_letters.and_then(Result::ok),
+            directory: directory.to_owned(),
+            metrics,
+        }
+    }
+}
+
+/// Starts the task.
+pub(super) fn start(endpoint: impl Endpoint, link: Link, setup: CallingSetup) -> Calling {
+    let (executor, calling) = CallingExecutor::new(endpoint, link, setup);
+    tokio::spawn(executor.run());
+    calling
+}
+
+pub(super) struct CallingExecutor<E> {
+    /// Makes no attempts: the other endpoints are made from it.
+    model: E,
+    /// The last has been used last.
+    idle: Vec<E>,
+    tasks: JoinSet<Finished<E>>,
+    /// Absent while this replicator does not execute.
+    tenure: Option<Tenure>,
+    link: Link,
+    driver: ToDriver,
+    reporter: Reporter,
+    setup: CallingSetup,
+    /// Time 0 of the scheduler.
+    started: Instant,
+}
+
+/// A period in which this replicator executes without interruption.
+struct Tenure {
+    scheduler: Scheduler,
+    leader_term: Option<Term>,
+    /// Ends the attempts. It is cancelled with the lease, or before.
+    abort: CancellationToken,
+    _lease: Lease,
+}
+
+/// The result of a task.
+enum Finished<E> {
+    /// An attempt that was aborted has no answer.
+    Attempt(AttemptId, E, Option<Answer>),
+    LookAhead(Vec<Operation>),
+}
+
+impl<E: Endpoint> CallingExecutor<E> {
+    pub(super) fn new(endpoint: E, link: Link, setup: CallingSetup) -> (Self, Calling) {
+        let (calling, driver) = link::channels(setup.runs_max);
+        let executor = Self {
+            reporter: Reporter::new(
+                link.node,
+                endpoint.to_string(),
+                &setup.config.schedule,
+                link.status.clone(),
+                setup.metrics.clone(),
+            ),
+            model: endpoint,
+            idle: Vec::new(),
+            tasks: JoinSet::new(),
+            tenure: None,
+            link,
+            driver,
+            setup,
+            started: Instant::now(),
+        };
+        (executor, calling)
+    }
+
+    /// Executes until the process stops, and then releases all runs that are not executed.
+    pub(super) async fn run(mut self) {
+        let (_, no_queries) = mpsc::channel(1);
+        let queries = std::mem::replace(&mut self.link.queries, no_queries);
+        tokio::spawn(refuse(queries, self.link.status.borrow().kind.clone()));
+        self.execute_all().await;
+        self.end_tenure().await;
+        self.driver.ended.cancel();
+        // The driver may have sent more runs, and now takes them back.
+        while self.driver.runs.recv().await.is_some() {}
+    }
+
+    async fn execute_all(&mut self) {
+        let stop = self.link.host.stopping.clone();
+        let mut grace_ends = None;
+        loop {
+            if stop.is_cancelled() {
+                grace_ends.get_or_insert_with(|| Instant::now() + STOP_GRACE);
+                self.handle(Event::Stop);
+            }
+            let wake_at = self.carry_out().await;
+            if grace_ends.is_some_and(|end| self.tasks.is_empty() || end <= Instant::now()) {
+                return;
+            }
+            let wake_at = [wake_at, grace_ends, self.reporter.due()]
+                .into_iter()
+                .flatten()
+                .min();
+            let abort = self.tenure.as_ref().map(|tenure| &tenure.abort);
+            tokio::select! {
+                biased;
+                Some(()) = async { abort?.cancelled().await; Some(()) } => {
+                    self.end_tenure().await;
+                    // Another leader's replicator is responsible for the operations now.
+                    self.reporter.clear();
+                }
+                Some(order) = self.driver.orders.recv() => self.take_order(order).await,
+                run = self.driver.runs.recv() => match run {
+                    Some(run) => self.take_run(run).await,
+                    None => return,
+                },
+                Some(finished) = self.tasks.join_next() => self.take_finished(finished),
+                () = stop.cancelled(), if grace_ends.is_none() => {}
+                Some(()) = async { sleep_until(wake_at?).await; Some(()) } => {}
+            }
+            // The more the scheduler knows, the fuller its batches and the fewer its reports.
+            while let Some(finished) = self.tasks.try_join_next() {
+                self.take_finished(finished);
+            }
+            while let Ok(run) = self.driver.runs.try_recv() {
+                self.take_run(run).await;
+            }
+        }
+    }
+
+    fn now(&self) -> Time {
+        Time::default() + self.started.elapsed()
+    }
+
+    fn handle(&mut self, event: Event) {
+        let now = self.now();
+        if let Some(tenure) = &mut self.tenure {
+            tenure.scheduler.handle(now, event);
+        }
+    }
+
+    async fn take_order(&mut self, order: ToCalling) {
+        match order {
+            ToCalling::TakeOver {
+                takeover,
+                leader_term,
+                lease,
+            } => self.begin_tenure(takeover, leader_term, lease).await,
+            ToCalling::Event(Event::Command(id, _)) if self.tenure.is_none() => {
+                let answers = vec![(id, Err(Refused::NotExecuting))];
+                let report = Report {
+                    answers,
+                    ..Report::default()
+                };
+                self.send(ExecutorEvent::Report(report)).await;
+            }
+            ToCalling::Event(event) => self.handle(event),
+        }
+    }
+
+    async fn take_run(&mut self, run: Run) {
+        // Orders that were sent before the run may have arrived after the last look.
+        while let Ok(order) = self.driver.orders.try_recv() {
+            self.take_order(order).await;
+        }
+        if run.revoked().is_cancelled() {
+            return;
+        }
+        match &mut self.tenure {
+            Some(tenure) => tenure.leader_term = run.leader_term,
+            None => {
+                self.begin_tenure(Takeover::default(), run.leader_term, run.lease)
+                    .await;
+            }
+        }
+        self.handle(Event::Committed(run.operations));
+    }
+
+    fn take_finished(&mut self, finished: Result<Finished<E>, JoinError>) {
+        match finished.expect("no task is aborted, and none panics") {
+            Finished::Attempt(id, endpoint, answer) => {
+                self.idle.push(endpoint);
+                if let Some(answer) = answer {
+                    let random = rand::random();
+                    self.handle(Event::Answered { id, answer, random });
+                }
+            }
+            Finished::LookAhead(operations) => self.handle(Event::LookedAhead(operations)),
+        }
+    }
+
+    async fn begin_tenure(&mut self, takeover: Takeover, leader_term: Option<Term>, lease: Lease) {
+        self.end_attempts().await;
+        let batch_limit = BatchLimit {
+            bytes: batch_bytes,
+            bytes_max: BATCH_BYTES_MAX,
+        };
+        self.tenure = Some(Tenure {
+            scheduler: Scheduler::new(self.setup.config.schedule, batch_limit, takeover),
+            leader_term,
+            abort: lease.revoked().child_token(),
+            _lease: lease,
+        });
+    }
+
+    /// Ends the tenure and its attempts. Returns it, so that the caller decides when its lease ends.
+    async fn end_attempts(&mut self) -> Option<Tenure> {
+        let tenure = self.tenure.take()?;
+        tenure.abort.cancel();
+        while let Some(finished) = self.tasks.join_next().await {
+            self.take_finished(finished);
+        }
+        Some(tenure)
+    }
+
+    /// Ends everything that runs, and then the lease.
+    async fn end_tenure(&mut self) {
+        let _tenure = self.end_attempts().await;
+        let endings = self
+            .idle
+            .drain(..)
+            .map(|mut endpoint| async move { endpoint.end().await });
+        endings.collect::<JoinSet<()>>().join_all().await;
+    }
+
+    async fn send(&mut self, message: ExecutorEvent) {
+        // Fails only where the driver has ended.
+        let _ = self.driver.reports.send(message).await;
+    }
+
+    /// Carries out effects until there are none, and reports the progress. Returns when the scheduler has more to do.
+    async fn carry_out(&mut self) -> Option<Instant> {
+        loop {
+            let now = self.now();
+            // The next leader decides whether operations are given up.
+            let tenure = self
+                .tenure
+                .as_mut()
+                .filter(|tenure| !tenure.abort.is_cancelled())?;
+            let (effects, report) = (tenure.scheduler.effects(now), tenure.scheduler.report());
+            let wake_at = tenure.scheduler.wake_at(now);
+            // A load may ask for an operation that only this report parks.
+            let (loads, effects): (Vec<_>, Vec<_>) = effects
+                .into_iter()
+                .partition(|effect| matches!(effect, Effect::Load(_)));
+            let mut has_recorded = false;
+            for effect in effects {
+                has_recorded |= matches!(effect, Effect::Record { .. });
+                self.act(effect).await;
+            }
+            // The status changes first: whoever sees the progress also sees that a failure is over.
+            self.reporter
+                .show(self.tenure.as_ref()?.scheduler.status(), report.as_ref());
+            if let Some(report) = report {
+                self.send(ExecutorEvent::Report(report)).await;
+            }
+            for load in loads {
+                self.act(load).await;
+            }
+            if !has_recorded {
+                return wake_at.map(|time| self.started + (time - Time::default()));
+            }
+        }
+    }
+
+    async fn act(&mut self, effect: Effect) {
+        match effect {
+            Effect::Attempt {
+                id,
+                operations,
+                number,
+            } => self.begin_attempt(id, operations, number),
+            Effect::Load(indexes) => self.send(ExecutorEvent::LoadParked(indexes)).await,
+            Effect::LookAhead(from) => {
+                let source = Arc::clone(&self.link.host.source);
+                self.tasks.spawn(async move {
+                    let read = source.read(from, OperationIndex(u64::MAX), LOOKAHEAD_BYTES).await;
+                    Finished::LookAhead(read.and_then(Result::ok).unwrap_or_default())
+                });
+            }
+            Effect::Record { operation, failure } => {
+                let index = operation.index;
+                let result = self.record(operation, failure).await;
+                self.handle(Event::Recorded { index, result });
+            }
+            Effect::Notice(notice) => {
+                let leader_term = self.tenure.as_ref().and_then(|tenure| tenure.leader_term);
+                self.reporter.note(&notice, leader_term);
+            }
+        }
+    }
+
+    fn begin_attempt(&mut self, id: AttemptId, operations: Vec<Operation>, number: u64) {
+        let tenure = self.tenure.as_ref().expect("only a tenure has effects");
+        let attempt = Attempt {
+            node: self.link.node,
+            cluster: *self.link.host.cluster.borrow(),
+            operations,
+            number,
+            is_batch: self.setup.config.schedule.batch.is_some(),
+            leader_term: tenure.leader_term,
+            timeout: self.setup.config.attempt_timeout,
+        };
+        let mut endpoint = self.idle.pop().unwrap_or_else(|| self.model.another());
+        let (abort, metrics) = (tenure.abort.clone(), self.setup.metrics.clone());
+        self.tasks.spawn(async move {
+            let answer = tokio::select! {
+                biased;
+                () = abort.cancelled() => None,
+                answer = attempt.make(&mut endpoint, &metrics) => Some(answer),
+            };
+            if answer.is_none() {
+                endpoint.end().await;
+            }
+            Finished::Attempt(id, endpoint, answer)
+        });
+    }
+
+    /// Records a dead letter.
+    async fn record(&mut self, operation: Operation, failure: Failure) -> Result<(), String> {
+        let letters = self.setup.dead_letters.take();
+        let (directory, bytes_max) = (
+            self.setup.directory.clone(),
+            self.setup.config.dead_letters_bytes_max,
+        );
+        let recording = spawn_blocking(move || {
+            let mut letters = match letters {
+                Some(letters) => letters,
+                None => DeadLetters::open(&directory, bytes_max)?,
+            };
+            let deletes_oldest = letters.record(&operation, failure.attempts, &failure.failed.why)?;
+            Ok::<_, std::io::Error>((letters, deletes_oldest))
+        });
+        let recorded = recording.await.map_err(|error| error.to_string())?;
+        let (letters, deletes_oldest) = recorded.map_err(|error| error.to_string())?;
+        self.setup.dead_letters = Some(letters);
+        if deletes_oldest {
+            self.reporter.dead_letters_dropped();
+        }
+        Ok(())
+    }
+}
+
+fn batch_bytes(operation: &Operation) -> usize {
+    let field_bytes = operation.attributes.as_ref().map_or(0, Attributes::weight);
+    raftlog_delivery::batch_bytes(operation.data.len(), field_bytes)
+}
+
+/// Refuses all queries: endpoints and commands have no state to query.
+async fn refuse(mut queries: mpsc::Receiver<Query>, kind: String) {
+    while let Some(query) = queries.recv().await {
+        let why = format!(
+            "the executor {kind} answers no queries: query the application that it calls, or use --executor state-machine"
+        );
+        query.answer(Err(query::Refused::Invalid(why)));
+    }
+}

@@ -1,0 +1,255 @@
+//! Shows the work of the scheduler in the log, the status and the metrics. An endpoint or command may repeat subjects
+//! and data, so the status quotes them only with the default flags.
+
+use std::time::Duration;
+
+use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus};
+use raftlog_raft::ids::{NodeNumber, Term};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+
+use super::metrics::CallMetrics;
+use crate::scheduler::{self, Change, Failure, Notice, OnFailure, Report, Status};
+
+/// The minimum time between updates of the number of completed operations, and between log lines that may be as frequent as attempts.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Reporter {
+    node: NodeNumber,
+    /// The endpoint or command, as log lines name it.
+    endpoint: String,
+    is_serial: bool,
+    skips: bool,
+    status: watch::Sender<ExecutorStatus>,
+    metrics: CallMetrics,
+    /// Operations that were executed or parked, and that the status does not count yet.
+    completed: u64,
+    counts: Pace,
+    failures: Pace,
+    recoveries: Pace,
+    parkings: Pace,
+}
+
+/// Lets something happen once in [`INTERVAL`].
+struct Pace {
+    next: Instant,
+}
+
+impl Pace {
+    fn new() -> Self {
+        Self { next: Instant::now() }
+    }
+
+    fn allows(&mut self) -> bool {
+        let now = Instant::now();
+        let allows = self.next <= now;
+        if allows {
+            self.next = now + INTERVAL;
+        }
+        allows
+    }
+}
+
+impl Reporter {
+    pub(super) fn new(
+        node: NodeNumber,
+        endpoint: String,
+        config: &scheduler::Config,
+        status: watch::Sender<ExecutorStatus>,
+        metrics: CallMetrics,
+    ) -> Self {
+        Self {
+            node,
+            endpoint,
+            is_serial: config.is_serial(),
+            skips: config.policy.on_failure == OnFailure::Skip,
+            status,
+            metrics,
+            completed: 0,
+            counts: Pace::new(),
+            failures: Pace::new(),
+            recoveries: Pace::new(),
+            parkings: Pace::new(),
+        }
+    }
+
+    /// When [`Reporter::show`] has more to show.
+    pub(super) fn due(&self) -> Option<Instant> {
+        (self.completed > 0).then_some(self.counts.next)
+    }
+
+    pub(super) fn show(&mut self, now: Status<'_>, report: Option<&Report>) {
+        let changes = report.map_or(&[][..], |report| &report.changes);
+        let count = |is_counted: fn(&&Change) -> bool| changes.iter().filter(is_counted).count() as u64;
+        let parked = count(|change| matches!(change, Change::Parked { .. }));
+        let executed = count(|change| matches!(change, Change::Executed(_)))
+            + report.map_or(0, |report| report.results.len() as u64);
+        self.metrics.parked.inc_by(parked);
+        self.metrics.show(&now);
+        self.show_failure(&now, executed > 0);
+        self.show_parking_full(now.is_parking_full);
+        // In log order, the executed index says the same. The node relies on the 0: it asks for no outcomes ahead of that index.
+        if !self.is_serial {
+            self.completed += executed + parked;
+        }
+        if self.completed > 0 && self.counts.allows() {
+            let completed = std::mem::take(&mut self.completed);
+            self.status
+                .send_modify(|status| status.completed_operations += completed);
+        }
+    }
+
+    fn show_failure(&mut self, now: &Status<'_>, has_executed: bool) {
+        let failure = now.failure.map(|failure| {
+            let kind = if failure.failed.kind.is_answered() {
+                ExecutorFailureKind::Failed
+            } else {
+                ExecutorFailureKind::Unreachable
+            };
+            ExecutorFailure {
+                kind: kind.into(),
+                index: failure.index.0,
+                // With the defaults, the status quotes the endpoint as that of released versions does.
+                message: if self.is_serial {
+                    failure.failed.why.clone()
+                } else {
+                    failure.failed.for_status()
+                },
+                attempts: failure.attempts,
+            }
+        });
+        let connected = !now.is_stopped
+            && now
+                .failure
+                .is_none_or(|failure| failure.failed.kind.is_answered());
+        let has_changed = self.status.send_if_modified(|status| {
+            let is_reached_again = has_executed && connected && !status.connected;
+            let has_changed =
+                status.failure != failure || status.stopped != now.is_stopped || is_reached_again;
+            if has_changed {
+                (status.failure, status.stopped, status.connected) = (failure, now.is_stopped, connected);
+            }
+            has_changed
+        });
+        if has_changed
+            && has_executed
+            && now.failure.is_none()
+            && (self.is_serial || self.recoveries.allows())
+        {
+            info!("Node {}: {} goes on", self.node, self.endpoint);
+        }
+    }
+
+    fn show_parking_full(&mut self, is_full: bool) {
+        let has_changed = self.status.send_if_modified(|status| {
+            let has_changed = status.parking.as_ref().is_some_and(|parking| parking.full) != is_full;
+            if has_changed {
+                status.parking.get_or_insert_default().full = is_full;
+            }
+            has_changed
+        });
+        if has_changed && is_full && self.parkings.allows() {
+            warn!(
+                "Node {}: no further operation can be parked, so execution waits at the end of its window: retry or drop parked \
+                 operations (see raftctl parked list), raise --parked-max, or give up the operation that does not fit with \
+                 raftctl executor skip INDEX",
+                self.node
+            );
+        }
+    }
+
+    /// This replicator no longer executes.
+    pub(super) fn clear(&mut self) {
+        self.metrics.show(&Status::default());
+        let completed = std::mem::take(&mut self.completed);
+        self.status.send_modify(|status| {
+            status.connected = true;
+            status.stopped = false;
+            status.failure = None;
+            status.parking = None;
+            status.completed_operations += completed;
+        });
+    }
+
+    pub(super) fn note(&mut self, notice: &Notice, leader_term: Option<Term>) {
+        let (node, endpoint) = (self.node, &self.endpoint);
+        let failure = match notice {
+            Notice::Halved => {
+                self.metrics.halved.inc();
+                return;
+            }
+            Notice::Fails(_) if !self.is_serial && !self.failures.allows() => return,
+            Notice::Fails(failure)
+            | Notice::Stopped(failure)
+            | Notice::Skipped(failure)
+            | Notice::Parks(failure) => failure,
+        };
+        let Failure {
+            index,
+            term,
+            attempts,
+            failed,
+        } = failure;
+        let why = &failed.why;
+        match notice {
+            Notice::Halved => {}
+            Notice::Fails(_) => warn!(
+                index = index.0,
+                term = term.0,
+                attempts,
+                error = why,
+                "Node {node}: {endpoint} fails at operation {index}: {why}"
+            ),
+            Notice::Stopped(_) => {
+                let until = if leader_term.is_some() {
+                    "transfer leadership, or start this replicator again"
+                } else {
+                    "start this replicator again"
+                };
+                error!(
+                    index = index.0,
+                    term = term.0,
+                    leader_term = leader_term.map(u64::from),
+                    attempts,
+                    error = why,
+                    "Node {node}: nothing more is executed: {endpoint} fails at operation {index}, attempt {attempts}: {why}; correct the cause, and {until}"
+                );
+            }
+            Notice::Skipped(_) => {
+                warn!(
+                    index = index.0,
+                    term = term.0,
+                    attempts,
+                    error = why,
+                    "Node {node}: operation {index} is skipped and recorded as a dead letter, after attempt {attempts}: {why}"
+                );
+                self.metrics.skipped.inc();
+                self.status.send_modify(|status| {
+                    // An administrator's skip says nothing about the endpoint.
+                    status.connected = failed.kind.is_answered() || !self.skips;
+                    status.failure = None;
+                    status.stopped = false;
+                    status.skipped_operations = status.skipped_operations.saturating_add(1);
+                });
+            }
+            Notice::Parks(_) => warn!(
+                index = index.0,
+                term = term.0,
+                attempts,
+                error = why,
+                "Node {node}: operation {index} is parked with the later operations of its subject, or waits for room there, after attempt \
+                 {attempts}: {why}; see raftctl parked list"
+            ),
+        }
+    }
+
+    pub(super) fn dead_letters_dropped(&self) {
+        self.metrics.dead_letters_dropped.inc();
+        warn!(
+            "Node {}: the older half of the dead letters was deleted to make room: process dead letters sooner, or \
+             raise --dead-letters-max",
+            self.node
+        );
+    }
+}

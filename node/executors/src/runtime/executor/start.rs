@@ -1,0 +1,147 @@
+//! Starts the task of the configured executor.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use prometheus_client::registry::Registry;
+use raftlog_delivery::{ByLines, Http, PerOperation};
+use raftlog_proto::QUERIES_MAX;
+use raftlog_proto::v1::ExecutorStatus;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_telemetry::logging::Logging;
+use tokio::sync::{mpsc, watch};
+
+use super::{Core, Executor, Metrics, Task};
+use crate::config::ExecutionConfig;
+use crate::runtime::calling::{self, CallingSetup, DeadLetters};
+use crate::runtime::config::ExecutorConfig;
+use crate::runtime::flags::ExecMode;
+use crate::runtime::held_runs::HeldRuns;
+use crate::runtime::link::{Host, Link};
+use crate::runtime::log::LogExecutor;
+use crate::runtime::log_query;
+use crate::runtime::outcomes::Outcomes;
+use crate::runtime::result_hashes::ResultHashes;
+use crate::runtime::results::Results;
+use crate::runtime::spans::RunSpans;
+use crate::runtime::state_machine::StateMachine;
+
+/// What an executor starts with.
+pub struct Setup<'a> {
+    /// Which executor.
+    pub executor: &'a ExecutorConfig,
+    /// The settings that the core has.
+    pub config: ExecutionConfig,
+    /// For dead letters, and copies of a state.
+    pub data_dir: &'a Path,
+    /// The output of the executor `log`.
+    pub logging: &'a Logging,
+    /// The log begins after this operation.
+    pub compacted: OperationIndex,
+    /// The process around it.
+    pub host: Host,
+}
+
+impl Executor {
+    /// Starts the task, which continues after the executed index of `core`.
+    pub fn start(setup: Setup<'_>, core: &impl Core, registry: &mut Registry) -> anyhow::Result<Self> {
+        let Setup {
+            executor,
+            config,
+            data_dir,
+            logging,
+            compacted,
+            host,
+        } = setup;
+        let (node, kind) = (config.node, config.executor);
+        let may_skip = executor.skips()
+            || config.parks
+            || core.parking().counts().has_fates
+            || (!kind.has_state() && DeadLetters::exist_in(data_dir));
+        let (results, hashes, metrics) = (Results::default(), ResultHashes::default(), Metrics::default());
+        metrics.register(registry);
+        results.register(registry);
+        hashes.register(registry);
+        let (queries, query_queue) = mpsc::channel(QUERIES_MAX);
+        let (status_sender, status) = watch::channel(ExecutorStatus {
+            kind: kind.name().to_owned(),
+            connected: !kind.has_state(),
+            on_leader: config.is_on_leader(),
+            ..ExecutorStatus::default()
+        });
+        let link = Link {
+            node,
+            host,
+            queries: query_queue,
+            status: status_sender,
+        };
+        // Every run has at least one operation, so a queue of this length holds all runs that the core hands out.
+        let runs_max = config.executing_operations_max + 1;
+        let mut setup = |calling| CallingSetup::new(node, calling, runs_max, data_dir, registry);
+        let task = match executor {
+            ExecutorConfig::Log => {
+                let (runs, queue) = mpsc::channel(runs_max);
+                let (printed, executed) = watch::channel(core.executed());
+                let executor = LogExecutor {
+                    node,
+                    format: logging.format(),
+                    lines: logging.lines().clone(),
+                    status: link.status,
+                };
+                tokio::spawn(executor.run(queue, printed));
+                tokio::spawn(log_query::run(link.host.source, link.queries));
+                Task::Log { runs, executed }
+            }
+            ExecutorConfig::Http { url, http, calling } => Task::Calling(calling::start(
+                Http::new((**url).clone(), http)?,
+                link,
+                setup(*calling),
+            )),
+            ExecutorConfig::Exec {
+                mode,
+                command,
+                calling,
+            } => Task::Calling(match mode {
+                ExecMode::Operation => {
+                    calling::start(PerOperation::new(command.clone()), link, setup(*calling))
+                }
+                ExecMode::Lines => calling::start(ByLines::new(command.clone()), link, setup(*calling)),
+            }),
+            ExecutorConfig::StateMachine { url } => {
+                let (task, machine) = StateMachine::new(
+                    link,
+                    url.clone(),
+                    data_dir.to_owned(),
+                    runs_max,
+                    results.clone(),
+                    hashes.clone(),
+                );
+                tokio::spawn(task.run());
+                Task::Machine(machine)
+            }
+        };
+        Ok(Self {
+            ended: match &task {
+                Task::Calling(calling) => Some(calling.ended.clone()),
+                Task::Log { .. } | Task::Machine(_) => None,
+            },
+            task,
+            held_runs: HeldRuns::default(),
+            spans: RunSpans::new(kind),
+            queries,
+            status,
+            has_status_changed: false,
+            results,
+            done: Vec::new(),
+            outcomes: Outcomes::new(kind, config.execute_on, may_skip, compacted, core.executed()),
+            hashes,
+            spool: None,
+            commands: BTreeMap::new(),
+            last_command: 0,
+            parking: Default::default(),
+            parking_revision: 0,
+            metrics,
+            config,
+        })
+    }
+}

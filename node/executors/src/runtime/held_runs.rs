@@ -1,0 +1,146 @@
+//! The runs that the executor holds. With `--execute-on leader` the driver revokes them when its node stops
+//! leading: the executor begins no further operation of them, and gets no new run until it has released all
+//! revoked runs.
+
+use std::convert::Infallible;
+
+use raftlog_raft::ids::Term;
+use replicate_log::Operation;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+/// Consecutive operations to be executed.
+#[derive(Debug)]
+pub(crate) struct Run {
+    /// Never empty.
+    pub(super) operations: Vec<Operation>,
+    /// The term in which the node leads, with `--execute-on leader`. Every call to an endpoint carries it.
+    pub(super) leader_term: Option<Term>,
+    pub(super) lease: Lease,
+}
+
+/// The permission to execute. Dropping it releases what it came with. The executor reports the executed operations before that.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    revoked: CancellationToken,
+    _held: mpsc::Sender<Infallible>,
+}
+
+impl Lease {
+    pub(super) fn revoked(&self) -> &CancellationToken {
+        &self.revoked
+    }
+}
+
+impl Run {
+    /// Cancelled when the run is revoked: the executor begins no further operation of it, and aborts the
+    /// current operation where it can.
+    pub(super) fn revoked(&self) -> &CancellationToken {
+        self.lease.revoked()
+    }
+}
+
+/// The driver's record of the runs that the executor holds.
+#[derive(Debug)]
+pub(crate) struct HeldRuns {
+    revoked: CancellationToken,
+    /// Absent from [`HeldRuns::revoke`] until the executor has released all runs.
+    held: Option<mpsc::Sender<Infallible>>,
+    runs: mpsc::Receiver<Infallible>,
+}
+
+impl Default for HeldRuns {
+    fn default() -> Self {
+        let (held, runs) = mpsc::channel(1);
+        Self {
+            revoked: CancellationToken::new(),
+            held: Some(held),
+            runs,
+        }
+    }
+}
+
+impl HeldRuns {
+    /// Hands a run to the executor; `None` while it still holds revoked runs.
+    pub(crate) fn hand_over(&self, run: crate::effect::Run) -> Option<Run> {
+        let crate::effect::Run {
+            operations,
+            leader_term,
+        } = run;
+        Some(Run {
+            operations,
+            leader_term,
+            lease: self.lease()?,
+        })
+    }
+
+    /// A lease that is revoked with the runs; `None` while the executor still holds revoked leases.
+    pub(crate) fn lease(&self) -> Option<Lease> {
+        Some(Lease {
+            revoked: self.revoked.clone(),
+            _held: self.held.clone()?,
+        })
+    }
+
+    /// Revokes all runs that the executor holds.
+    pub(crate) fn revoke(&mut self) {
+        self.held = None;
+        self.revoked.cancel();
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.held.is_none()
+    }
+
+    /// Waits until the executor has released all revoked runs.
+    pub(crate) async fn released(&mut self) {
+        // No message is ever sent: dropping the last run closes the channel.
+        let _ = self.runs.recv().await;
+        *self = Self::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::OperationIndex;
+    use std::future::Future as _;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    fn run(index: u64) -> crate::effect::Run {
+        let operation = Operation {
+            index: OperationIndex(index),
+            term: Term(1),
+            running_hash: 0,
+            data: "op".into(),
+            attributes: None,
+        };
+        crate::effect::Run {
+            operations: vec![operation],
+            leader_term: Some(Term(7)),
+        }
+    }
+
+    #[test]
+    fn released_waits_until_every_revoked_run_is_dropped() {
+        let mut held = HeldRuns::default();
+        let (first, second) = (held.hand_over(run(1)).unwrap(), held.hand_over(run(2)).unwrap());
+        assert!(!first.revoked().is_cancelled());
+        held.revoke();
+        assert!(first.revoked().is_cancelled() && second.revoked().is_cancelled());
+        assert!(held.is_revoked() && held.hand_over(run(3)).is_none());
+        let mut cx = Context::from_waker(Waker::noop());
+        {
+            let mut released = pin!(held.released());
+            assert!(released.as_mut().poll(&mut cx).is_pending());
+            drop(first);
+            assert!(released.as_mut().poll(&mut cx).is_pending());
+            drop(second);
+            assert!(released.as_mut().poll(&mut cx).is_ready());
+        }
+        let third = held.hand_over(run(3)).unwrap();
+        assert!(!held.is_revoked() && !third.revoked().is_cancelled());
+    }
+}

@@ -1,0 +1,149 @@
+//! Queries of the executor `log`, whose state is the list of the operations that it has executed:
+//!
+//! | query | result |
+//! | --- | --- |
+//! | `last` | the last executed operation, whose index comes with every answer; empty before the first |
+//! | an index in decimal digits | the operation with that index |
+//!
+//! An index after the last executed operation, or before the first operation held, is out of range.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftlog_proto::RESULT_BYTES_MAX;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::FetchError;
+use replicate_log::Operation;
+use tokio::sync::mpsc;
+
+use super::link::Source;
+use crate::runtime::query::{Query, Refused};
+
+/// Answers queries, one after the other, until the channel closes. A delayed execution does not delay them.
+pub(super) async fn run(source: Arc<dyn Source>, mut queries: mpsc::Receiver<Query>) {
+    while let Some(query) = queries.recv().await {
+        let result = match requested_index(&query.text, query.executed.index) {
+            Err(refused) => Err(refused),
+            Ok(OperationIndex(0)) => Ok(Bytes::new()),
+            Ok(index) => match source.read(index, index, 1).await {
+                Some(fetched) => operation(index, fetched),
+                // The process is stopping.
+                None => return,
+            },
+        };
+        query.answer(result);
+    }
+}
+
+/// The index of the requested operation; 0 for `last` before the first execution.
+fn requested_index(text: &[u8], executed: OperationIndex) -> Result<OperationIndex, Refused> {
+    if text == b"last" {
+        return Ok(executed);
+    }
+    let digits = std::str::from_utf8(text)
+        .ok()
+        .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
+    match digits.and_then(|digits| digits.parse().ok()) {
+        None | Some(0) => Err(Refused::Invalid(
+            "unknown query: the executor log answers 'last' and operation indexes from 1 on".to_owned(),
+        )),
+        Some(index) if index > executed.0 => Err(Refused::OutOfRange(format!(
+            "operation {index} is not executed yet: the last executed operation has index {executed}"
+        ))),
+        Some(index) => Ok(OperationIndex(index)),
+    }
+}
+
+/// The operation at `index` from the log's response.
+fn operation(index: OperationIndex, fetched: Result<Vec<Operation>, FetchError>) -> Result<Bytes, Refused> {
+    let operations = match fetched {
+        Ok(operations) => operations,
+        Err(FetchError::Busy(busy)) => return Err(Refused::Busy(busy.to_string())),
+        Err(FetchError::Compacted { first }) => {
+            return Err(Refused::OutOfRange(format!(
+                "operation {index} is no longer held: the first operation held has index {first}"
+            )));
+        }
+    };
+    let found = operations
+        .into_iter()
+        .next()
+        .filter(|found| found.index == index)
+        .expect("a committed operation is either held or compacted");
+    match found.data.len() {
+        0..=RESULT_BYTES_MAX => Ok(found.data),
+        bytes => Err(Refused::TooLong(format!(
+            "operation {index} has {bytes} bytes, but a result may have at most {RESULT_BYTES_MAX}: read it from a replicator's log"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::Term;
+    use raftlog_replicator_log::Busy;
+
+    use super::*;
+
+    #[test]
+    fn a_query_is_last_or_an_executed_index() {
+        for (text, executed, expected) in [
+            (&b"last"[..], 7, Ok(7)),
+            (b"last", 0, Ok(0)),
+            (b"7", 7, Ok(7)),
+            (b"007", 7, Ok(7)),
+            (b"8", 7, Err("out of range")),
+            (b"1", 0, Err("out of range")),
+            (b"18446744073709551615", 7, Err("out of range")),
+            (b"18446744073709551616", 7, Err("invalid")),
+            (b"0", 7, Err("invalid")),
+            (b"", 7, Err("invalid")),
+            (b"LAST", 7, Err("invalid")),
+            (b"last\n", 7, Err("invalid")),
+            (b"+7", 7, Err("invalid")),
+            (b"-7", 7, Err("invalid")),
+            (b" 7", 7, Err("invalid")),
+            (b"\xff", 7, Err("invalid")),
+        ] {
+            let found = requested_index(text, OperationIndex(executed)).map_err(|refused| match refused {
+                Refused::Invalid(why) => {
+                    assert!(why.contains("'last'") && why.contains("indexes"), "{why}");
+                    "invalid"
+                }
+                Refused::OutOfRange(_) => "out of range",
+                other => panic!("{other:?}"),
+            });
+            assert_eq!(found.map(u64::from), expected, "{text:?} {executed}");
+        }
+    }
+
+    #[test]
+    fn responses_of_the_log_become_results() {
+        let held = |bytes: usize| {
+            let operation = Operation {
+                index: OperationIndex(3),
+                term: Term(1),
+                running_hash: 0,
+                data: vec![b'x'; bytes].into(),
+                attributes: None,
+            };
+            Ok(vec![operation])
+        };
+        assert_eq!(
+            operation(OperationIndex(3), held(RESULT_BYTES_MAX)).map(|data| data.len()),
+            Ok(RESULT_BYTES_MAX)
+        );
+        assert!(matches!(
+            operation(OperationIndex(3), held(RESULT_BYTES_MAX + 1)),
+            Err(Refused::TooLong(why)) if why.contains("65537")
+        ));
+        assert!(matches!(
+            operation(OperationIndex(3), Err(FetchError::Compacted { first: OperationIndex(5) })),
+            Err(Refused::OutOfRange(why)) if why.contains("index 5")
+        ));
+        assert!(matches!(
+            operation(OperationIndex(3), Err(FetchError::Busy(Busy(9)))),
+            Err(Refused::Busy(_))
+        ));
+    }
+}

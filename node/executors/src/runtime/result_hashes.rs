@@ -1,0 +1,381 @@
+//! Hashes of the results that the state machine gave for its last operations. Replicas whose results differ have diverged.
+//!
+//! They are kept in memory only. After a restart of this process, a restore or a change of the cluster, the
+//! results of earlier operations are unknown.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use raftlog_proto::v1;
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Maximum number of operations whose results are remembered, with 8 bytes each.
+const OPERATIONS_MAX: usize = 100_000;
+/// Stands for an unknown result. A result that has this hash counts as unknown, too.
+const UNKNOWN: u64 = 0;
+
+/// Clones share the same hashes.
+#[derive(Debug, Clone, Default)]
+pub struct ResultHashes {
+    kept: Arc<Mutex<RecentHashes>>,
+    metrics: Metrics,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Times that the state machine applied operations again with other results than before
+        changed: Counter = "raft_replicator_results_changed",
+        /// 1 if the state machine declares that the results of members may differ
+        may_differ: Gauge = "raft_replicator_results_may_differ",
+    }
+}
+
+/// The hashes that a client asked for.
+#[derive(Debug, Default, PartialEq)]
+pub struct Known {
+    /// The state machine declares that the results of members may differ.
+    pub may_differ: bool,
+    /// Ascending by index, without unknown results.
+    pub results: Vec<v1::ResultHashes>,
+}
+
+/// The state that a state machine reports when it connects.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Attached {
+    pub(crate) cluster: ClusterId,
+    /// The last operation that the state includes.
+    pub(crate) applied: OperationIndex,
+    /// The state includes operations that were never sent from here: it is a copy of another state.
+    pub(crate) is_foreign: bool,
+    /// The results of members may differ.
+    pub(crate) may_differ: bool,
+}
+
+#[derive(Debug, Default)]
+struct RecentHashes {
+    /// The cluster of the operations.
+    cluster: Option<ClusterId>,
+    may_differ: bool,
+    /// The last operation that the state includes. Later hashes belong to a state that was lost, and are only
+    /// kept to be compared when those operations are applied again.
+    applied: OperationIndex,
+    /// Index of the first hash.
+    first: OperationIndex,
+    /// Of consecutive operations.
+    hashes: VecDeque<u64>,
+}
+
+impl RecentHashes {
+    fn attach(&mut self, attached: Attached) {
+        if attached.is_foreign || self.cluster != Some(attached.cluster) {
+            self.hashes.clear();
+        }
+        self.cluster = Some(attached.cluster);
+        self.may_differ = attached.may_differ;
+        self.applied = attached.applied;
+    }
+
+    /// Index after the last hash.
+    fn end(&self) -> OperationIndex {
+        self.first.saturating_add(self.hashes.len() as u64)
+    }
+
+    /// Adds the results of the operations up to `applied`: a hash for each operation since the previous call,
+    /// or none. Returns the first operation that was applied before with another result.
+    fn put(&mut self, applied: OperationIndex, hashes: &[u64]) -> Option<OperationIndex> {
+        let before = std::mem::replace(&mut self.applied, applied);
+        if hashes.is_empty() {
+            self.forget(before.saturating_add(1), applied);
+            return None;
+        }
+        let first = applied.saturating_sub(hashes.len() as u64).saturating_add(1);
+        let gap = usize::try_from(first.since(self.end())).unwrap_or(usize::MAX);
+        if self.hashes.is_empty() || gap >= OPERATIONS_MAX {
+            self.hashes.clear();
+            self.first = first;
+        } else {
+            self.hashes.extend(std::iter::repeat_n(UNKNOWN, gap));
+        }
+        let again = usize::try_from(self.end().since(first)).unwrap_or(usize::MAX);
+        let (again, new) = hashes.split_at(again.min(hashes.len()));
+        let mut changed = None;
+        for (index, &hash) in first.through(applied).zip(again) {
+            // Earlier operations are too old to be remembered.
+            let Some(kept) = self.at(index) else { continue };
+            let before = std::mem::replace(kept, hash);
+            if ![hash, UNKNOWN].contains(&before) {
+                changed.get_or_insert(index);
+            }
+        }
+        self.hashes.extend(new);
+        let excess = self.hashes.len().saturating_sub(OPERATIONS_MAX);
+        self.hashes.drain(..excess);
+        self.first = self.first.saturating_add(excess as u64);
+        changed
+    }
+
+    fn at(&mut self, index: OperationIndex) -> Option<&mut u64> {
+        let place = usize::try_from(index.checked_since(self.first)?).ok()?;
+        self.hashes.get_mut(place)
+    }
+
+    /// Operations were applied without results.
+    fn forget(&mut self, from: OperationIndex, to: OperationIndex) {
+        for index in from.max(self.first).through(to.min(self.end())) {
+            if let Some(kept) = self.at(index) {
+                *kept = UNKNOWN;
+            }
+        }
+    }
+
+    /// The hashes of the operations from `from` on that the state includes, and the index of the first.
+    fn since(&mut self, from: OperationIndex) -> (OperationIndex, Vec<u64>) {
+        let from = from.max(self.first);
+        let place = |index: OperationIndex| usize::try_from(index - self.first).unwrap_or(usize::MAX);
+        let (begin, end) = (
+            place(from),
+            place(self.applied.saturating_add(1).clamp(self.first, self.end())),
+        );
+        let hashes = self.hashes.make_contiguous().get(begin..end);
+        (from, hashes.unwrap_or_default().to_vec())
+    }
+}
+
+impl ResultHashes {
+    fn kept(&self) -> MutexGuard<'_, RecentHashes> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The state machine has connected.
+    pub(crate) fn attach(&self, attached: Attached) {
+        self.metrics.may_differ.set(i64::from(attached.may_differ));
+        self.kept().attach(attached);
+    }
+
+    /// Another state replaces that of the state machine.
+    pub(crate) fn clear(&self) {
+        *self.kept() = RecentHashes::default();
+    }
+
+    /// Adds the results of the operations up to `applied`: a result for each operation since the previous
+    /// call, or none. Returns the first operation that was applied before with another result.
+    pub(crate) fn put(
+        &self,
+        applied: OperationIndex,
+        results: &[(OperationIndex, Bytes)],
+    ) -> Option<OperationIndex> {
+        // Hashed before the lock is taken.
+        let hashes: Vec<u64> = results.iter().map(|(_, result)| xxh3_64(result)).collect();
+        let changed = self.kept().put(applied, &hashes);
+        changed.inspect(|_| {
+            self.metrics.changed.inc();
+        })
+    }
+
+    /// The known results of `cluster` from an operation on.
+    pub fn known(&self, cluster: Option<ClusterId>, from: OperationIndex) -> Known {
+        let (may_differ, (first, hashes)) = {
+            let mut kept = self.kept();
+            if kept.cluster.is_none() || kept.cluster != cluster {
+                return Known::default();
+            }
+            (kept.may_differ, kept.since(from))
+        };
+        let mut next = first;
+        let mut results = Vec::new();
+        for run in hashes.chunk_by(|left, right| (*left == UNKNOWN) == (*right == UNKNOWN)) {
+            if !run.contains(&UNKNOWN) {
+                results.push(v1::ResultHashes {
+                    first_index: next.0,
+                    hashes: run.to_vec(),
+                });
+            }
+            next = next.saturating_add(run.len() as u64);
+        }
+        Known { may_differ, results }
+    }
+
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        self.metrics.register(registry);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster(id: u64) -> ClusterId {
+        ClusterId::new(id).unwrap()
+    }
+
+    fn attached(applied: OperationIndex) -> Attached {
+        Attached {
+            cluster: cluster(7),
+            applied,
+            is_foreign: false,
+            may_differ: false,
+        }
+    }
+
+    /// Results after `applied`, each a text.
+    fn put(
+        hashes: &ResultHashes,
+        applied: OperationIndex,
+        results: &[&'static str],
+    ) -> Option<OperationIndex> {
+        let results = results.iter().map(|text| Bytes::from_static(text.as_bytes()));
+        let results: Vec<_> = (applied.0 + 1..).map(OperationIndex).zip(results).collect();
+        let last = results.last().map_or(applied, |(index, _)| *index);
+        hashes.put(last, &results)
+    }
+
+    fn runs(hashes: &ResultHashes, from: OperationIndex) -> Vec<(OperationIndex, Vec<u64>)> {
+        let known = hashes.known(Some(cluster(7)), from).results;
+        known
+            .into_iter()
+            .map(|run| (OperationIndex(run.first_index), run.hashes))
+            .collect()
+    }
+
+    fn hashed(results: &[&str]) -> Vec<u64> {
+        results.iter().map(|result| xxh3_64(result.as_bytes())).collect()
+    }
+
+    #[test]
+    fn operations_without_results_are_left_out() {
+        let hashes = ResultHashes::default();
+        assert_eq!(hashes.known(None, OperationIndex(0)), Known::default());
+        hashes.attach(attached(OperationIndex(4)));
+        put(&hashes, OperationIndex(4), &["a", "b"]);
+        assert_eq!(hashes.put(OperationIndex(9), &[]), None);
+        put(&hashes, OperationIndex(9), &["c"]);
+        assert_eq!(
+            runs(&hashes, OperationIndex(0)),
+            [
+                (OperationIndex(5), hashed(&["a", "b"])),
+                (OperationIndex(10), hashed(&["c"]))
+            ]
+        );
+        assert_eq!(
+            runs(&hashes, OperationIndex(6)),
+            [
+                (OperationIndex(6), hashed(&["b"])),
+                (OperationIndex(10), hashed(&["c"]))
+            ]
+        );
+        assert_eq!(
+            runs(&hashes, OperationIndex(8)),
+            [(OperationIndex(10), hashed(&["c"]))]
+        );
+        assert_eq!(runs(&hashes, OperationIndex(11)), []);
+        assert_eq!(runs(&hashes, OperationIndex::MAX), []);
+        assert_eq!(
+            hashes.known(Some(cluster(8)), OperationIndex(0)),
+            Known::default()
+        );
+        // The results of operations that the state machine applied and did not answer before it was killed.
+        hashes.attach(attached(OperationIndex(12)));
+        put(&hashes, OperationIndex(12), &["d"]);
+        assert_eq!(
+            runs(&hashes, OperationIndex(9)),
+            [
+                (OperationIndex(10), hashed(&["c"])),
+                (OperationIndex(13), hashed(&["d"]))
+            ]
+        );
+    }
+
+    #[test]
+    fn results_of_operations_that_are_applied_again_replace_the_results_before() {
+        let hashes = ResultHashes::default();
+        hashes.attach(attached(OperationIndex(0)));
+        put(&hashes, OperationIndex(0), &["a", "b", "c", "d"]);
+        hashes.attach(attached(OperationIndex(1)));
+        assert_eq!(
+            runs(&hashes, OperationIndex(0)),
+            [(OperationIndex(1), hashed(&["a"]))],
+            "the state has lost the others"
+        );
+        assert_eq!(put(&hashes, OperationIndex(1), &["b"]), None);
+        assert_eq!(
+            put(&hashes, OperationIndex(2), &["x", "y"]),
+            Some(OperationIndex(3))
+        );
+        assert_eq!(
+            runs(&hashes, OperationIndex(0)),
+            [(OperationIndex(1), hashed(&["a", "b", "x", "y"]))]
+        );
+        assert_eq!(hashes.metrics.changed.get(), 1);
+        hashes.attach(attached(OperationIndex(2)));
+        hashes.put(OperationIndex(3), &[]);
+        assert_eq!(put(&hashes, OperationIndex(3), &["y"]), None);
+        assert_eq!(
+            runs(&hashes, OperationIndex(0)),
+            [
+                (OperationIndex(1), hashed(&["a", "b"])),
+                (OperationIndex(4), hashed(&["y"]))
+            ]
+        );
+    }
+
+    #[test]
+    fn results_of_another_state_are_forgotten() {
+        let foreign = Attached {
+            is_foreign: true,
+            ..attached(OperationIndex(1))
+        };
+        let other_cluster = Attached {
+            cluster: cluster(8),
+            ..attached(OperationIndex(1))
+        };
+        for replaced in [Some(foreign), Some(other_cluster), None] {
+            let hashes = ResultHashes::default();
+            hashes.attach(attached(OperationIndex(0)));
+            put(&hashes, OperationIndex(0), &["a"]);
+            match replaced {
+                Some(attached) => hashes.attach(attached),
+                None => hashes.clear(),
+            }
+            let known = hashes.known(replaced.map(|attached| attached.cluster), OperationIndex(0));
+            assert_eq!(known, Known::default(), "{replaced:?}");
+        }
+    }
+
+    #[test]
+    fn the_last_operations_are_remembered() {
+        let max = OPERATIONS_MAX as u64;
+        let mut kept = RecentHashes::default();
+        kept.attach(attached(OperationIndex(0)));
+        let mut last = OperationIndex(0);
+        for count in [1, max - 1, 1, 77, max, 3 * max, 5] {
+            let hashes: Vec<u64> = (last.0 + 1..=last.0 + count).collect();
+            last += count;
+            assert_eq!(kept.put(last, &hashes), None);
+            let first = last.saturating_sub(max) + 1;
+            assert_eq!(
+                kept.since(OperationIndex(0)),
+                (first, (first.0..=last.0).collect())
+            );
+        }
+        // An earlier operation than any that is remembered.
+        kept.attach(attached(OperationIndex(5)));
+        assert_eq!(kept.put(OperationIndex(6), &[99]), None);
+        assert_eq!(kept.since(OperationIndex(0)).1, Vec::<u64>::new());
+        // Later operations, after a gap.
+        for (gap, length) in [(max - 1, max), (max, 1), (u64::MAX - 9 * max, 1)] {
+            kept.attach(attached(last + gap));
+            last += gap + 1;
+            kept.put(last, &[last.0]);
+            assert_eq!(
+                kept.since(OperationIndex(0)).1.len() as u64,
+                length,
+                "after {gap} unknown results"
+            );
+        }
+    }
+}

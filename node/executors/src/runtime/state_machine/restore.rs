@@ -1,0 +1,154 @@
+//! Restores a snapshot into the state machine, piece by piece as the node sends it.
+
+use std::future::pending;
+use std::pin::pin;
+
+use bytes::Bytes;
+use raftlog_proto::v1::state_machine_client::StateMachineClient;
+use raftlog_proto::v1::{RestoreHeader, RestoreProgress, RestoreRequest, restore_request};
+use raftlog_raft::ids::ClusterId;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+
+use super::{Failure, FromMachine, Next, StateMachine, ToMachine, connect, refuse_query};
+use crate::effect::{ExecutorEvent, Restore};
+
+/// The longest piece in one message.
+const PIECE_BYTES: usize = 1 << 20;
+/// Pieces that wait for flow control.
+const PIECES_MAX: usize = 1;
+
+impl StateMachine {
+    /// Passes pieces on until the state machine answers, and reports the result. Ends early where the driver
+    /// stops, aborts the restore or begins another.
+    pub(super) async fn restore(&mut self, snapshot: Restore) -> Next {
+        let restore = snapshot.id;
+        self.last_sent = self.last_sent.max(snapshot.place.index);
+        // The snapshot may be of another member, whose results may have differed.
+        self.hashes.clear();
+        let result = match self.pass_on(snapshot).await {
+            Ok(result) => result,
+            Err(next) => {
+                self.restore_status(None);
+                return next;
+            }
+        };
+        self.restore_status(None);
+        let reported = result
+            .as_ref()
+            .copied()
+            .map_err(|failure| failure.message.clone());
+        if let Err(stop) = self
+            .report(FromMachine::Event(ExecutorEvent::Restored {
+                restore,
+                result: reported,
+            }))
+            .await
+        {
+            return stop;
+        }
+        match result {
+            Ok(()) => {
+                self.clear_failure();
+                Next::Apply
+            }
+            Err(failure) => Next::Wait(failure),
+        }
+    }
+
+    async fn pass_on(&mut self, snapshot: Restore) -> Result<Result<(), Failure>, Next> {
+        let (pieces, outgoing) = mpsc::channel(PIECES_MAX);
+        let mut pieces = Some(pieces);
+        let url = self.url.clone();
+        let mut answer = pin!(send(url, header(&snapshot), outgoing));
+        let mut progress = RestoreProgress {
+            index: snapshot.place.index.0,
+            received_bytes: 0,
+            total_bytes: snapshot.bytes,
+        };
+        self.restore_status(Some(progress));
+        loop {
+            if progress.received_bytes >= snapshot.bytes {
+                // The stream ends after the last piece, which lets the state machine complete the restore.
+                pieces = None;
+            }
+            let request = tokio::select! {
+                result = &mut answer => return Ok(result),
+                request = self.requests.recv() => request.ok_or(Next::Stop)?,
+                Some(query) = self.queries.recv() => {
+                    refuse_query(query);
+                    continue;
+                }
+            };
+            match request {
+                ToMachine::RestorePiece(data) => {
+                    let bytes = data.len();
+                    for piece in split(data) {
+                        let Some(pieces) = &pieces else { continue };
+                        tokio::select! {
+                            result = &mut answer => return Ok(result),
+                            // Fails where the call has ended, and then it has an answer.
+                            _ = pieces.send(piece) => {}
+                        }
+                    }
+                    progress.received_bytes = progress.received_bytes.saturating_add(bytes as u64);
+                    self.restore_status(Some(progress));
+                    let restore = snapshot.id;
+                    self.report(FromMachine::Event(ExecutorEvent::RestoreTaken { restore, bytes }))
+                        .await?;
+                }
+                ToMachine::RestoreAbort(restore) if restore == snapshot.id => return Err(Next::Apply),
+                ToMachine::RestoreBegin(restore) => return Err(Next::Restore(restore)),
+                ToMachine::RestoreAbort(_) | ToMachine::Reattach | ToMachine::Refuse(_) => {}
+            }
+        }
+    }
+}
+
+fn split(mut data: Bytes) -> impl Iterator<Item = RestoreRequest> {
+    std::iter::from_fn(move || {
+        let piece = data.split_to(data.len().min(PIECE_BYTES));
+        (!piece.is_empty()).then(|| RestoreRequest {
+            message: Some(restore_request::Message::Data(piece)),
+        })
+    })
+}
+
+fn header(snapshot: &Restore) -> RestoreRequest {
+    let header = RestoreHeader {
+        applied_index: snapshot.place.index.0,
+        cluster_id: snapshot.cluster.map_or(0, ClusterId::get),
+        size: snapshot.bytes,
+    };
+    RestoreRequest {
+        message: Some(restore_request::Message::Header(header)),
+    }
+}
+
+/// A single call, whose stream ends with the pieces, and breaks where this future is dropped.
+async fn send(
+    url: String,
+    header: RestoreRequest,
+    mut pieces: mpsc::Receiver<RestoreRequest>,
+) -> Result<(), Failure> {
+    let mut client: StateMachineClient<Channel> = connect(&url).await?;
+    let (requests, outgoing) = mpsc::channel(PIECES_MAX);
+    let call = client.restore(ReceiverStream::new(outgoing));
+    let feed = async move {
+        let mut next = Some(header);
+        while let Some(request) = next {
+            if requests.send(request).await.is_err() {
+                break;
+            }
+            next = pieces.recv().await;
+        }
+        // Ends the stream; the answer follows.
+        drop(requests);
+        pending::<()>().await;
+    };
+    tokio::select! {
+        restored = call => restored.map(|_| ()).map_err(|status| Failure::status(&status)),
+        () = feed => unreachable!("the answer ends the call"),
+    }
+}

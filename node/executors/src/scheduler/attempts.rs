@@ -1,0 +1,190 @@
+//! Chooses the next attempt.
+
+use std::time::Duration;
+
+use raftlog_delivery::Failed;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::planted::Bug;
+use raftlog_time::Time;
+use replicate_log::Operation;
+
+use super::backlog::Key;
+use super::config::BatchRoom;
+use super::deliveries::{Beginning, Delivery, Phase, Role, Turn};
+use super::{Effect, Scheduler};
+
+/// Limit for the weight of the parked operations that are loaded at a time.
+const LOAD_BYTES_MAX: usize = 4 << 20;
+/// Retries of parked operations get one of this many places, and about that share of the time while other operations wait.
+const PARKED_SHARE: u32 = 4;
+
+/// Whose turn it is, and has been.
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    last: Turn,
+    /// The latest turn that has succeeded.
+    pub(super) succeeded: Turn,
+    /// The last attempt was of a suspect or a parked operation. These alternate with new operations: if several of them time out, one of them
+    /// is always due.
+    is_fresh_next: bool,
+    /// Before this time, parked operations are retried only if no other operation waits.
+    pub(super) parked_retries_from: Time,
+    /// It takes a place.
+    load: Option<Load>,
+}
+
+/// A held queue whose first operations are being loaded.
+#[derive(Debug)]
+struct Load {
+    key: Key,
+    first: OperationIndex,
+    role: Role,
+}
+
+impl Turns {
+    pub(super) fn next(&self) -> Turn {
+        Turn(self.last.0 + 1)
+    }
+
+    /// The retry of a parked operation has failed after this long.
+    pub(super) fn parked_retry_failed(&mut self, now: Time, took: Duration, parallel: usize) {
+        let pause = took * PARKED_SHARE / u32::try_from(parallel).unwrap_or(u32::MAX);
+        self.parked_retries_from = self.parked_retries_from.max(now + pause);
+    }
+}
+
+impl Scheduler {
+    /// Begins an attempt or a load, if there is one to begin.
+    pub(super) fn begin_next(&mut self, now: Time) -> bool {
+        let parallel = self.config.parallel;
+        let is_busy = self.deliveries.running() >= parallel;
+        let is_due = |(due, _): &(Time, _)| *due <= now;
+        if let Some((_, id)) = self.deliveries.first_due().filter(is_due)
+            && (!is_busy || self.config.planted.has(Bug::TooManyAttempts))
+        {
+            let delivery = self.deliveries.remove(id);
+            self.attempt(now, delivery);
+            return true;
+        }
+        if is_busy {
+            return false;
+        }
+        let is_loading = self.turns.load.is_some();
+        let free = parallel.saturating_sub(self.deliveries.places() + usize::from(is_loading));
+        let ready = self.backlog.first_ready();
+        let released = self.backlog.first_released().filter(|_| !is_loading);
+        let fresh = ready.into_iter().chain(released).min().filter(|_| free > 0);
+        if fresh.is_none() || !self.turns.is_fresh_next {
+            if let Some((_, id)) = self.deliveries.first_due_suspect().filter(is_due) {
+                self.turns.is_fresh_next = true;
+                let delivery = self.deliveries.remove(id);
+                self.attempt(now, delivery);
+                return true;
+            }
+            let has_share = self.deliveries.parked_retries() < parallel.div_ceil(PARKED_SHARE as usize)
+                && (fresh.is_none() || self.turns.parked_retries_from <= now);
+            if let Some((due, first)) = self.backlog.first_retry()
+                && due <= now
+                && has_share
+                && free > 0
+                && !is_loading
+            {
+                self.turns.is_fresh_next = true;
+                self.load(now, first, Role::ParkedRetry);
+                return true;
+            }
+        }
+        let Some(first) = fresh else {
+            return false;
+        };
+        self.turns.is_fresh_next = false;
+        if fresh == ready {
+            // A batch leaves their share of the subjects to the other free places.
+            let subjects = self.backlog.ready_queues().div_ceil(free);
+            let claims = self.backlog.claim_ready(self.room(Role::Ordinary), subjects);
+            self.attempt(now, Delivery::new(claims, Role::Ordinary));
+        } else {
+            self.load(now, first, Role::Ordinary);
+        }
+        true
+    }
+
+    fn batch(&self, role: Role) -> usize {
+        self.config.batch.filter(|_| role == Role::Ordinary).unwrap_or(1)
+    }
+
+    fn room(&self, role: Role) -> BatchRoom {
+        BatchRoom::new(self.batch(role), self.batch_limit)
+    }
+
+    fn attempt(&mut self, now: Time, mut delivery: Delivery) {
+        let operations = delivery.claims.iter().map(|claim| &claim.operation);
+        if !operations
+            .clone()
+            .all(|operation| self.backlog.may_attempt(operation.index))
+        {
+            // A command has removed some of them, or paused their queues.
+            return self.dissolve(delivery);
+        }
+        let operations: Vec<_> = operations.cloned().collect();
+        delivery.last = Beginning {
+            turn: self.turns.next(),
+            time: now,
+            succeeded: self.turns.succeeded,
+        };
+        self.turns.last.0 += operations.len() as u64;
+        delivery.first.get_or_insert(delivery.last);
+        (delivery.phase, delivery.awaits_success) = (Phase::Running, false);
+        let failed = match (&delivery.failing, delivery.role) {
+            (Some(failing), _) => Some(failing.last.attempts),
+            (None, Role::ParkedRetry) => {
+                let hold = self.backlog.hold_of(operations[0].index);
+                hold.map(|(_, hold)| hold.status.attempts)
+            }
+            (None, _) => None,
+        };
+        let id = self.deliveries.insert(delivery);
+        self.effects.push(Effect::Attempt {
+            id,
+            operations,
+            number: failed.unwrap_or(0) + 1,
+        });
+    }
+
+    /// Returns the operations of a delivery to their queues.
+    pub(super) fn dissolve(&mut self, delivery: Delivery) {
+        for claim in delivery.halves.into_iter().flatten().chain(delivery.claims) {
+            self.backlog.release(&claim.key);
+        }
+    }
+
+    fn load(&mut self, now: Time, first: OperationIndex, role: Role) {
+        let (key, parked) = self.backlog.reserve(first, (self.batch(role), LOAD_BYTES_MAX));
+        self.turns.load = Some(Load { key, first, role });
+        if parked.is_empty() {
+            self.loaded(now, &[]);
+        } else {
+            self.effects.push(Effect::Load(parked));
+        }
+    }
+
+    pub(super) fn loaded(&mut self, now: Time, operations: &[Operation]) {
+        let Some(Load { key, first, role }) = self.turns.load.take() else {
+            return;
+        };
+        if self.backlog.contains(first) {
+            let claims = self.backlog.claim_reserved(&key, operations, self.room(role));
+            if claims.is_empty() {
+                self.held_failed(
+                    now,
+                    first,
+                    Failed::unsent("the parked operation cannot be read"),
+                    1.0,
+                );
+            } else {
+                self.deliveries.insert(Delivery::new(claims, role));
+            }
+        }
+        self.backlog.release(&key);
+    }
+}

@@ -1,0 +1,238 @@
+//! The pure core of the executors `http` and `exec`: it decides which operations are attempted when, and what becomes of those that fail. No
+//! I/O, no clock, no threads.
+//!
+//! A runtime passes events to [`Scheduler::handle`]. After any number of them, and at [`Scheduler::wake_at`], it carries out
+//! [`Scheduler::effects`] and passes on [`Scheduler::report`]. A scheduler lasts as long as its replicator executes without interruption.
+//!
+//! Invariants:
+//!
+//! - The operations of a subject are attempted in log order, and never in two attempts at a time. Operations without a subject count as one
+//!   subject, until they are parked.
+//! - At most `parallel` attempts run at a time. With the default settings, operations are attempted in log order.
+//! - Every operation up to the executed index is executed, parked, dropped or skipped.
+//! - Attempts stay within the window after the executed index, apart from the few operations of `lookahead`.
+//! - An operation is parked only if it is given up, if it follows a parked operation of its subject, or if it has failed before and after the
+//!   success of another subject.
+//! - No attempt depends on a retry, a drop or a skip before that command is [confirmed](Event::Confirmed). A later scheduler may not know of
+//!   it, and would then deliver an operation after later ones.
+//!
+//! The work for an operation is logarithmic in the size of the backlog. Commands take linear time.
+
+mod answers;
+mod attempts;
+mod backlog;
+mod commands;
+mod config;
+mod deliveries;
+mod inherited;
+mod lookahead;
+mod messages;
+mod parking;
+mod policy;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::collections::BTreeMap;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::planted::Bug;
+use raftlog_time::Time;
+
+use attempts::Turns;
+use backlog::Backlog;
+use commands::{Letter, Unconfirmed};
+pub use config::{BatchLimit, Config};
+use deliveries::Deliveries;
+use inherited::Inherited;
+use lookahead::Lookahead;
+pub use messages::{AttemptId, Effect, Event, Failure, Notice, Status};
+pub use parking::{
+    Change, Command, CommandId, PARKED_MAX, ParkedEntry, ParkedState, ParkedStatus, Refused, Report,
+    Selection, Takeover,
+};
+pub use policy::{OnFailure, Policy};
+use window::Window;
+
+/// Failed attempts after which the status shows a failure although other operations succeed.
+const SHOWN_AFTER: u64 = 3;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub struct Scheduler {
+    config: Config,
+    batch_limit: BatchLimit,
+    window: Window,
+    inherited: Inherited,
+    backlog: Backlog,
+    deliveries: Deliveries,
+    turns: Turns,
+    lookahead: Lookahead,
+    /// Skipped operations whose dead letters are not on disk yet. They have left the backlog.
+    letters: BTreeMap<OperationIndex, Letter>,
+    /// Commands whose changes are not durable yet. The replicator's core limits their number.
+    unconfirmed: BTreeMap<CommandId, Unconfirmed>,
+    may_park: bool,
+    is_stopping: bool,
+    effects: Vec<Effect>,
+    report: Report,
+}
+
+impl Scheduler {
+    /// The first operation of [`Event::Committed`] follows the executed index.
+    pub fn new(config: Config, batch_limit: BatchLimit, takeover: Takeover) -> Self {
+        Self {
+            config,
+            batch_limit,
+            window: Window::default(),
+            inherited: Inherited::new(&takeover, config.planted),
+            backlog: Backlog::new(takeover.parked, config.planted),
+            deliveries: Deliveries::default(),
+            turns: Turns::default(),
+            lookahead: Lookahead::default(),
+            letters: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
+            may_park: takeover.may_park,
+            is_stopping: false,
+            effects: Vec::new(),
+            report: Report::default(),
+        }
+    }
+
+    /// Handles an event.
+    pub fn handle(&mut self, now: Time, event: Event) {
+        match event {
+            Event::Committed(operations) => self.window.extend(operations),
+            Event::Answered { id, answer, random } => self.answered(now, id, answer, random),
+            Event::Loaded(operations) => self.loaded(now, &operations),
+            Event::LookedAhead(operations) => {
+                let (known, planted) = ((&self.backlog, &self.inherited), self.config.planted);
+                let found = self
+                    .lookahead
+                    .search((now, self.window.end()), operations, known, planted);
+                if let Some(operation) = found {
+                    self.backlog.push(operation);
+                }
+            }
+            Event::Recorded { index, result } => self.recorded(index, result),
+            Event::MayPark(may_park) => self.may_park = may_park,
+            Event::Command(id, command) => self.command(id, command),
+            Event::Confirmed(id) => self.confirmed(id),
+            Event::Stop => self.is_stopping = true,
+        }
+    }
+
+    /// Everything that is to be done now.
+    pub fn effects(&mut self, now: Time) -> Vec<Effect> {
+        self.move_window();
+        while self.may_begin() && self.begin_next(now) {}
+        if self.lookahead_due().is_some_and(|due| due <= now) {
+            let from = self
+                .lookahead
+                .begin(self.window.end(), &self.backlog, self.config.planted);
+            self.effects.push(Effect::LookAhead(from));
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    /// The progress up to the last call of [`Scheduler::effects`], if there is any.
+    pub fn report(&mut self) -> Option<Report> {
+        Some(std::mem::take(&mut self.report)).filter(|report| *report != Report::default())
+    }
+
+    /// When there may be further effects without an event, after those of `now`.
+    pub fn wake_at(&self, now: Time) -> Option<Time> {
+        let retry = self.backlog.first_retry().map(|(due, _)| due);
+        let times = [
+            self.deliveries.first_due().map(|(due, _)| due),
+            self.deliveries.first_due_suspect().map(|(due, _)| due),
+            retry,
+            retry.map(|_| self.turns.parked_retries_from),
+            self.lookahead_due(),
+        ];
+        times.into_iter().flatten().filter(|due| *due > now).min()
+    }
+
+    /// The current state.
+    pub fn status(&self) -> Status<'_> {
+        let stop = self.stop();
+        let is_parking_full = self.letters.is_empty() && self.backlog.waits_for_room(self.window.end());
+        Status {
+            failure: stop.or_else(|| self.shown_failure()),
+            is_stopped: stop.is_some(),
+            is_parking_full,
+            running: self.deliveries.running(),
+        }
+    }
+
+    /// The failure at which execution has stopped.
+    fn stop(&self) -> Option<&Failure> {
+        let given_up = self.deliveries.first_given_up();
+        let given_up = given_up.and_then(|id| self.deliveries.get(id).failing.as_ref());
+        let unrecorded = || {
+            self.letters
+                .values()
+                .find_map(|letter| letter.unrecorded.as_ref())
+        };
+        given_up.map(|failing| &failing.last).or_else(unrecorded)
+    }
+
+    fn shown_failure(&self) -> Option<&Failure> {
+        let (_, oldest) = self.deliveries.failing().next()?;
+        let (newest, _) = self.deliveries.failing().next_back()?;
+        let oldest = self.deliveries.get(oldest);
+        let failure = &oldest.failing.as_ref()?.last;
+        let nothing_succeeds =
+            newest > self.turns.succeeded && (failure.attempts > 1 || self.deliveries.all_fail());
+        // Without another success, it is not parked.
+        let is_left_alone = self.deliveries.all_fail()
+            && oldest.failing.as_ref()?.next_turn > self.turns.succeeded
+            && oldest.last.succeeded == self.turns.succeeded;
+        let lasts = failure.attempts >= SHOWN_AFTER && (!self.config.parks() || is_left_alone);
+        (nothing_succeeds || lasts).then_some(failure)
+    }
+
+    fn may_begin(&self) -> bool {
+        let is_stopped =
+            self.deliveries.first_given_up().is_some() && !self.config.planted.has(Bug::AttemptAfterStop);
+        let is_skipping = !self.letters.is_empty() || self.unconfirmed.values().any(Unconfirmed::skips);
+        !self.is_stopping && !is_stopped && !is_skipping
+    }
+
+    /// Admits and parks operations, and moves the executed index, until none of these makes room for another.
+    fn move_window(&mut self) {
+        loop {
+            while let Some(operation) = self.window.admit(&self.config) {
+                if !self.lookahead.reached(operation.index) && !self.inherited.covers(&operation) {
+                    self.backlog.push(operation);
+                }
+            }
+            self.inherited.passed(self.window.end());
+            // An operation that is parked vouches for the earlier operations of its subject, so it follows their dead letters.
+            if self.may_park && self.letters.is_empty() {
+                self.backlog
+                    .park_more(self.window.end(), &self.config, &mut self.report.changes);
+            }
+            let passes_failing = self.config.planted.has(Bug::ExecutedPassesUnfinished);
+            let is_done = |index| {
+                !self.backlog.is_open(index) && !self.letters.contains_key(&index)
+                    || passes_failing && self.deliveries.failing().next().is_some()
+            };
+            match self.window.advance(is_done) {
+                Some(executed) => self.report.executed = Some(executed),
+                None => return,
+            }
+        }
+    }
+
+    /// When to read beyond the window, if suspects wait for a success that nothing in it can bring.
+    fn lookahead_due(&self) -> Option<Time> {
+        let is_needed = self.deliveries.first_awaiting_success().is_some()
+            && self.window.is_full()
+            && self.backlog.first_ready().is_none()
+            && self.deliveries.places() == self.deliveries.parked_retries()
+            && self.may_begin()
+            && !self.config.planted.has(Bug::NoLookahead);
+        self.lookahead.due().filter(|_| is_needed)
+    }
+}

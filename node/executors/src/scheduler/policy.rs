@@ -1,0 +1,132 @@
+//! Decides whether a failed operation is tried again, and when.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use raftlog_delivery::Kind;
+use raftlog_time::{Backoff, jitter};
+
+/// How failed operations are handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Policy {
+    /// The first wait, approximately. Each further wait is twice as long.
+    pub wait_first: Duration,
+    /// The longest wait, unless the endpoint asks for a longer wait.
+    pub wait_longest: Duration,
+    /// Failed attempts after which an operation is given up; absent: no limit.
+    pub attempts_max: Option<u64>,
+    /// The reaction to an operation that is given up.
+    pub on_failure: OnFailure,
+}
+
+/// The reaction to an operation that is given up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+pub enum OnFailure {
+    /// Stops executing until raftctl executor resume or skip, or until the replicator is restarted
+    #[default]
+    Stop,
+    /// Records the operation in the data directory, and continues with the next
+    Skip,
+    /// Sets the operation and the later operations of its subject aside, and continues with other subjects
+    Park,
+}
+
+/// The next step after a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    RetryIn(Duration),
+    GiveUp(OnFailure),
+}
+
+impl Policy {
+    /// `attempts` have failed. Only `counted` of them count towards the limit, see [`Kind::is_counted`].
+    /// `random` is in 0.0..1.0.
+    pub(super) fn after(&self, kind: Kind, attempts: u64, counted: u64, random: f64) -> Next {
+        let is_last = kind.is_counted() && self.attempts_max.is_some_and(|max| counted >= max);
+        if kind == Kind::Never || is_last {
+            return Next::GiveUp(self.on_failure);
+        }
+        Next::RetryIn(self.wait(attempts, random).max(kind.retry_after()))
+    }
+
+    fn wait(&self, attempts: u64, random: f64) -> Duration {
+        jitter(
+            Backoff::new(self.wait_first, self.wait_longest).after(attempts),
+            random,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_delivery::RETRY_AFTER_MAX;
+
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn policy(attempts_max: Option<u64>, on_failure: OnFailure) -> Policy {
+        Policy {
+            wait_first: 100 * MS,
+            wait_longest: 1000 * MS,
+            attempts_max,
+            on_failure,
+        }
+    }
+
+    #[test]
+    fn waits_double_up_to_the_longest_with_jitter() {
+        let policy = policy(None, OnFailure::Stop);
+        for (attempts, random, expected) in [
+            (1, 0.0, 50),
+            (1, 0.5, 75),
+            (1, 1.0, 100),
+            (2, 1.0, 200),
+            (4, 1.0, 800),
+            (5, 1.0, 1000),
+            (5, 0.0, 500),
+            (64, 1.0, 1000),
+            (u64::MAX, 1.0, 1000),
+        ] {
+            let next = policy.after(Kind::Unreached, attempts, attempts, random);
+            assert_eq!(next, Next::RetryIn(expected * MS), "{attempts} {random}");
+        }
+    }
+
+    #[test]
+    fn the_wait_that_an_endpoint_asks_for_is_bounded() {
+        let policy = policy(None, OnFailure::Stop);
+        for (retry_after, expected) in [
+            (Duration::ZERO, 100 * MS),
+            (99 * MS, 100 * MS),
+            (5000 * MS, 5000 * MS),
+            (Duration::MAX, RETRY_AFTER_MAX),
+        ] {
+            let next = policy.after(Kind::Later(retry_after), 1, 1, 1.0);
+            assert_eq!(next, Next::RetryIn(expected), "{retry_after:?}");
+        }
+    }
+
+    #[test]
+    fn an_operation_is_given_up_at_the_limit_or_after_a_permanent_failure() {
+        let later = Kind::Later(Duration::ZERO);
+        for on_failure in [OnFailure::Stop, OnFailure::Skip] {
+            for (attempts_max, kind, attempts, gives_up) in [
+                (None, later, u64::MAX, false),
+                (None, Kind::Unreached, u64::MAX, false),
+                (None, Kind::Never, 1, true),
+                (Some(3), later, 2, false),
+                (Some(3), later, 3, true),
+                (Some(3), Kind::Unreached, 3, true),
+                (Some(3), Kind::Never, 1, true),
+                (Some(3), Kind::Fenced, u64::MAX, false),
+                (Some(3), Kind::Unsent, u64::MAX, false),
+                (Some(1), later, 1, true),
+            ] {
+                let next = policy(attempts_max, on_failure).after(kind, u64::MAX, attempts, 0.0);
+                let found = next == Next::GiveUp(on_failure);
+                assert_eq!(found, gives_up, "{attempts_max:?} {kind:?} {attempts}: {next:?}");
+            }
+        }
+    }
+}

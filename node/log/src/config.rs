@@ -1,0 +1,62 @@
+//! Limits and pacing of the log.
+
+use std::time::Duration;
+
+use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::planted::Planted;
+
+use crate::log::retention::Retention;
+
+/// Settings of a [`Log`](crate::Log).
+#[derive(Debug, Clone)]
+pub struct LogConfig {
+    /// The replicator's own node.
+    pub node: NodeNumber,
+    /// Maximum size of persisted operations that stay in memory, in bytes. Older operations are read back
+    /// from disk.
+    pub cache_bytes: usize,
+    /// The replicator takes nothing more from the node while this many bytes are not on disk yet.
+    pub unpersisted_bytes_max: usize,
+    /// With this many bytes to write, writing does not wait for [`LogConfig::write_delay`].
+    pub write_bytes: usize,
+    /// Maximum delay before the log and the executed index are written. It leaves the disk to the node.
+    pub write_delay: Duration,
+    /// Interval between attempts to write to a full disk.
+    pub full_disk_delay: Duration,
+    /// Limit for operations that are not executed, in bytes of the log on disk, beyond the segment with the
+    /// first of them. Above it, the replicator takes nothing from the node while the executor has work.
+    /// `None`: three segments. If only the leader's replicator executes, the logs of the nodes are the limit.
+    pub unexecuted_bytes_max: Option<u64>,
+    /// How much of the log is kept for clients that watch, after neither the node nor the replicator needs
+    /// it. On a full disk, nothing is kept for them.
+    pub retention: Retention,
+    /// No operation is dropped, whatever the limits say, and no snapshot replaces operations of the log.
+    pub retain_all: bool,
+    /// How much is kept if `retention` has no limit, in bytes, rounded up to whole segments. `None`: a quarter
+    /// of the volume, at most 4 GiB.
+    pub trailing_bytes: Option<u64>,
+    /// Size of a segment of the log, in bytes. `None`: depends on the size of the volume.
+    pub segment_bytes: Option<u64>,
+    /// Bugs that tests of the simulator plant.
+    pub planted: Planted,
+}
+
+impl LogConfig {
+    /// The defaults for the replicator of `node`.
+    pub fn new(node: NodeNumber) -> Self {
+        Self {
+            node,
+            cache_bytes: 8 << 20,
+            unpersisted_bytes_max: 16 << 20,
+            write_bytes: 1 << 20,
+            write_delay: Duration::from_millis(100),
+            full_disk_delay: Duration::from_secs(1),
+            unexecuted_bytes_max: None,
+            retention: Retention::default(),
+            retain_all: false,
+            trailing_bytes: None,
+            segment_bytes: None,
+            planted: Planted::default(),
+        }
+    }
+}

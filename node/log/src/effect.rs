@@ -1,0 +1,119 @@
+//! What the log asks of its caller, and why a read can fail.
+
+use std::fmt;
+use std::time::Duration;
+
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_storage::{Op, OpId};
+use thiserror::Error;
+
+/// An action for the caller of the log.
+#[derive(Debug)]
+pub enum LogEffect {
+    /// Execute this operation on the disk, after the earlier ones.
+    Disk(OpId, Op),
+    /// Call [`Log::woken`](crate::Log::woken) after this delay. Only one delay is pending at a time.
+    WakeIn(Duration),
+    /// The commit index has moved.
+    Committed {
+        /// Operation index.
+        commit: OperationIndex,
+        /// The last operation in the log.
+        total: OperationIndex,
+    },
+    /// Print this line.
+    Notice(LogNotice),
+}
+
+/// Takes effects in the order in which they arise, among those of the caller.
+pub trait Effects {
+    /// Adds an effect.
+    fn push(&mut self, effect: LogEffect);
+}
+
+impl<E: From<LogEffect>> Effects for Vec<E> {
+    fn push(&mut self, effect: LogEffect) {
+        Vec::push(self, effect.into());
+    }
+}
+
+/// Why a request for operations failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum FetchError {
+    /// Too many requests are pending.
+    #[error(transparent)]
+    Busy(Busy),
+    /// The log was compacted beyond the requested index.
+    #[error("earlier operations are only in snapshots: the log begins with {first}")]
+    Compacted {
+        /// The first index in the log, or the next if the log is empty.
+        first: OperationIndex,
+    },
+}
+
+/// A request was refused because this many are pending.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[error("too many requests: {0} are pending; try again later")]
+pub struct Busy(pub usize);
+
+/// Events of the log that are printed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogNotice {
+    /// The end of the log was truncated, because the node's log differs there.
+    Cut {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The first truncated operation. None of them was committed.
+        from: OperationIndex,
+    },
+    /// A snapshot has replaced the log.
+    Restored {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The last operation in the snapshot.
+        index: OperationIndex,
+    },
+    /// The log was compacted.
+    Compacted {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The first operation in the log, or the next if the log is empty.
+        first: OperationIndex,
+    },
+    /// The disk is full, or has room again.
+    DiskFull {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// Whether the disk is full.
+        full: bool,
+    },
+}
+
+impl fmt::Display for LogNotice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cut { node, from } => {
+                write!(f, "Node {node}: uncommitted entries from {from} on are replaced")
+            }
+            Self::Restored { node, index } => {
+                write!(
+                    f,
+                    "Node {node} restored its replicator from a snapshot at index {index}"
+                )
+            }
+            Self::Compacted { node, first } => write!(
+                f,
+                "Node {node}: its replicator holds operations from index {first} on, earlier ones are in snapshots"
+            ),
+            Self::DiskFull { node, full: true } => {
+                write!(
+                    f,
+                    "Node {node}: the replicator's disk is full, its log stays in memory up to a limit: make room"
+                )
+            }
+            Self::DiskFull { node, full: false } => {
+                write!(f, "Node {node}: the replicator's disk has room again")
+            }
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! The log of a replicator: its operations in memory and on disk, how far they are committed, and how many are kept.
+//!
+//! The module `log` is pure: no I/O, no clock, no threads. It returns [`LogEffect`]s, and knows nothing of nodes' streams or of executors.
+//! [`open`] recovers a [`Log`] from a data directory, and a [`Reader`] is the view for those who must not change it.
+
+mod config;
+mod effect;
+mod log;
+
+pub use config::LogConfig;
+pub use effect::{Busy, Effects, FetchError, LogEffect, LogNotice};
+pub use log::Log;
+pub use log::ages::CommitTimes;
+pub use log::chain::TimedPlace;
+pub use log::compaction::Compaction;
+pub use log::durable_state::DurableState;
+pub use log::identity::{Pairing, STORE_IDENTITY};
+pub use log::reader::{Purpose, Reader, operations};
+pub use log::record::OperationRecord;
+pub use log::recovery::open;
+pub use log::retention::Retention;
+pub use log::writing::Writing;

@@ -1,0 +1,124 @@
+//! Compaction drops the beginning of the log once neither the node nor a restart of this process needs it.
+//!
+//! The order makes every crash safe. First, the place of the last operation to drop is read. Then it is
+//! written as part of the state. When that is on disk, the log drops its segments. If a crash prevents the
+//! last step, the next start repeats it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_storage::Wal;
+
+use super::ages::{Ages, CommitTimes};
+use super::record::OperationRecord;
+use super::retention::{self, LogSize};
+use crate::config::LogConfig;
+
+/// Decides how much of the log is dropped.
+#[derive(Debug, Default)]
+pub struct Compaction {
+    /// The node needs nothing at or below this index. It is the node's word, and may be beyond this log.
+    kept: OperationIndex,
+    ages: Ages,
+    volume_bytes: u64,
+    /// Maximum size of the log that is kept for clients that watch; at most a share of `volume_bytes`.
+    room_bytes: u64,
+    /// The last compaction dropped operations that were within all limits, because the disk had no room for
+    /// them.
+    cut_short: bool,
+    /// The log is being read for the new base.
+    reading: bool,
+}
+
+impl Compaction {
+    pub(super) fn new(ages: Arc<CommitTimes>, volume_bytes: u64) -> Self {
+        Self {
+            ages: Ages::new(ages),
+            volume_bytes,
+            room_bytes: retention::share_of(volume_bytes),
+            ..Self::default()
+        }
+    }
+
+    /// The node needs no operation up to this index.
+    pub fn kept(&self) -> OperationIndex {
+        self.kept
+    }
+
+    /// Maximum size of the log that is kept for clients.
+    pub fn room_bytes(&self) -> u64 {
+        self.room_bytes
+    }
+
+    /// Whether the log is shorter than its limits allow, because the disk is too small.
+    pub fn is_cut_short(&self) -> bool {
+        self.cut_short
+    }
+
+    pub(crate) fn commit_times(&self) -> Arc<CommitTimes> {
+        self.ages.times()
+    }
+
+    pub(super) fn snapshot_kept(&mut self, index: OperationIndex) {
+        self.kept = index;
+    }
+
+    pub(super) fn tick(
+        &mut self,
+        unix_millis: u64,
+        max_age: Duration,
+        held: (OperationIndex, OperationIndex),
+    ) {
+        self.ages.tick(unix_millis, max_age, held);
+    }
+
+    pub(super) fn forget_ages(&mut self) {
+        self.ages.begin_anew();
+    }
+
+    pub(super) fn free_space_changed(&mut self, log_bytes: u64, free_bytes: u64) {
+        self.room_bytes = retention::room_bytes(self.volume_bytes, log_bytes, free_bytes);
+    }
+
+    /// Begins a compaction if one is due, and returns the last operation to drop, whose place has to be read.
+    /// The retention limits keep some needless operations for clients that watch, unless the disk is full.
+    pub(super) fn begin(
+        &mut self,
+        wal: &mut Wal<OperationRecord>,
+        config: &LogConfig,
+        executed: OperationIndex,
+        commit: OperationIndex,
+        disk_full: bool,
+    ) -> Option<OperationIndex> {
+        if self.reading || config.retain_all {
+            return None;
+        }
+        let needless = self.kept.min(executed);
+        let default_bytes = retention::default_bytes(self.volume_bytes);
+        let allowance = config.retention.allowance(&LogSize {
+            commit,
+            aged: self.ages.aged(),
+            trailing_bytes: config.trailing_bytes.unwrap_or(default_bytes),
+            room_bytes: self.room_bytes,
+            disk_full,
+        });
+        let beyond_limits = wal
+            .droppable(needless.min(allowance.through), 0)
+            .max(wal.droppable(needless, allowance.keep_bytes));
+        let beyond_room = wal.droppable(needless, allowance.room_bytes);
+        let through = beyond_limits.max(beyond_room)?;
+        if through <= wal.compacted_through() {
+            // The base on disk already covers these segments.
+            wal.compact(through);
+            return None;
+        }
+        self.cut_short = beyond_room > beyond_limits;
+        self.reading = true;
+        Some(through)
+    }
+
+    pub(super) fn read_back(&mut self) {
+        self.reading = false;
+    }
+}

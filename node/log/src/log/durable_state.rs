@@ -1,0 +1,263 @@
+//! The state of the replicator that is written together with its operations.
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_time::UnixMicros;
+use replicate_log::OperationPosition;
+
+use crate::log::ages::CommitTimes;
+
+/// The state in every write to the log. No place in it is beyond the operations that were written before or
+/// with it, except after a restored snapshot: then all three places are that of the snapshot, and the log
+/// continues there.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DurableState {
+    /// Absent until the replicator has met a node.
+    pub cluster: Option<ClusterId>,
+    /// The member ID of the last paired node.
+    pub member: Option<MemberId>,
+    /// The log begins at or before the operation after this place. Everything up to this place is in
+    /// snapshots.
+    pub base: OperationPosition,
+    /// The last committed operation.
+    pub commit: OperationPosition,
+    /// The last executed operation.
+    pub executed: OperationPosition,
+    /// Records of the age of operations; empty without an age limit.
+    pub ages: Arc<CommitTimes>,
+    /// The execution mark; absent if every replicator executes.
+    pub mark: Option<OperationPosition>,
+    /// The first operation with attributes, which may be uncommitted or still to come; 0 below feature level 3.
+    pub attributes_from: OperationIndex,
+    /// The time of the operation at `commit`; 0 if it has none, or was restored from a snapshot.
+    pub commit_time: UnixMicros,
+    /// The operation after `base` belongs to the same submission.
+    pub base_continues: bool,
+}
+
+/// With the attributes of feature level 3. Below that level, earlier versions are written, so that an upgrade can be undone.
+const VERSION: u8 = 5;
+/// Flags of [`VERSION`].
+const HAS_MARK: u8 = 1;
+const BASE_CONTINUES: u8 = 2;
+/// With an execution mark and ages.
+const VERSION_WITHOUT_ATTRIBUTES: u8 = 4;
+/// Without a mark.
+const VERSION_WITHOUT_MARK: u8 = 3;
+/// Without ages. A directory without an age limit stays readable for the previous release.
+const VERSION_WITHOUT_AGES: u8 = 2;
+/// Without a base: the log is not compacted.
+const VERSION_WITHOUT_BASE: u8 = 1;
+
+impl DurableState {
+    /// `version u8, cluster u64 (0: none), member u64 (0: none)`, then commit, executed, base and, if any, the mark, each as
+    /// `index u64, term u64, running_hash u64`; little-endian. Then the ages, if there are any or there is a mark.
+    ///
+    /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each place, and
+    /// always the ages.
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(163);
+        let version = match (self.mark, self.ages.is_empty()) {
+            _ if self.attributes_from > OperationIndex(0) || self.commit.attributes_hash != 0 => VERSION,
+            (Some(_), _) => VERSION_WITHOUT_ATTRIBUTES,
+            (None, false) => VERSION_WITHOUT_MARK,
+            (None, true) => VERSION_WITHOUT_AGES,
+        };
+        out.put_u8(version);
+        if version == VERSION {
+            let continues = if self.base_continues { BASE_CONTINUES } else { 0 };
+            out.put_u8(self.mark.map_or(0, |_| HAS_MARK) | continues);
+            out.put_u64_le(self.attributes_from.0);
+            out.put_u64_le(self.commit_time.0);
+        }
+        out.put_u64_le(self.cluster.map_or(0, ClusterId::get));
+        out.put_u64_le(self.member.map_or(0, MemberId::get));
+        for place in [self.commit, self.executed, self.base]
+            .into_iter()
+            .chain(self.mark)
+        {
+            out.put_u64_le(place.index.0);
+            out.put_u64_le(place.term.0);
+            out.put_u64_le(place.running_hash);
+            if version == VERSION {
+                out.put_u64_le(place.attributes_hash);
+            }
+        }
+        if version >= VERSION_WITHOUT_MARK {
+            self.ages.encode(&mut out);
+        }
+        out.into()
+    }
+
+    pub(crate) fn decode(mut from: Bytes) -> Result<Self, String> {
+        let version = match from.try_get_u8() {
+            Ok(version @ VERSION_WITHOUT_BASE..=VERSION) => version,
+            Ok(other) => {
+                return Err(format!(
+                    "the replicator's state has version {other}, this binary reads {VERSION}"
+                ));
+            }
+            Err(_) => return Err("the replicator's state is empty".to_owned()),
+        };
+        let cut_short = |_| "the replicator's state is cut short".to_owned();
+        let flags = match version {
+            VERSION => from.try_get_u8().map_err(cut_short)?,
+            VERSION_WITHOUT_ATTRIBUTES => HAS_MARK,
+            _ => 0,
+        };
+        if flags & !(HAS_MARK | BASE_CONTINUES) != 0 {
+            return Err(format!("the replicator's state has the unknown flags {flags:#x}"));
+        }
+        let mut next = || from.try_get_u64_le().map_err(cut_short);
+        let (attributes_from, commit_time) = if version == VERSION {
+            (next()?, next()?)
+        } else {
+            (0, 0)
+        };
+        let cluster = ClusterId::new(next()?);
+        let member = MemberId::new(next()?);
+        let mut place = || {
+            Ok::<_, String>(OperationPosition {
+                index: OperationIndex(next()?),
+                term: Term(next()?),
+                running_hash: next()?,
+                attributes_hash: if version == VERSION { next()? } else { 0 },
+            })
+        };
+        let (commit, executed) = (place()?, place()?);
+        let base = if version == VERSION_WITHOUT_BASE {
+            OperationPosition::default()
+        } else {
+            place()?
+        };
+        let mark = (flags & HAS_MARK != 0).then(place).transpose()?;
+        let ages = if version >= VERSION_WITHOUT_MARK {
+            CommitTimes::decode(&mut from, commit.index)?
+        } else {
+            CommitTimes::default()
+        };
+        let state = Self {
+            cluster,
+            member,
+            base,
+            commit,
+            executed,
+            ages: Arc::new(ages),
+            mark,
+            attributes_from: OperationIndex(attributes_from),
+            commit_time: UnixMicros(commit_time),
+            base_continues: flags & BASE_CONTINUES != 0,
+        };
+        if from.has_remaining() {
+            return Err(format!(
+                "the replicator's state is {} bytes too long",
+                from.remaining()
+            ));
+        }
+        Ok(state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::log::ages::Ages;
+
+    fn place(index: u64) -> OperationPosition {
+        OperationPosition {
+            index: OperationIndex(index),
+            term: Term(1),
+            running_hash: 11 * index,
+            attributes_hash: 0,
+        }
+    }
+
+    fn state(ages: Arc<CommitTimes>) -> DurableState {
+        DurableState {
+            cluster: ClusterId::new(5),
+            member: None,
+            base: place(7),
+            commit: place(9),
+            executed: place(8),
+            ages,
+            ..DurableState::default()
+        }
+    }
+
+    fn commit_times() -> Arc<CommitTimes> {
+        let mut ages = Ages::default();
+        ages.tick(
+            1_000,
+            Duration::from_secs(32),
+            (OperationIndex(7), OperationIndex(8)),
+        );
+        ages.tick(
+            2_000,
+            Duration::from_secs(32),
+            (OperationIndex(7), OperationIndex(9)),
+        );
+        ages.times()
+    }
+
+    #[test]
+    fn state_survives_a_round_trip_and_invalid_states_are_refused() {
+        let marked = DurableState {
+            mark: Some(place(7)),
+            ..state(commit_times())
+        };
+        let only_marked = DurableState {
+            mark: Some(place(7)),
+            ..state(Arc::default())
+        };
+        let with_attributes = |state: &DurableState| DurableState {
+            commit: OperationPosition {
+                attributes_hash: 4,
+                ..state.commit
+            },
+            attributes_from: OperationIndex(9),
+            commit_time: UnixMicros(3),
+            base_continues: state.mark.is_some(),
+            ..state.clone()
+        };
+        for (state, version) in [
+            (with_attributes(&state(Arc::default())), 5),
+            (with_attributes(&marked), 5),
+            (state(Arc::default()), 2),
+            (state(commit_times()), 3),
+            (marked, 4),
+            (only_marked, 4),
+        ] {
+            let bytes = state.encode();
+            assert_eq!(bytes[0], version);
+            assert_eq!(DurableState::decode(bytes.clone()).as_ref(), Ok(&state));
+            for length in 0..bytes.len() {
+                assert!(
+                    DurableState::decode(bytes.slice(..length)).is_err(),
+                    "{length} bytes"
+                );
+            }
+            assert!(DurableState::decode([&bytes[..], b"x"].concat().into()).is_err());
+            for version in [0, 6, 9] {
+                assert!(DurableState::decode([&[version], &bytes[1..]].concat().into()).is_err());
+            }
+        }
+    }
+
+    #[test]
+    fn earlier_versions_are_read_and_written_where_possible() {
+        let state = state(Arc::default());
+        let bytes = state.encode();
+        assert_eq!((bytes[0], bytes.len()), (VERSION_WITHOUT_AGES, 89));
+        // The first version ends where the base begins.
+        let before = [&[VERSION_WITHOUT_BASE], &bytes[1..65]].concat();
+        let base = OperationPosition::default();
+        assert_eq!(
+            DurableState::decode(before.into()),
+            Ok(DurableState { base, ..state })
+        );
+    }
+}

@@ -1,0 +1,422 @@
+//! The log of operations: in memory, on disk, and how much of it is kept.
+
+pub(crate) mod ages;
+pub(crate) mod chain;
+pub(crate) mod compaction;
+pub(crate) mod durable_state;
+pub(crate) mod identity;
+pub(crate) mod reader;
+pub(crate) mod record;
+pub(crate) mod recovery;
+pub(crate) mod retention;
+mod tail;
+pub(crate) mod writing;
+
+use std::sync::Arc;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_storage::{DiskError, Fatal, OpId, Outcome, Ticket, Wal, WalEvent};
+use raftlog_time::UnixMicros;
+use replicate_log::{Operation, OperationPosition};
+
+use super::config::LogConfig;
+use super::effect::{LogEffect, LogNotice};
+use crate::effect::Effects;
+use chain::TimedPlace;
+use compaction::Compaction;
+use durable_state::DurableState;
+use reader::{Purpose, Reader};
+use record::OperationRecord;
+use tail::LogTail;
+use writing::Writing;
+
+/// The operations, and how far they are committed, written and compacted. In every state,
+/// `compacted ≤ durable base ≤ base ≤ commit ≤ last`.
+#[derive(Debug)]
+pub struct Log {
+    config: LogConfig,
+    wal: Wal<OperationRecord>,
+    /// Its first place is `commit`, except between [`Log::commit_to`] and [`Log::finish_commit`].
+    tail: LogTail,
+    /// The log may begin after this place; index 0 until it is first compacted. It never decreases. It is ahead
+    /// of the base on disk while a compaction is being written, and segments are dropped only up to the latter.
+    base: OperationPosition,
+    /// The operation after `base` belongs to the same submission.
+    base_continues: bool,
+    /// See [`DurableState::attributes_from`].
+    attributes_from: OperationIndex,
+    /// The last committed operation. It never decreases, and nothing at or below it is replaced.
+    commit: OperationPosition,
+    writing: Writing,
+    compaction: Compaction,
+    /// The write of a snapshot that replaces the log, and the state in it, whose base is above `commit`.
+    /// Meanwhile the log ends at `commit`, and nothing else is written.
+    installing: Option<(Ticket, DurableState)>,
+}
+
+impl Log {
+    fn recovered(
+        config: LogConfig,
+        mut wal: Wal<OperationRecord>,
+        tail: LogTail,
+        state: DurableState,
+        volume_bytes: u64,
+    ) -> Self {
+        // The process may have ended after it wrote the state and before it compacted the log.
+        wal.compact(state.base.index);
+        // The ages are only needed with a limit for them.
+        let ages = Some(Arc::clone(&state.ages)).filter(|_| config.retention.age.is_some());
+        Self {
+            config,
+            wal,
+            base: state.base,
+            base_continues: state.base_continues,
+            attributes_from: state.attributes_from,
+            commit: state.commit,
+            writing: Writing::new(tail.last().index, state),
+            tail,
+            compaction: Compaction::new(ages.unwrap_or_default(), volume_bytes),
+            installing: None,
+        }
+    }
+
+    /// Checks what the fields state, in constant time.
+    pub fn assert_invariants(&self) {
+        let (compacted, durable_base) = (self.wal.compacted_through(), self.writing.durable_base().index);
+        let (base, commit, last) = (self.base.index, self.commit.index, self.last().index);
+        assert!(
+            [compacted, durable_base, base, commit, last].is_sorted(),
+            "compacted {compacted} <= durable base {durable_base} <= base {base} <= commit {commit} <= last {last}"
+        );
+        assert_eq!(
+            self.tail.first(),
+            self.commit,
+            "places are kept from the commit index on"
+        );
+        if let Some((_, state)) = &self.installing {
+            let snapshot = state.base.index;
+            assert!(
+                last == commit && commit < snapshot,
+                "last {last} == commit {commit} < snapshot {snapshot}"
+            );
+        }
+        self.writing.assert_invariants(&self.tail);
+    }
+
+    /// The log may begin after this operation.
+    pub fn base(&self) -> OperationPosition {
+        self.base
+    }
+
+    /// The last committed operation.
+    pub fn commit(&self) -> OperationPosition {
+        self.commit
+    }
+
+    /// The last operation, committed or not.
+    pub fn last(&self) -> OperationPosition {
+        self.tail.last()
+    }
+
+    /// First index in the log, or the next if the log is empty.
+    pub fn first_index(&self) -> OperationIndex {
+        self.wal.compacted_through().saturating_add(1)
+    }
+
+    /// The place of an operation at or above the commit index.
+    pub fn place(&self, index: OperationIndex) -> Option<OperationPosition> {
+        self.tail.place(index)
+    }
+
+    /// Like [`Log::place`], with the time.
+    pub fn timed_place(&self, index: OperationIndex) -> Option<&TimedPlace> {
+        self.tail.timed_place(index)
+    }
+
+    /// The log's part of the state that belongs on disk.
+    pub fn durable_state(&self) -> DurableState {
+        let commit = self.timed_place(self.commit.index);
+        DurableState {
+            cluster: None,
+            member: None,
+            base: self.base,
+            commit: self.commit,
+            executed: self.base,
+            ages: self.compaction.commit_times(),
+            mark: None,
+            attributes_from: self.attributes_from,
+            commit_time: commit.expect("there is always the commit place").time,
+            base_continues: self.base_continues,
+        }
+    }
+
+    /// Whether the cluster has feature level 3, or is about to.
+    pub fn knows_attributes(&self) -> bool {
+        self.attributes_from > OperationIndex(0)
+    }
+
+    /// The first operation with attributes; 0 until it is committed.
+    pub fn committed_attributes_from(&self) -> OperationIndex {
+        match self.commit.attributes_hash {
+            0 => OperationIndex(0),
+            _ => self.attributes_from,
+        }
+    }
+
+    /// The node reports the first operation with attributes, or 0. A replicator that starts from a snapshot may never get that operation.
+    pub fn attributes_announced(&mut self, from: OperationIndex) {
+        if from > OperationIndex(0) && self.committed_attributes_from() == OperationIndex(0) {
+            self.attributes_from = from;
+        }
+    }
+
+    /// Size of the operations in memory, in bytes.
+    pub fn cached_bytes(&self) -> usize {
+        self.tail.recent_bytes()
+    }
+
+    /// The segments on disk.
+    pub fn wal(&self) -> &Wal<OperationRecord> {
+        &self.wal
+    }
+
+    /// How much is on disk.
+    pub fn writing(&self) -> &Writing {
+        &self.writing
+    }
+
+    /// How much is kept.
+    pub fn compaction(&self) -> &Compaction {
+        &self.compaction
+    }
+
+    /// A view that cannot change the log.
+    pub fn reader(&mut self) -> Reader<'_> {
+        Reader(self)
+    }
+
+    /// Whether a snapshot is being written that replaces the log.
+    pub fn is_installing(&self) -> bool {
+        self.installing.is_some()
+    }
+
+    /// Whether the disk keeps up, so that more operations may be appended.
+    pub fn has_room(&self) -> bool {
+        self.writing.unpersisted_bytes() < self.config.unpersisted_bytes_max && !self.is_installing()
+    }
+
+    /// Whether the operations after `executed` exceed [`LogConfig::unexecuted_bytes_max`]. A log that keeps everything has no such limit.
+    pub fn has_too_much_after(&self, executed: OperationIndex) -> bool {
+        let segment = self.wal.segment_bytes();
+        let bytes_max = self.config.unexecuted_bytes_max.unwrap_or(3 * segment);
+        !self.config.retain_all && self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
+    }
+
+    /// Adds the operation after the last. The caller has checked that it continues the log.
+    pub fn append(&mut self, operation: Operation) {
+        if operation.attributes.is_none() && operation.index >= self.attributes_from {
+            // The entry that raised the feature level was truncated, if there was one.
+            self.attributes_from = OperationIndex(0);
+        } else if operation.attributes.is_some() && self.last().attributes_hash == 0 {
+            self.attributes_from = operation.index;
+        }
+        self.writing.took(&operation);
+        self.tail.push(operation);
+    }
+
+    /// Truncates the log from `from` on, which must be above the commit index.
+    pub fn truncate(&mut self, from: OperationIndex, effects: &mut dyn Effects) {
+        if from > self.last().index {
+            return;
+        }
+        let dropped = self.tail.truncate(from);
+        self.writing.truncated(from, &dropped);
+        let node = self.config.node;
+        effects.push(LogEffect::Notice(LogNotice::Cut { node, from }));
+    }
+
+    /// Advances the commit index to an operation in the log. The places before it stay known until
+    /// [`Log::finish_commit`], which spares execution a read from disk.
+    pub fn commit_to(&mut self, index: OperationIndex) {
+        assert!(index > self.commit.index, "the commit index never decreases");
+        self.commit = self
+            .place(index)
+            .expect("the log holds the operations that both logs share");
+    }
+
+    /// Forgets the places before the commit index, and reports that index.
+    pub fn finish_commit(&mut self, effects: &mut dyn Effects) {
+        self.tail.forget_places_below(self.commit.index);
+        effects.push(LogEffect::Committed {
+            commit: self.commit.index,
+            total: self.last().index,
+        });
+    }
+
+    /// Whether the operations or `state` differ from the last write.
+    fn has_to_write(&self, state: &DurableState) -> bool {
+        !self.is_installing() && self.writing.is_behind(self.last().index, state)
+    }
+
+    /// Whether all operations and `state` are on disk.
+    pub fn is_written(&self, state: &DurableState) -> bool {
+        !self.has_to_write(state) && self.writing.is_idle() && !self.is_installing()
+    }
+
+    /// Writes the operations and `state`, if anything has changed.
+    pub fn write(&mut self, state: &DurableState) {
+        if self.has_to_write(state) {
+            self.writing.write(&mut self.wal, &self.tail, state.clone());
+        }
+    }
+
+    /// Writes at once if that is urgent or enough is waiting. Otherwise asks to be woken later.
+    pub fn write_when_due(&mut self, state: &DurableState, is_urgent: bool, effects: &mut dyn Effects) {
+        if is_urgent || self.writing.unwritten_bytes() >= self.config.write_bytes {
+            self.write(state);
+        }
+        if self.writing.is_disk_full() {
+            self.writing.wake_in(self.config.full_disk_delay, effects);
+        } else if self.has_to_write(state) {
+            self.writing.wake_in(self.config.write_delay, effects);
+        }
+    }
+
+    /// Asks to be woken when a delayed write is due, or the next attempt on a full disk.
+    pub fn wake_for_write(&mut self, is_disk_full: bool, effects: &mut dyn Effects) {
+        let delay = if is_disk_full {
+            self.config.full_disk_delay
+        } else {
+            self.config.write_delay
+        };
+        self.writing.wake_in(delay, effects);
+    }
+
+    /// The delay has passed: a full disk is tried again.
+    pub fn woken(&mut self) -> Option<WalEvent<OperationRecord>> {
+        self.writing.woken();
+        if self.writing.is_disk_full() {
+            self.wal.retry()
+        } else {
+            None
+        }
+    }
+
+    /// Shrinks the operations in memory to [`LogConfig::cache_bytes`], as far as they are on disk.
+    pub fn evict(&mut self) {
+        self.tail.evict(self.config.cache_bytes, self.writing.persisted());
+    }
+
+    /// Returns the disk operations that earlier calls have queued.
+    pub fn start_disk_operations(&mut self, effects: &mut dyn Effects) {
+        if self.config.retain_all {
+            self.wal.checkpoint(self.writing.durable_commit());
+            self.wal.verify_skipped();
+        }
+        while let Some((id, op)) = self.wal.next_op() {
+            effects.push(LogEffect::Disk(id, op));
+        }
+    }
+
+    /// Takes the result of a disk operation.
+    pub fn disk_done(
+        &mut self,
+        id: OpId,
+        outcome: Result<Outcome, DiskError>,
+    ) -> Result<Vec<WalEvent<OperationRecord>>, Fatal> {
+        self.wal.complete(id, outcome)
+    }
+
+    /// The disk is full, or has free space again.
+    pub fn disk_full_changed(&mut self, full: bool, effects: &mut dyn Effects) {
+        self.writing.set_disk_full(full);
+        let node = self.config.node;
+        effects.push(LogEffect::Notice(LogNotice::DiskFull { node, full }));
+    }
+
+    /// Everything up to `ticket` is on disk. Returns the place of a snapshot that has thereby replaced the log.
+    pub fn persisted(&mut self, ticket: Ticket, effects: &mut dyn Effects) -> Option<OperationPosition> {
+        let node = self.config.node;
+        self.writing.written(ticket, &self.tail);
+        let base = self.writing.durable_base().index;
+        if base > self.wal.compacted_through() {
+            self.wal.compact(base);
+            let first = self.first_index();
+            effects.push(LogEffect::Notice(LogNotice::Compacted { node, first }));
+        }
+
+        let (_, state) = self.installing.take_if(|(write, _)| *write <= ticket)?;
+        let (place, index) = (state.base, state.base.index);
+        self.compaction.forget_ages();
+        self.tail = LogTail::at(place);
+        (self.commit, self.base, self.base_continues) = (place, place, false);
+        self.writing.restored(state);
+        self.wal.compact(index);
+        effects.push(LogEffect::Notice(LogNotice::Restored { node, index }));
+        self.finish_commit(effects);
+        Some(place)
+    }
+
+    /// Begins to replace the log by a snapshot at `place`, which is above the commit index.
+    pub fn install(&mut self, place: OperationPosition, state: &DurableState, effects: &mut dyn Effects) {
+        self.truncate(self.commit.index + 1, effects);
+        let state = DurableState {
+            base: place,
+            commit: place,
+            executed: place,
+            ages: Arc::default(),
+            mark: state.mark.map(|_| place),
+            commit_time: UnixMicros(0),
+            base_continues: false,
+            ..*state
+        };
+        let ticket = self.writing.write_snapshot(&mut self.wal, &state);
+        self.installing = Some((ticket, state));
+    }
+
+    /// Takes the time, which only [`Retention::age`](crate::Retention::age) needs.
+    pub fn tick(&mut self, unix_millis: u64) {
+        if let Some(age) = self.config.retention.age {
+            let held = (self.wal.compacted_through(), self.commit.index);
+            self.compaction.tick(unix_millis, age, held);
+        }
+    }
+
+    /// Takes the free space of the volume.
+    pub fn free_space_changed(&mut self, free_bytes: u64) {
+        self.compaction
+            .free_space_changed(self.wal.bytes_beyond(OperationIndex(0)), free_bytes);
+    }
+
+    /// The node has snapshots on disk, and needs no operation up to `index` from here.
+    pub fn snapshot_kept(&mut self, index: OperationIndex) {
+        self.compaction.snapshot_kept(index);
+    }
+
+    /// Drops whole segments that the node does not need, up to `executed`, which no replicator will execute
+    /// again.
+    pub fn compact_when_due(&mut self, executed: OperationIndex) {
+        if self.base.index > self.wal.compacted_through() {
+            return;
+        }
+        let (commit, disk_full) = (self.commit.index, self.writing.is_disk_full());
+        let due = self
+            .compaction
+            .begin(&mut self.wal, &self.config, executed, commit, disk_full);
+        if let Some(through) = due
+            && let Some(operations) = self.reader().read_one(Purpose::Compaction, through)
+        {
+            self.base_read_back(&operations, executed);
+        }
+    }
+
+    /// The log will begin after this operation. There is none if a snapshot was restored meanwhile, and it is
+    /// above `executed` if the executor has lost state meanwhile.
+    pub fn base_read_back(&mut self, operations: &[Operation], executed: OperationIndex) {
+        self.compaction.read_back();
+        let is_needless = |first: &&Operation| first.index > self.base.index && first.index <= executed;
+        if let Some(operation) = operations.first().filter(is_needless) {
+            (self.base, self.base_continues) = (operation.place(), !operation.ends_submission());
+        }
+    }
+}

@@ -1,0 +1,521 @@
+//! Opens a data directory: reads and checks the log, and continues from its end.
+
+use std::collections::VecDeque;
+
+use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
+use raftlog_storage::identity::{Identity, Program};
+use raftlog_storage::{Disk, Op, OpenError, Outcome, Visit, Wal, WalOptions};
+use replicate_log::{Operation, OperationPosition};
+
+use crate::config::LogConfig;
+use crate::log::Log;
+use crate::log::chain::TimedPlace;
+use crate::log::durable_state::DurableState;
+use crate::log::identity::Pairing;
+use crate::log::record::OperationRecord;
+use crate::log::tail::LogTail;
+
+/// The state of the log while it is read.
+///
+/// A compacted log has only its later records, but every state that is on disk. One of those states has the
+/// place before the first record, and it may follow that record. Until then, the first record is not
+/// verified. The same holds after a checkpoint, which ends at the commit index of a state.
+#[derive(Default)]
+struct Recovering {
+    /// Consecutive places, from the commit index on. Before that is known, from the place before the first
+    /// record, or from the first record. Empty until there is a record, and after a restored snapshot.
+    places: VecDeque<TimedPlace>,
+    /// The first record, until the place before it is known.
+    unverified_first: Option<Operation>,
+    state: DurableState,
+}
+
+/// Returns the contents of the data directory, and the last state in its log.
+pub fn open(
+    config: &LogConfig,
+    disk: &mut dyn Disk,
+    random: &mut dyn rand::Rng,
+) -> Result<(Pairing, Log, DurableState), OpenError> {
+    let directory = disk.directory();
+    let found = Identity::load(disk)?;
+    if let Some(identity) = &found {
+        identity.check(Program::Replicator, config.node, &directory)?;
+    }
+    let owner = found
+        .as_ref()
+        .map_or_else(|| MemberId::random(random), |identity| identity.member);
+    let options = WalOptions {
+        segment_bytes: config.segment_bytes,
+        // Such a log can drop nothing to make space, and reads need the operations that the nodes store in their reserves.
+        reserved_bytes_max: if config.retain_all {
+            config.unpersisted_bytes_max as u64
+        } else {
+            0
+        },
+        skip_through: config.retain_all.then_some(u64::MAX),
+        planted: config.planted,
+        ..WalOptions::new(owner.get())
+    };
+    let volume_bytes = match disk.execute(&Op::Volume)? {
+        Outcome::Volume(bytes) => bytes,
+        other => unreachable!("the size of the volume was asked for, not {other:?}"),
+    };
+    let mut recovering = Recovering::default();
+    let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| recovering.visit(visit))?;
+    Identity::check_log(found.as_ref(), &recovery, &directory)?;
+    let identity = recovering.identity(found.as_ref(), config.node, owner);
+    if found.as_ref() != Some(&identity) {
+        disk.execute(&identity.store())?;
+    }
+    // A lost final batch does no harm: the node sends it again.
+    wal.repaired();
+    let state = recovering.state.clone();
+    let tail = recovering
+        .tail(wal.compacted_through(), recovery.skipped_through.into())
+        .map_err(|problem| OpenError::Corrupt {
+            file: format!("{directory}/log-start"),
+            offset: 0,
+            problem,
+        })?;
+    let log = Log::recovered(config.clone(), wal, tail, state.clone(), volume_bytes);
+    Ok((Pairing::new(identity), log, state))
+}
+
+impl Recovering {
+    /// The identity that the directory should have. The process may have ended after it wrote the log and before
+    /// it updated the identity file.
+    fn identity(&self, found: Option<&Identity>, node: NodeNumber, owner: MemberId) -> Identity {
+        let found = found.cloned();
+        let found = found.unwrap_or_else(|| Identity::new(Program::Replicator, node, owner));
+        Identity {
+            cluster: self.state.cluster.or(found.cluster),
+            paired: self.state.member.or(found.paired),
+            ..found
+        }
+    }
+
+    fn visit(&mut self, visit: Visit<OperationRecord>) -> Result<(), String> {
+        match visit {
+            Visit::Truncate(from) => self.truncate(from),
+            Visit::Record(OperationRecord(operation)) => self.record(&operation),
+            Visit::State(bytes) => self.state(DurableState::decode(bytes)?),
+        }
+    }
+
+    fn truncate(&mut self, from: OperationIndex) -> Result<(), String> {
+        let commit = self.state.commit.index;
+        if from <= commit {
+            return Err(format!(
+                "the log truncates operations from {from} on, although {commit} is committed"
+            ));
+        }
+        while self.places.pop_back_if(|last| last.place.index >= from).is_some() {}
+        self.unverified_first.take_if(|first| first.index >= from);
+        Ok(())
+    }
+
+    fn record(&mut self, operation: &Operation) -> Result<(), String> {
+        let previous = match self.places.back() {
+            Some(last) => Some(*last),
+            None => self.place_before(operation.index),
+        };
+        match previous {
+            Some(previous) => follows(operation, previous)?,
+            None => self.unverified_first = Some(operation.clone()),
+        }
+        if self.places.is_empty() {
+            self.places.extend(previous);
+        }
+        self.places.push_back(TimedPlace::of(operation));
+        Ok(())
+    }
+
+    /// The place before `index`, if the state contains it.
+    fn place_before(&self, index: OperationIndex) -> Option<TimedPlace> {
+        let commit = TimedPlace {
+            place: self.state.commit,
+            time: self.state.commit_time,
+        };
+        let known = [TimedPlace::default(), commit, self.state.base.into()];
+        known
+            .into_iter()
+            .find(|known| known.place.index.checked_add(1) == Some(index))
+    }
+
+    fn state(&mut self, state: DurableState) -> Result<(), String> {
+        let DurableState {
+            base,
+            commit,
+            executed,
+            mark,
+            ..
+        } = state;
+        let mark = mark.unwrap_or(executed);
+        let before = std::mem::replace(&mut self.state, state);
+        let is_between = |place: OperationPosition| base.index <= place.index && place.index <= commit.index;
+        let in_order = is_between(executed) && is_between(mark);
+        if !in_order || before.base.index > base.index || before.commit.index > commit.index {
+            return Err(format!(
+                "the state says base {}, executed index {}, mark {} and commit index {} after base {} and commit index {}",
+                base.index, executed.index, mark.index, commit.index, before.base.index, before.commit.index
+            ));
+        }
+        let last = self
+            .places
+            .back()
+            .map_or(OperationIndex(0), |last| last.place.index);
+        if base.index > last {
+            // A snapshot was restored, and the log continues after the base.
+            self.places.clear();
+            self.unverified_first = None;
+        }
+        if let Some(first) = &self.unverified_first
+            && let Some(previous) = self.place_before(first.index)
+        {
+            follows(first, previous)?;
+            // The place of the first record may be gone already, if later operations were committed.
+            let adjoins = |first: &TimedPlace| first.place.index == previous.place.index + 1;
+            if self.places.front().is_some_and(adjoins) {
+                self.places.push_front(previous);
+            }
+            self.unverified_first = None;
+        }
+        for (what, place) in [
+            ("base", base),
+            ("executed", executed),
+            ("mark", mark),
+            ("commit", commit),
+        ] {
+            self.check(what, place)?;
+        }
+        while self.places.len() > 1
+            && self
+                .places
+                .front()
+                .is_some_and(|first| first.place.index < commit.index)
+        {
+            self.places.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Checks that a place of the state is in the log, or before the known places.
+    fn check(&self, what: &str, place: OperationPosition) -> Result<(), String> {
+        let (Some(first), Some(last)) = (self.places.front(), self.places.back()) else {
+            return Ok(());
+        };
+        let (first, last) = (first.place, last.place);
+        let found = place.index.checked_since(first.index);
+        let found = found.and_then(|at| self.places.get(usize::try_from(at).ok()?));
+        if place.index >= first.index && found.map(|found| found.place) != Some(place) {
+            return Err(format!(
+                "the {what} index {} in the state does not match the log, which ends at {}",
+                place.index, last.index
+            ));
+        }
+        Ok(())
+    }
+
+    /// The end of a log that begins after `compacted_through`, and was read after `skipped_through`.
+    fn tail(
+        mut self,
+        compacted_through: OperationIndex,
+        skipped_through: OperationIndex,
+    ) -> Result<LogTail, String> {
+        let DurableState { base, commit, .. } = self.state;
+        if let Some(first) = self.unverified_first {
+            return Err(format!(
+                "the log begins with operation {}, and its predecessor is unknown",
+                first.index
+            ));
+        }
+        if base.index < compacted_through {
+            return Err(format!(
+                "the log is compacted up to {compacted_through}, but the state says {}",
+                base.index
+            ));
+        }
+        if self.places.is_empty() {
+            let last = if commit.index == skipped_through {
+                commit
+            } else {
+                base
+            };
+            self.places.push_back(last.into());
+        }
+        let Some(first) = self.places.front_mut().filter(|first| first.place == commit) else {
+            return Err(format!(
+                "the state has commit index {}, which is not in the log",
+                commit.index
+            ));
+        };
+        first.time = first.time.max(self.state.commit_time);
+        Ok(LogTail::recovered(self.places))
+    }
+}
+
+/// Checks that an operation continues the log after `previous`.
+fn follows(operation: &Operation, timed: TimedPlace) -> Result<(), String> {
+    let previous = timed.place;
+    if previous.index.checked_add(1) != Some(operation.index) {
+        return Err(format!(
+            "operation {} follows operation {}",
+            operation.index, previous.index
+        ));
+    }
+    if operation.running_hash != operation.expected_hash(previous) {
+        return Err(format!(
+            "the running hash of operation {} does not fit its data",
+            operation.index
+        ));
+    }
+    timed
+        .check_attributes(operation)
+        .map_err(|problem| problem.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::attributes::{Attributes, Envelope, Submitter};
+    use raftlog_raft::ids::Term;
+    use raftlog_time::UnixMicros;
+
+    use super::*;
+
+    /// Operations 1 to 9.
+    fn log() -> Vec<Operation> {
+        let mut log: Vec<Operation> = Vec::new();
+        for index in 1..=9 {
+            let previous = log.last().map_or(OperationPosition::default(), Operation::place);
+            let mut operation = Operation {
+                index: OperationIndex(index),
+                term: Term(1),
+                running_hash: 0,
+                data: "op".into(),
+                attributes: None,
+            };
+            operation.running_hash = operation.expected_hash(previous);
+            log.push(operation);
+        }
+        log
+    }
+
+    fn place(index: u64) -> OperationPosition {
+        let at = index.checked_sub(1).map(|at| usize::try_from(at).unwrap());
+        at.map_or(OperationPosition::default(), |at| log()[at].place())
+    }
+
+    fn state(base: u64, executed: u64, commit: u64) -> Visit<OperationRecord> {
+        let state = DurableState {
+            base: place(base),
+            executed: place(executed),
+            commit: place(commit),
+            ..DurableState::default()
+        };
+        Visit::State(state.encode())
+    }
+
+    fn record(index: usize) -> Visit<OperationRecord> {
+        Visit::Record(OperationRecord(log()[index - 1].clone()))
+    }
+
+    fn other(index: usize) -> Visit<OperationRecord> {
+        let operation = &log()[index - 1];
+        Visit::Record(OperationRecord(Operation {
+            running_hash: 7,
+            ..operation.clone()
+        }))
+    }
+
+    /// The commit place and last index of a log that begins after `compacted_through` and has these records.
+    fn recover(
+        visits: Vec<Visit<OperationRecord>>,
+        compacted_through: u64,
+    ) -> Result<(OperationPosition, u64), String> {
+        let mut recovering = Recovering::default();
+        for visit in visits {
+            recovering.visit(visit)?;
+        }
+        let commit = recovering.state.commit;
+        let through = OperationIndex(compacted_through);
+        let tail = recovering.tail(through, through)?;
+        assert_eq!(tail.place(commit.index), Some(commit));
+        Ok((commit, tail.last().index.0))
+    }
+
+    #[test]
+    fn recovery_finds_the_commit_place_and_the_end_of_the_log() {
+        for (name, visits, through, (commit, last)) in [
+            ("nothing", vec![], 0, (0, 0)),
+            ("no state", vec![record(1), record(2)], 0, (0, 2)),
+            (
+                "all of it",
+                vec![record(1), record(2), state(0, 1, 2), record(3)],
+                0,
+                (2, 3),
+            ),
+            (
+                "its beginning is dropped, the place was known before",
+                vec![state(0, 1, 2), state(4, 4, 4), record(5), record(6), record(7)],
+                4,
+                (4, 7),
+            ),
+            (
+                "its beginning is dropped, the place was known later",
+                vec![
+                    state(0, 1, 2),
+                    record(5),
+                    record(6),
+                    state(0, 2, 5),
+                    state(4, 5, 6),
+                    record(7),
+                ],
+                4,
+                (6, 7),
+            ),
+            (
+                "its beginning is dropped, the place was known only after later operations were committed",
+                vec![
+                    state(0, 1, 2),
+                    record(5),
+                    record(6),
+                    record(7),
+                    state(0, 2, 7),
+                    record(8),
+                    state(4, 7, 8),
+                ],
+                4,
+                (8, 8),
+            ),
+            (
+                "the process died before the beginning was dropped",
+                vec![record(1), record(2), record(3), state(2, 3, 3)],
+                0,
+                (3, 3),
+            ),
+            (
+                "the process died before a later beginning was",
+                vec![record(5), state(4, 5, 5), record(6), state(5, 6, 6)],
+                4,
+                (6, 6),
+            ),
+            ("all is dropped", vec![state(0, 3, 3), state(5, 5, 5)], 5, (5, 5)),
+            (
+                "a snapshot was restored",
+                vec![
+                    record(1),
+                    record(2),
+                    state(0, 1, 1),
+                    Visit::Truncate(OperationIndex(2)),
+                    state(7, 7, 7),
+                ],
+                0,
+                (7, 7),
+            ),
+            (
+                "a snapshot was restored and followed",
+                vec![
+                    state(0, 1, 1),
+                    state(7, 7, 7),
+                    record(8),
+                    record(9),
+                    state(7, 8, 8),
+                ],
+                7,
+                (8, 9),
+            ),
+            (
+                "a tail was replaced where the log begins",
+                vec![
+                    other(5),
+                    Visit::Truncate(OperationIndex(5)),
+                    record(5),
+                    state(4, 4, 4),
+                ],
+                4,
+                (4, 5),
+            ),
+        ] {
+            assert_eq!(recover(visits, through), Ok((place(commit), last)), "{name}");
+        }
+    }
+
+    /// The operation with attributes that follows `previous`.
+    fn follows_at(previous: OperationPosition, time: u64, continues: bool, data: &'static str) -> Operation {
+        let mut attributes = Attributes {
+            envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+            time: UnixMicros(time),
+            submitter: Submitter::new("cn:billing".into()).unwrap(),
+            continues,
+            hash: 0,
+        };
+        attributes.hash = attributes.expected_hash(previous.attributes_hash);
+        let mut operation = Operation {
+            index: previous.index + 1,
+            term: Term(1),
+            running_hash: 0,
+            data: data.into(),
+            attributes: Some(attributes),
+        };
+        operation.running_hash = operation.expected_hash(previous);
+        operation
+    }
+
+    #[test]
+    fn attributes_are_checked() {
+        let first = follows_at(OperationPosition::default(), 10, false, "op");
+        let mut altered = follows_at(first.place(), 10, false, "op");
+        altered.attributes.as_mut().unwrap().continues = true;
+        for (second, is_valid) in [
+            (follows_at(first.place(), 10, false, "op"), true),
+            (follows_at(first.place(), 9, false, "op"), false),
+            (log()[1].clone(), false),
+            (altered, false),
+        ] {
+            let visits = [first.clone(), second].map(|operation| Visit::Record(OperationRecord(operation)));
+            assert_eq!(recover(visits.into(), 0).is_ok(), is_valid);
+        }
+    }
+
+    #[test]
+    fn inconsistent_logs_are_refused() {
+        for (name, visits, through) in [
+            ("a gap", vec![record(1), record(3)], 0),
+            ("a hash that does not fit", vec![record(1), other(2)], 0),
+            ("it begins in the middle", vec![record(5), record(6)], 4),
+            ("it begins with something else", vec![other(5), state(4, 4, 4)], 4),
+            (
+                "it begins with something else again",
+                vec![state(4, 4, 4), other(5)],
+                4,
+            ),
+            (
+                "the state does not contain the beginning",
+                vec![state(2, 2, 2)],
+                4,
+            ),
+            ("commit beyond the end", vec![record(1), state(0, 0, 2)], 0),
+            ("commit beyond the dropped operations", vec![state(4, 4, 6)], 4),
+            (
+                "commit goes back",
+                vec![record(1), record(2), state(0, 0, 2), state(0, 0, 1)],
+                0,
+            ),
+            ("the beginning goes back", vec![state(4, 4, 4), state(2, 4, 4)], 4),
+            ("executed beyond commit", vec![record(1), state(0, 1, 0)], 0),
+            (
+                "begins beyond executed",
+                vec![record(1), record(2), state(2, 1, 2)],
+                0,
+            ),
+            (
+                "a truncation of committed operations",
+                vec![record(1), state(0, 0, 1), Visit::Truncate(OperationIndex(1))],
+                0,
+            ),
+        ] {
+            let problem = recover(visits, through).err();
+            assert!(problem.is_some_and(|problem| !problem.contains('\n')), "{name}");
+        }
+    }
+}

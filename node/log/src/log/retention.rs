@@ -1,0 +1,251 @@
+//! Decides how much of the log is kept for clients that watch, beyond the operations that the node and this
+//! process need.
+//!
+//! Operations are dropped as soon as they exceed any of the limits. The log is dropped by whole segments, so
+//! up to a segment more is kept. Operations that are still needed are never dropped, and operations that
+//! exceed the share of the volume are never kept. Nor are operations whose space others need: the node on the same
+//! volume, and several replicators on one host.
+
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+
+/// The log takes at most about this fraction of the volume, even if the limits allow more.
+const VOLUME_PARTS: u64 = 4;
+/// How much is kept at most without any limit: a start reads the whole log, about a second per GiB.
+const DEFAULT_BYTES_MAX: u64 = 4 << 30;
+/// This fraction of the volume stays free, even if the limits allow more.
+const FREE_PARTS: u64 = 8;
+/// More than this need not stay free.
+const FREE_BYTES_MAX: u64 = 1 << 30;
+/// Number of ticks within the maximum age of operations.
+const TICKS_PER_AGE: u32 = 64;
+/// Shortest and longest interval between ticks.
+const TICK_MIN: Duration = Duration::from_millis(100);
+const TICK_MAX: Duration = Duration::from_secs(10);
+
+/// Limits for the log that is kept for clients that watch. Without any limit,
+/// [`LogConfig::trailing_bytes`](crate::LogConfig::trailing_bytes) applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Retention {
+    /// Maximum number of committed operations.
+    pub operations: Option<u64>,
+    /// Maximum time since the commit. Needs [`Log::tick`](crate::Log::tick).
+    pub age: Option<Duration>,
+    /// Maximum size of the log on disk, in bytes.
+    pub bytes: Option<u64>,
+}
+
+impl Retention {
+    /// The interval for [`Log::tick`](crate::Log::tick); `None` if it is not needed.
+    pub fn tick_interval(&self) -> Option<Duration> {
+        let age = self.age?;
+        Some((age / TICKS_PER_AGE).clamp(TICK_MIN, TICK_MAX))
+    }
+
+    fn is_limited(&self) -> bool {
+        self.operations.is_some() || self.age.is_some() || self.bytes.is_some()
+    }
+
+    /// The part of a log that may be dropped.
+    pub(crate) fn allowance(&self, log: &LogSize) -> Allowance {
+        let beyond = |operations| log.commit.saturating_sub(operations);
+        let through = self.operations.map_or(OperationIndex(0), beyond).max(log.aged);
+        let limit = if self.is_limited() {
+            self.bytes
+        } else {
+            Some(log.trailing_bytes)
+        };
+        Allowance {
+            through,
+            keep_bytes: limit.unwrap_or(u64::MAX),
+            room_bytes: if log.disk_full { 0 } else { log.room_bytes },
+        }
+    }
+}
+
+/// The part of a volume that a log may take which is kept for clients, in bytes.
+pub(crate) fn share_of(volume_bytes: u64) -> u64 {
+    volume_bytes / VOLUME_PARTS
+}
+
+/// How much of the log is kept without any limit, in bytes.
+pub(crate) fn default_bytes(volume_bytes: u64) -> u64 {
+    share_of(volume_bytes).min(DEFAULT_BYTES_MAX)
+}
+
+/// Maximum size of a log that is kept for clients, in bytes: its share, or less if the volume lacks free space.
+pub(crate) fn room_bytes(volume_bytes: u64, log_bytes: u64, free_bytes: u64) -> u64 {
+    let share = share_of(volume_bytes);
+    match (volume_bytes / FREE_PARTS)
+        .min(FREE_BYTES_MAX)
+        .checked_sub(free_bytes)
+    {
+        None | Some(0) => share,
+        Some(lacking) => share.min(log_bytes.saturating_sub(lacking)),
+    }
+}
+
+/// The size of a log, and the limits that do not depend on flags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct LogSize {
+    pub(crate) commit: OperationIndex,
+    /// Operations up to here are older than the limit.
+    pub(crate) aged: OperationIndex,
+    /// How much is kept without any limit.
+    pub(crate) trailing_bytes: u64,
+    /// How much the volume has room for.
+    pub(crate) room_bytes: u64,
+    pub(crate) disk_full: bool,
+}
+
+/// Operations that may be dropped, unless they are needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Allowance {
+    /// Operations up to this index.
+    pub(crate) through: OperationIndex,
+    /// Operations followed by at least this many bytes of the log.
+    pub(crate) keep_bytes: u64,
+    /// Operations followed by at least this many bytes, because the volume has no room for them.
+    pub(crate) room_bytes: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOG: LogSize = LogSize {
+        commit: OperationIndex(1000),
+        aged: OperationIndex(0),
+        trailing_bytes: 64,
+        room_bytes: 1000,
+        disk_full: false,
+    };
+
+    fn limits(operations: Option<u64>, bytes: Option<u64>) -> Retention {
+        Retention {
+            operations,
+            bytes,
+            age: None,
+        }
+    }
+
+    #[test]
+    fn retention_limits_decide_the_allowance() {
+        let aged = Retention {
+            age: Some(Duration::from_secs(9)),
+            ..Retention::default()
+        };
+        let (none, all) = (Retention::default(), u64::MAX);
+        for (name, retention, log, (through, keep_bytes, room_bytes)) in [
+            ("no limit", none, LOG, (0, 64, 1000)),
+            ("operations", limits(Some(10), None), LOG, (990, all, 1000)),
+            ("no operation", limits(Some(0), None), LOG, (1000, all, 1000)),
+            (
+                "more operations than there are",
+                limits(Some(1001), None),
+                LOG,
+                (0, all, 1000),
+            ),
+            ("bytes", limits(None, Some(500)), LOG, (0, 500, 1000)),
+            (
+                "more bytes than there is room for",
+                limits(None, Some(5000)),
+                LOG,
+                (0, 5000, 1000),
+            ),
+            ("either", limits(Some(10), Some(500)), LOG, (990, 500, 1000)),
+            (
+                "age",
+                aged,
+                LogSize {
+                    aged: OperationIndex(70),
+                    ..LOG
+                },
+                (70, all, 1000),
+            ),
+            (
+                "age and operations",
+                Retention {
+                    operations: Some(10),
+                    ..aged
+                },
+                LogSize {
+                    aged: OperationIndex(70),
+                    ..LOG
+                },
+                (990, all, 1000),
+            ),
+            (
+                "age and operations, of which age counts",
+                Retention {
+                    operations: Some(950),
+                    ..aged
+                },
+                LogSize {
+                    aged: OperationIndex(70),
+                    ..LOG
+                },
+                (70, all, 1000),
+            ),
+            (
+                "a full disk",
+                limits(Some(10), None),
+                LogSize {
+                    disk_full: true,
+                    ..LOG
+                },
+                (990, all, 0),
+            ),
+        ] {
+            let expected = Allowance {
+                through: OperationIndex(through),
+                keep_bytes,
+                room_bytes,
+            };
+            assert_eq!(retention.allowance(&log), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn volume_limits_the_log_that_is_kept_for_clients() {
+        const GIB: u64 = 1 << 30;
+        for (volume, log, free, room) in [
+            (800, 0, 800, 200),
+            (800, 200, 100, 200),
+            (800, 200, 99, 199),
+            (800, 200, 0, 100),
+            (800, 50, 0, 0),
+            // A large volume need not have an eighth free.
+            (80 * GIB, 10 * GIB, GIB, 20 * GIB),
+            (80 * GIB, 10 * GIB, 0, 9 * GIB),
+        ] {
+            assert_eq!(
+                room_bytes(volume, log, free),
+                room,
+                "log of {log} on a volume of {volume} with {free} free"
+            );
+        }
+        assert_eq!(
+            [16 * GIB, 8 * GIB, 99 * GIB].map(default_bytes),
+            [4 * GIB, 2 * GIB, 4 * GIB]
+        );
+    }
+
+    #[test]
+    fn tick_interval_depends_on_the_age_limit() {
+        for (age, interval) in [
+            (None, None),
+            (Some(0), Some(TICK_MIN)),
+            (Some(64), Some(Duration::from_secs(1))),
+            (Some(u64::MAX), Some(TICK_MAX)),
+        ] {
+            let age = age.map(Duration::from_secs);
+            let retention = Retention {
+                age,
+                ..Retention::default()
+            };
+            assert_eq!(retention.tick_interval(), interval, "{age:?}");
+        }
+    }
+}
