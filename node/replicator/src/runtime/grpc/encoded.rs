@@ -15,10 +15,11 @@ use prometheus_client::registry::Registry;
 use raftlog_proto::OPERATION_BYTES_MAX;
 use raftlog_raft::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicator_log::FetchError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;
 
-use crate::core::{FetchError, Operation, OperationPosition};
+use crate::core::{Operation, OperationPosition};
 use crate::runtime::grpc::operation_log::{busy_status, dropped_status};
 use crate::runtime::grpc::resume_token::Token;
 use crate::runtime::grpc::watchers::Reader;

@@ -29,10 +29,11 @@ use raftlog_proto::v1::{
     GetLogStatusRequest, GetLogStatusResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
 };
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::Busy;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Response, Status};
 
-use crate::core::{Busy, ReadIndexError};
+use crate::core::ReadIndexError;
 use crate::runtime::grpc::contact::Contact;
 use crate::runtime::grpc::encoded::Lane;
 use crate::runtime::grpc::matches::Search;

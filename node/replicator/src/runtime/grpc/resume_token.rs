@@ -7,9 +7,10 @@ use std::fmt;
 use raftlog_proto::error::status;
 use raftlog_proto::reason;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicator_log::FetchError;
 use tonic::{Code, Status};
 
-use crate::core::{FetchError, OperationPosition, Parent};
+use crate::core::{OperationPosition, Parent};
 use crate::runtime::grpc::operation_log::{busy_status, dropped_status};
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::FetchError;
 use replicate_log::{Operation, OperationPosition};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -17,7 +18,6 @@ use super::format::Coverage;
 use super::parts::Part;
 use super::table::{Limits, Table};
 use super::{Shared, blocking};
-use crate::core::FetchError;
 use crate::runtime::handle::Stopping;
 
 /// Operations are read from the log in pieces of this size.

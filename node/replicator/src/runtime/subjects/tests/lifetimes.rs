@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::FetchError;
 use raftlog_storage::simulated::MemoryDisk;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -15,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Question, any_subject, append, filter};
-use crate::core::{Config, FetchError, Replicator};
+use crate::core::{Config, Replicator};
 use crate::runtime::handle::{self, Inbox, Request};
 use crate::runtime::subjects::table::Limits;
 use crate::runtime::subjects::{Direction, NotLookedUp, SubjectIndex, Window, files};
