@@ -147,7 +147,7 @@ pub enum ExecutorEvent {
         /// The ID from [`Order::RestoreBegin`].
         restore: u64,
         /// The error is one line for users.
-        result: Result<(), String>,
+        result: anyhow::Result<()>,
     },
 }
 

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::anyhow;
 use raftlog_tls::saved;
@@ -21,7 +22,7 @@ pub(super) struct FromFile<T> {
     /// The error is a phrase without the contents, which may be secret.
     parse: fn(&[u8]) -> anyhow::Result<T>,
     /// The last valid contents, and their value.
-    last: Option<(Vec<u8>, T)>,
+    last: Option<(Vec<u8>, Arc<T>)>,
     /// Why the file could not be used the last time.
     error: Option<String>,
 }
@@ -39,7 +40,7 @@ impl<T> FromFile<T> {
 
     /// The value of the current contents. If they cannot be used, for example because they are just being written,
     /// the last valid contents stay in use. The error is one line.
-    pub(super) async fn value(&mut self) -> anyhow::Result<&T> {
+    pub(super) async fn value(&mut self) -> anyhow::Result<Arc<T>> {
         let error = self.read().await.err().map(|error| {
             let (flag, path) = (self.flag, shown_path(&self.path));
             format!("cannot use the file of {flag}, {path}: {error}")
@@ -54,7 +55,7 @@ impl<T> FromFile<T> {
             self.error.clone_from(&error);
         }
         match &self.last {
-            Some((_, value)) => Ok(value),
+            Some((_, value)) => Ok(Arc::clone(value)),
             None => Err(anyhow!(error.unwrap_or_default())),
         }
     }
@@ -66,7 +67,7 @@ impl<T> FromFile<T> {
         let contents = contents.map_err(anyhow::Error::msg)?;
         if self.last.as_ref().is_none_or(|(last, _)| *last != contents) {
             let value = (self.parse)(&saved::decode(&contents))?;
-            self.last = Some((contents, value));
+            self.last = Some((contents, Arc::new(value)));
         }
         Ok(())
     }
@@ -111,9 +112,9 @@ mod tests {
             (b"9", Some(9)),
         ] {
             fs::write(&path, contents).unwrap();
-            assert_eq!(file.value().await.ok().copied(), expected);
+            assert_eq!(file.value().await.ok().as_deref().copied(), expected);
         }
         fs::remove_file(&path).unwrap();
-        assert_eq!(file.value().await.unwrap(), &9);
+        assert_eq!(*file.value().await.unwrap(), 9);
     }
 }

@@ -54,8 +54,8 @@ pub struct Http {
 struct Files {
     trust: Trust,
     /// The user's headers. The last file has precedence.
-    headers: Vec<FromFile<Arc<HeaderMap>>>,
-    secrets: Option<FromFile<Arc<Secrets>>>,
+    headers: Vec<FromFile<HeaderMap>>,
+    secrets: Option<FromFile<Secrets>>,
     /// The last result, and the time just before the files were read for it.
     last: Option<(Instant, Result<Settings, Failed>)>,
 }
@@ -81,14 +81,14 @@ impl Files {
     async fn read(&mut self) -> anyhow::Result<Settings> {
         let tls = match &mut self.trust {
             Trust::System(tls) => Arc::clone(tls),
-            Trust::Private(file) => Arc::clone(file.value().await?),
+            Trust::Private(file) => file.value().await?,
         };
         let mut headers = Vec::new();
         for file in &mut self.headers {
-            headers.push(Arc::clone(file.value().await?));
+            headers.push(file.value().await?);
         }
         let secrets = match &mut self.secrets {
-            Some(file) => Some(Arc::clone(file.value().await?)),
+            Some(file) => Some(file.value().await?),
             None => None,
         };
         Ok(Settings {
@@ -109,7 +109,7 @@ enum Trust {
     /// The CAs that the system trusts.
     System(Arc<ClientConfig>),
     /// The CAs in a file.
-    Private(FromFile<Arc<ClientConfig>>),
+    Private(FromFile<ClientConfig>),
 }
 
 /// The body of a response.
@@ -125,26 +125,14 @@ impl Http {
     pub fn new(url: SecretUrl, flags: &HttpFlags) -> anyhow::Result<Self> {
         let trust = match &flags.http_ca {
             Some(path) => Trust::Private(FromFile::new("--http-ca", path.clone(), trusting)),
-            None => Trust::System(trusting_the_system(&url, flags)?),
+            None => Trust::System(Arc::new(trusting_the_system(&url, flags)?)),
         };
         let lines = flags.http_headers.clone();
-        let lines = lines.map(|path| {
-            FromFile::new("--http-headers", path, |text| {
-                headers::of_lines(text).map(Arc::new)
-            })
-        });
+        let lines = lines.map(|path| FromFile::new("--http-headers", path, headers::of_lines));
         let token = flags.http_token_file.clone();
-        let token = token.map(|path| {
-            FromFile::new("--http-token-file", path, |text| {
-                headers::of_token(text).map(Arc::new)
-            })
-        });
+        let token = token.map(|path| FromFile::new("--http-token-file", path, headers::of_token));
         let secrets = flags.http_signing_secret_file.clone();
-        let secrets = secrets.map(|path| {
-            FromFile::new("--http-signing-secret-file", path, |text| {
-                Secrets::parse(text).map(Arc::new)
-            })
-        });
+        let secrets = secrets.map(|path| FromFile::new("--http-signing-secret-file", path, Secrets::parse));
         Ok(Self {
             connection: Connection::new(flags.http_proxy.clone()),
             url,
@@ -282,15 +270,13 @@ fn unsent(error: anyhow::Error) -> Failed {
 }
 
 /// Trusts these CAs only.
-fn trusting(authorities: &[u8]) -> anyhow::Result<Arc<ClientConfig>> {
+fn trusting(authorities: &[u8]) -> anyhow::Result<ClientConfig> {
     let authorities = web::authorities_in(authorities).map_err(anyhow::Error::msg)?;
-    web::config(authorities, None)
-        .map(Arc::new)
-        .map_err(anyhow::Error::msg)
+    web::config(authorities, None).map_err(anyhow::Error::msg)
 }
 
 /// Trusts the CAs of the system, which `http://` does not need.
-fn trusting_the_system(url: &SecretUrl, flags: &HttpFlags) -> anyhow::Result<Arc<ClientConfig>> {
+fn trusting_the_system(url: &SecretUrl, flags: &HttpFlags) -> anyhow::Result<ClientConfig> {
     let authorities = web::system_authorities();
     let mut urls = flags.http_proxy.iter().chain([url]);
     if let Some(url) = urls.find(|url| url.expose().scheme() == "https")
@@ -298,9 +284,7 @@ fn trusting_the_system(url: &SecretUrl, flags: &HttpFlags) -> anyhow::Result<Arc
     {
         bail!("cannot call {url}: this system trusts no CA; give the server's CA with --http-ca");
     }
-    web::config(authorities, None)
-        .map(Arc::new)
-        .map_err(anyhow::Error::msg)
+    web::config(authorities, None).map_err(anyhow::Error::msg)
 }
 
 fn head<'a>(response: &'a Response, url: &SecretUrl) -> Head<'a> {

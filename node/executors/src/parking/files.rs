@@ -243,7 +243,8 @@ impl Files {
     pub(super) fn save(
         &mut self,
         set: &ParkedSet,
-        (on_leader, holds_parked): (bool, bool),
+        on_leader: bool,
+        holds_parked: bool,
         effects: &mut dyn Effects,
     ) -> bool {
         let manifest = Manifest {

@@ -469,7 +469,7 @@ impl Parking {
                 Some(fate) if !fate.is_parked() => undecided.push((index, fate)),
                 _ => self
                     .counts
-                    .show(&mut turn.shown, (index, fate), self.store.weight(index)),
+                    .show(&mut turn.shown, index, fate, self.store.weight(index)),
             }
         }
         if has_changed || has_new_error {
@@ -573,7 +573,7 @@ impl Parking {
         {
             for &(index, fate) in &decided {
                 self.counts
-                    .show(&mut turn.shown, (index, Some(fate)), self.store.weight(index));
+                    .show(&mut turn.shown, index, Some(fate), self.store.weight(index));
             }
             let causes = decided.into_iter().map(|(index, fate)| (index, fate.into()));
             effects.order(Order::Decided(causes.collect()));

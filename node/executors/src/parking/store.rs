@@ -314,7 +314,7 @@ impl Store {
             return false;
         }
         needed.retain(|&index| self.files.has(index));
-        if !self.files.save(set, (on_leader, !needed.is_empty()), effects) {
+        if !self.files.save(set, on_leader, !needed.is_empty(), effects) {
             return false;
         }
         self.set = Arc::clone(set);

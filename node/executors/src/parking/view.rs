@@ -53,7 +53,8 @@ impl ParkedCounts {
     pub(super) fn show(
         &mut self,
         set: &mut ParkedSet,
-        (index, after): (OperationIndex, Option<Fate>),
+        index: OperationIndex,
+        after: Option<Fate>,
         weight: u64,
     ) {
         let before = set.fate(index);

@@ -13,11 +13,12 @@ use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_log::FetchError;
-use replicate_log::Operation;
+use replicate_log::{Operation, QueryRefused, WhyRefused};
 use tokio::sync::mpsc;
 
 use super::link::Source;
-use crate::runtime::query::{Query, Refused};
+use super::query::refusal;
+use crate::runtime::query::Query;
 
 /// Answers queries, one after the other, until the channel closes. A delayed execution does not delay them.
 pub(super) async fn run(source: Arc<dyn Source>, mut queries: mpsc::Receiver<Query>) {
@@ -36,7 +37,7 @@ pub(super) async fn run(source: Arc<dyn Source>, mut queries: mpsc::Receiver<Que
 }
 
 /// The index of the requested operation; 0 for `last` before the first execution.
-fn requested_index(text: &[u8], executed: OperationIndex) -> Result<OperationIndex, Refused> {
+fn requested_index(text: &[u8], executed: OperationIndex) -> Result<OperationIndex, QueryRefused> {
     if text == b"last" {
         return Ok(executed);
     }
@@ -44,25 +45,33 @@ fn requested_index(text: &[u8], executed: OperationIndex) -> Result<OperationInd
         .ok()
         .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
     match digits.and_then(|digits| digits.parse().ok()) {
-        None | Some(0) => Err(Refused::Invalid(
-            "unknown query: the executor log answers 'last' and operation indexes from 1 on".to_owned(),
+        None | Some(0) => Err(refusal(
+            WhyRefused::Invalid,
+            "unknown query: the executor log answers 'last' and operation indexes from 1 on",
         )),
-        Some(index) if index > executed.0 => Err(Refused::OutOfRange(format!(
-            "operation {index} is not executed yet: the last executed operation has index {executed}"
-        ))),
+        Some(index) if index > executed.0 => Err(refusal(
+            WhyRefused::OutOfRange,
+            format!(
+                "operation {index} is not executed yet: the last executed operation has index {executed}"
+            ),
+        )),
         Some(index) => Ok(OperationIndex(index)),
     }
 }
 
 /// The operation at `index` from the log's response.
-fn operation(index: OperationIndex, fetched: Result<Vec<Operation>, FetchError>) -> Result<Bytes, Refused> {
+fn operation(
+    index: OperationIndex,
+    fetched: Result<Vec<Operation>, FetchError>,
+) -> Result<Bytes, QueryRefused> {
     let operations = match fetched {
         Ok(operations) => operations,
-        Err(FetchError::Busy(busy)) => return Err(Refused::Busy(busy.to_string())),
+        Err(FetchError::Busy(busy)) => return Err(refusal(WhyRefused::Busy, busy.to_string())),
         Err(FetchError::Compacted { first }) => {
-            return Err(Refused::OutOfRange(format!(
-                "operation {index} is no longer held: the first operation held has index {first}"
-            )));
+            return Err(refusal(
+                WhyRefused::OutOfRange,
+                format!("operation {index} is no longer held: the first operation held has index {first}"),
+            ));
         }
     };
     let found = operations
@@ -72,9 +81,12 @@ fn operation(index: OperationIndex, fetched: Result<Vec<Operation>, FetchError>)
         .expect("a committed operation is either held or compacted");
     match found.data.len() {
         0..=RESULT_BYTES_MAX => Ok(found.data),
-        bytes => Err(Refused::TooLong(format!(
-            "operation {index} has {bytes} bytes, but a result may have at most {RESULT_BYTES_MAX}: read it from a replicator's log"
-        ))),
+        bytes => Err(refusal(
+            WhyRefused::TooLong,
+            format!(
+                "operation {index} has {bytes} bytes, but a result may have at most {RESULT_BYTES_MAX}: read it from a replicator's log"
+            ),
+        )),
     }
 }
 
@@ -106,11 +118,17 @@ mod tests {
             (b"\xff", 7, Err("invalid")),
         ] {
             let found = requested_index(text, OperationIndex(executed)).map_err(|refused| match refused {
-                Refused::Invalid(why) => {
+                QueryRefused {
+                    why: WhyRefused::Invalid,
+                    message: why,
+                } => {
                     assert!(why.contains("'last'") && why.contains("indexes"), "{why}");
                     "invalid"
                 }
-                Refused::OutOfRange(_) => "out of range",
+                QueryRefused {
+                    why: WhyRefused::OutOfRange,
+                    ..
+                } => "out of range",
                 other => panic!("{other:?}"),
             });
             assert_eq!(found.map(u64::from), expected, "{text:?} {executed}");
@@ -135,15 +153,18 @@ mod tests {
         );
         assert!(matches!(
             operation(OperationIndex(3), held(RESULT_BYTES_MAX + 1)),
-            Err(Refused::TooLong(why)) if why.contains("65537")
+            Err(QueryRefused { why: WhyRefused::TooLong, message: why }) if why.contains("65537")
         ));
         assert!(matches!(
             operation(OperationIndex(3), Err(FetchError::Compacted { first: OperationIndex(5) })),
-            Err(Refused::OutOfRange(why)) if why.contains("index 5")
+            Err(QueryRefused { why: WhyRefused::OutOfRange, message: why }) if why.contains("index 5")
         ));
         assert!(matches!(
             operation(OperationIndex(3), Err(FetchError::Busy(Busy(9)))),
-            Err(Refused::Busy(_))
+            Err(QueryRefused {
+                why: WhyRefused::Busy,
+                ..
+            })
         ));
     }
 }

@@ -19,40 +19,21 @@ pub struct Query {
     pub slot: mpsc::OwnedPermit<Result<ReplicateLogResponse, tonic::Status>>,
 }
 
-/// Why there is no result, in one line.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Refused {
-    /// The executor is busy or disconnected.
-    Busy(String),
-    /// The executor does not support the query.
-    Invalid(String),
-    /// The query asks for data that is not available yet, or no longer.
-    OutOfRange(String),
-    /// The result would be too long.
-    TooLong(String),
-}
-
 impl Query {
     /// Sends the node a result of at most [`raftlog_proto::RESULT_BYTES_MAX`].
-    pub(super) fn answer(self, result: Result<Bytes, Refused>) {
+    pub(super) fn answer(self, result: Result<Bytes, QueryRefused>) {
         let message = FromReplicator::QueryAnswer {
             id: self.id,
             index: self.executed.index,
             term: self.executed.term,
-            result: result.map_err(QueryRefused::from),
+            result,
         };
         self.slot.send(Ok(message.encode()));
     }
 }
 
-impl From<Refused> for QueryRefused {
-    fn from(refused: Refused) -> Self {
-        let (why, message) = match refused {
-            Refused::Busy(message) => (WhyRefused::Busy, message),
-            Refused::Invalid(message) => (WhyRefused::Invalid, message),
-            Refused::OutOfRange(message) => (WhyRefused::OutOfRange, message),
-            Refused::TooLong(message) => (WhyRefused::TooLong, message),
-        };
-        Self { why, message }
-    }
+/// Why there is no result, with a message of one line.
+pub(super) fn refusal(why: WhyRefused, message: impl Into<String>) -> QueryRefused {
+    let message = message.into();
+    QueryRefused { why, message }
 }

@@ -237,7 +237,7 @@ impl Scheduler {
             }
             Next::RetryIn(_) | Next::GiveUp(OnFailure::Park) => {
                 let Failure { attempts, failed, .. } = &failing.last;
-                let hold = hold_after(now, next, (*attempts, failing.counted), failed.why.clone());
+                let hold = hold_after(now, next, *attempts, failing.counted, failed.why.clone());
                 self.backlog.hold(index, hold, &mut self.report.changes);
                 self.dissolve(delivery);
                 self.effects.push(Effect::Notice(Notice::Parks(failing.last)));
@@ -253,7 +253,7 @@ impl Scheduler {
         let attempts = before.status.attempts.saturating_add(1);
         let counted = before.counted.saturating_add(u64::from(failed.kind.is_counted()));
         let next = self.config.policy.after(failed.kind, attempts, counted, random);
-        let hold = hold_after(now, next, (attempts, counted), failed.why);
+        let hold = hold_after(now, next, attempts, counted, failed.why);
         self.backlog.hold(first, hold, &mut self.report.changes);
     }
 }
@@ -268,7 +268,7 @@ fn part_of(batch: &Delivery, claims: Vec<Claim>) -> Delivery {
     }
 }
 
-fn hold_after(now: Time, next: Next, (attempts, counted): (u64, u64), error: String) -> Hold {
+fn hold_after(now: Time, next: Next, attempts: u64, counted: u64, error: String) -> Hold {
     let (state, due) = match next {
         Next::RetryIn(wait) => (ParkedState::Retrying, now + wait),
         Next::GiveUp(_) => (ParkedState::GivenUp, Time::NEVER),

@@ -159,7 +159,7 @@ impl Scheduler {
     }
 
     fn load(&mut self, now: Time, first: OperationIndex, role: Role) {
-        let (key, parked) = self.backlog.reserve(first, (self.batch(role), LOAD_BYTES_MAX));
+        let (key, parked) = self.backlog.reserve(first, self.batch(role), LOAD_BYTES_MAX);
         self.turns.load = Some(Load { key, first, role });
         if parked.is_empty() {
             self.loaded(now, &[]);

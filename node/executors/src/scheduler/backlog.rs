@@ -316,7 +316,8 @@ impl Backlog {
     pub(super) fn reserve(
         &mut self,
         first: OperationIndex,
-        (count, bytes_max): (usize, usize),
+        count: usize,
+        bytes_max: usize,
     ) -> (Key, Vec<OperationIndex>) {
         let key = self.entries[&first].key.clone();
         self.update(&key, |queue| queue.claims += 1);

@@ -212,7 +212,7 @@ impl Scheduler {
         self.letters.insert(index, letter);
     }
 
-    pub(super) fn recorded(&mut self, index: OperationIndex, result: Result<(), String>) {
+    pub(super) fn recorded(&mut self, index: OperationIndex, result: anyhow::Result<()>) {
         let mut letter = self.letters.remove(&index).expect("the letter was to be written");
         let command = letter.command.take();
         let error = match result {
@@ -237,7 +237,7 @@ impl Scheduler {
                 letter.unrecorded = Some(failure.clone());
                 self.letters.insert(index, letter);
                 self.effects.push(Effect::Notice(Notice::Stopped(failure)));
-                error
+                error.to_string()
             }
         };
         if let Some(id) = command.filter(|id| !self.awaits_letter(*id)) {

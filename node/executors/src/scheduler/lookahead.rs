@@ -59,9 +59,11 @@ impl Lookahead {
     /// Returns the first of the operations that no earlier operation of its subject stands in the way of.
     pub(super) fn search(
         &mut self,
-        (now, end): (Time, OperationIndex),
+        now: Time,
+        end: OperationIndex,
         operations: Vec<Operation>,
-        (backlog, inherited): (&Backlog, &Inherited),
+        backlog: &Backlog,
+        inherited: &Inherited,
         planted: Planted,
     ) -> Option<Operation> {
         self.is_reading = false;

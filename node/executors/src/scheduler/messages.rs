@@ -33,7 +33,7 @@ pub enum Event {
         /// The operation.
         index: OperationIndex,
         /// The error is one line for users.
-        result: Result<(), String>,
+        result: anyhow::Result<()>,
     },
     /// Whether the store takes further parked operations.
     MayPark(bool),

@@ -106,10 +106,10 @@ impl Scheduler {
             Event::Answered { id, answer, random } => self.answered(now, id, answer, random),
             Event::Loaded(operations) => self.loaded(now, &operations),
             Event::LookedAhead(operations) => {
-                let (known, planted) = ((&self.backlog, &self.inherited), self.config.planted);
-                let found = self
-                    .lookahead
-                    .search((now, self.window.end()), operations, known, planted);
+                let (end, planted) = (self.window.end(), self.config.planted);
+                let found =
+                    self.lookahead
+                        .search(now, end, operations, &self.backlog, &self.inherited, planted);
                 if let Some(operation) = found {
                     self.backlog.push(operation);
                 }

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::ids::OperationIndex;
 
@@ -44,8 +45,8 @@ impl CommitTimes {
     }
 
     /// Reads the records of a log with this commit index.
-    pub(crate) fn decode(from: &mut Bytes, commit: OperationIndex) -> Result<Self, String> {
-        let short = |_| "the replicator's state ends within its records of ages".to_owned();
+    pub(crate) fn decode(from: &mut Bytes, commit: OperationIndex) -> anyhow::Result<Self> {
+        let short = |_| anyhow!("the replicator's state ends within its records of ages");
         let count = usize::from(from.try_get_u8().map_err(short)?);
         let mut times = Vec::with_capacity(count.min(TIMES_MAX));
         for _ in 0..count {
@@ -57,10 +58,10 @@ impl CommitTimes {
         let in_order = times.is_sorted_by(|a, b| a.index < b.index && a.millis <= b.millis);
         let last = times.last().map_or(OperationIndex(0), |last| last.index);
         if !in_order || count > TIMES_MAX || last > commit {
-            return Err(format!(
+            bail!(
                 "the replicator's state has {count} records of ages up to index {last}, with commit index {commit}: they do not ascend, \
                  or are too many"
-            ));
+            );
         }
         Ok(Self(times))
     }
@@ -120,7 +121,8 @@ impl Ages {
         &mut self,
         clock: u64,
         max_age: Duration,
-        (dropped, commit): (OperationIndex, OperationIndex),
+        dropped: OperationIndex,
+        commit: OperationIndex,
     ) {
         let now = self.time(clock);
         let age = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
@@ -194,7 +196,7 @@ mod tests {
     /// too old after each tick.
     fn climb(ages: &mut Ages, ticks: &[(u64, u64)]) -> Vec<u64> {
         let tick = |&(clock, commit): &(u64, u64)| {
-            ages.tick(clock, AGE, (OperationIndex(0), OperationIndex(commit)));
+            ages.tick(clock, AGE, OperationIndex(0), OperationIndex(commit));
             ages.aged().0
         };
         ticks.iter().map(tick).collect()
@@ -250,7 +252,7 @@ mod tests {
     fn ages_survive_a_restart_even_if_the_clock_was_set_back() {
         for (clock, expected) in [(36_999, 0), (37_000, 7), (1_000, 0), (0, 0), (u64::MAX, 7)] {
             let mut ages = Ages::new(Arc::new(commit_times(&[(7, 5_000)])));
-            ages.tick(clock, AGE, (OperationIndex(0), OperationIndex(7)));
+            ages.tick(clock, AGE, OperationIndex(0), OperationIndex(7));
             assert_eq!(ages.aged(), OperationIndex(expected), "{clock}");
             assert_eq!(pairs(&ages), [(7, 5_000)], "nothing is written for nothing");
         }
@@ -260,15 +262,11 @@ mod tests {
     fn number_of_records_is_limited_and_useless_records_are_removed() {
         let mut ages = Ages::default();
         for second in 0..1_000 {
-            ages.tick(
-                second * 1_000,
-                AGE,
-                (OperationIndex(0), OperationIndex(second + 1)),
-            );
+            ages.tick(second * 1_000, AGE, OperationIndex(0), OperationIndex(second + 1));
             assert!(ages.times.0.len() <= 34, "{}", ages.times.0.len());
         }
         assert_eq!(ages.aged(), OperationIndex(968));
-        ages.tick(999_500, AGE, (OperationIndex(990), OperationIndex(1_000)));
+        ages.tick(999_500, AGE, OperationIndex(990), OperationIndex(1_000));
         assert_eq!(ages.aged(), OperationIndex(0));
         assert_eq!(pairs(&ages).first(), Some(&(991, 990_000)));
         // With a limit that changes.
@@ -279,11 +277,11 @@ mod tests {
             } else {
                 Duration::from_secs(1 << 40)
             };
-            ages.tick(step * 1_000, age, (OperationIndex(0), OperationIndex(step + 1)));
+            ages.tick(step * 1_000, age, OperationIndex(0), OperationIndex(step + 1));
         }
         let long = Duration::from_secs(64_000);
         for step in 10_000..200_000 {
-            ages.tick(step * 1_000, long, (OperationIndex(0), OperationIndex(step + 1)));
+            ages.tick(step * 1_000, long, OperationIndex(0), OperationIndex(step + 1));
             assert!(ages.times.0.len() <= TIMES_MAX);
         }
         assert!(

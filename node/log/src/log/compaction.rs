@@ -5,7 +5,6 @@
 //! last step, the next start repeats it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::Wal;
@@ -19,8 +18,8 @@ use crate::config::LogConfig;
 #[derive(Debug, Default)]
 pub struct Compaction {
     /// The node needs nothing at or below this index. It is the node's word, and may be beyond this log.
-    kept: OperationIndex,
-    ages: Ages,
+    pub(super) kept: OperationIndex,
+    pub(super) ages: Ages,
     volume_bytes: u64,
     /// Maximum size of the log that is kept for clients that watch; at most a share of `volume_bytes`.
     room_bytes: u64,
@@ -54,27 +53,6 @@ impl Compaction {
     /// Whether the log is shorter than its limits allow, because the disk is too small.
     pub fn is_cut_short(&self) -> bool {
         self.cut_short
-    }
-
-    pub(crate) fn commit_times(&self) -> Arc<CommitTimes> {
-        self.ages.times()
-    }
-
-    pub(super) fn snapshot_kept(&mut self, index: OperationIndex) {
-        self.kept = index;
-    }
-
-    pub(super) fn tick(
-        &mut self,
-        unix_millis: u64,
-        max_age: Duration,
-        held: (OperationIndex, OperationIndex),
-    ) {
-        self.ages.tick(unix_millis, max_age, held);
-    }
-
-    pub(super) fn forget_ages(&mut self) {
-        self.ages.begin_anew();
     }
 
     pub(super) fn free_space_changed(&mut self, log_bytes: u64, free_bytes: u64) {

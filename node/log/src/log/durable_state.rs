@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anyhow::{anyhow, bail};
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
@@ -91,24 +92,22 @@ impl DurableState {
         out.into()
     }
 
-    pub(crate) fn decode(mut from: Bytes) -> Result<Self, String> {
+    pub(crate) fn decode(mut from: Bytes) -> anyhow::Result<Self> {
         let version = match from.try_get_u8() {
             Ok(version @ VERSION_WITHOUT_BASE..=VERSION) => version,
             Ok(other) => {
-                return Err(format!(
-                    "the replicator's state has version {other}, this binary reads {VERSION}"
-                ));
+                bail!("the replicator's state has version {other}, this binary reads {VERSION}");
             }
-            Err(_) => return Err("the replicator's state is empty".to_owned()),
+            Err(_) => bail!("the replicator's state is empty"),
         };
-        let cut_short = |_| "the replicator's state is cut short".to_owned();
+        let cut_short = |_| anyhow!("the replicator's state is cut short");
         let flags = match version {
             VERSION => from.try_get_u8().map_err(cut_short)?,
             VERSION_WITHOUT_ATTRIBUTES => HAS_MARK,
             _ => 0,
         };
         if flags & !(HAS_MARK | BASE_CONTINUES) != 0 {
-            return Err(format!("the replicator's state has the unknown flags {flags:#x}"));
+            bail!("the replicator's state has the unknown flags {flags:#x}");
         }
         let mut next = || from.try_get_u64_le().map_err(cut_short);
         let (attributes_from, commit_time) = if version == VERSION {
@@ -119,7 +118,7 @@ impl DurableState {
         let cluster = ClusterId::new(next()?);
         let member = MemberId::new(next()?);
         let mut place = || {
-            Ok::<_, String>(OperationPosition {
+            anyhow::Ok(OperationPosition {
                 index: OperationIndex(next()?),
                 term: Term(next()?),
                 running_hash: next()?,
@@ -151,10 +150,7 @@ impl DurableState {
             base_continues: flags & BASE_CONTINUES != 0,
         };
         if from.has_remaining() {
-            return Err(format!(
-                "the replicator's state is {} bytes too long",
-                from.remaining()
-            ));
+            bail!("the replicator's state is {} bytes too long", from.remaining());
         }
         Ok(state)
     }
@@ -233,7 +229,7 @@ mod tests {
         ] {
             let bytes = state.encode();
             assert_eq!(bytes[0], version);
-            assert_eq!(DurableState::decode(bytes.clone()).as_ref(), Ok(&state));
+            assert_eq!(DurableState::decode(bytes.clone()).unwrap(), state);
             for length in 0..bytes.len() {
                 assert!(
                     DurableState::decode(bytes.slice(..length)).is_err(),
@@ -256,8 +252,8 @@ mod tests {
         let before = [&[VERSION_WITHOUT_BASE], &bytes[1..65]].concat();
         let base = OperationPosition::default();
         assert_eq!(
-            DurableState::decode(before.into()),
-            Ok(DurableState { base, ..state })
+            DurableState::decode(before.into()).unwrap(),
+            DurableState { base, ..state }
         );
     }
 }

@@ -142,7 +142,7 @@ impl Log {
             base: self.base,
             commit: self.commit,
             executed: self.base,
-            ages: self.compaction.commit_times(),
+            ages: self.compaction.ages.times(),
             mark: None,
             attributes_from: self.attributes_from,
             commit_time: commit.expect("there is always the commit place").time,
@@ -347,7 +347,7 @@ impl Log {
 
         let (_, state) = self.installing.take_if(|(write, _)| *write <= ticket)?;
         let (place, index) = (state.base, state.base.index);
-        self.compaction.forget_ages();
+        self.compaction.ages.begin_anew();
         self.tail = LogTail::at(place);
         (self.commit, self.base, self.base_continues) = (place, place, false);
         self.writing.restored(state);
@@ -370,15 +370,15 @@ impl Log {
             base_continues: false,
             ..*state
         };
-        let ticket = self.writing.write_snapshot(&mut self.wal, &state);
+        let ticket = self.writing.write_state(&mut self.wal, &state);
         self.installing = Some((ticket, state));
     }
 
     /// Takes the time, which only [`Retention::age`](crate::Retention::age) needs.
     pub fn tick(&mut self, unix_millis: u64) {
         if let Some(age) = self.config.retention.age {
-            let held = (self.wal.compacted_through(), self.commit.index);
-            self.compaction.tick(unix_millis, age, held);
+            let (dropped, commit) = (self.wal.compacted_through(), self.commit.index);
+            self.compaction.ages.tick(unix_millis, age, dropped, commit);
         }
     }
 
@@ -390,7 +390,7 @@ impl Log {
 
     /// The node has snapshots on disk, and needs no operation up to `index` from here.
     pub fn snapshot_kept(&mut self, index: OperationIndex) {
-        self.compaction.snapshot_kept(index);
+        self.compaction.kept = index;
     }
 
     /// Drops whole segments that the node does not need, up to `executed`, which no replicator will execute

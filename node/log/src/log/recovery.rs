@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use anyhow::bail;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_storage::identity::{Identity, Program};
 use raftlog_storage::{Disk, Op, OpenError, Outcome, Visit, Wal, WalOptions};
@@ -61,7 +62,9 @@ pub fn open(
         other => unreachable!("the size of the volume was asked for, not {other:?}"),
     };
     let mut recovering = Recovering::default();
-    let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| recovering.visit(visit))?;
+    let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| {
+        recovering.visit(visit).map_err(|problem| problem.to_string())
+    })?;
     Identity::check_log(found.as_ref(), &recovery, &directory)?;
     let identity = recovering.identity(found.as_ref(), config.node, owner);
     if found.as_ref() != Some(&identity) {
@@ -75,7 +78,7 @@ pub fn open(
         .map_err(|problem| OpenError::Corrupt {
             file: format!("{directory}/log-start"),
             offset: 0,
-            problem,
+            problem: problem.to_string(),
         })?;
     let log = Log::recovered(config.clone(), wal, tail, state.clone(), volume_bytes);
     Ok((Pairing::new(identity), log, state))
@@ -94,7 +97,7 @@ impl Recovering {
         }
     }
 
-    fn visit(&mut self, visit: Visit<OperationRecord>) -> Result<(), String> {
+    fn visit(&mut self, visit: Visit<OperationRecord>) -> anyhow::Result<()> {
         match visit {
             Visit::Truncate(from) => self.truncate(from),
             Visit::Record(OperationRecord(operation)) => self.record(&operation),
@@ -102,19 +105,17 @@ impl Recovering {
         }
     }
 
-    fn truncate(&mut self, from: OperationIndex) -> Result<(), String> {
+    fn truncate(&mut self, from: OperationIndex) -> anyhow::Result<()> {
         let commit = self.state.commit.index;
         if from <= commit {
-            return Err(format!(
-                "the log truncates operations from {from} on, although {commit} is committed"
-            ));
+            bail!("the log truncates operations from {from} on, although {commit} is committed");
         }
         while self.places.pop_back_if(|last| last.place.index >= from).is_some() {}
         self.unverified_first.take_if(|first| first.index >= from);
         Ok(())
     }
 
-    fn record(&mut self, operation: &Operation) -> Result<(), String> {
+    fn record(&mut self, operation: &Operation) -> anyhow::Result<()> {
         let previous = match self.places.back() {
             Some(last) => Some(*last),
             None => self.place_before(operation.index),
@@ -142,7 +143,7 @@ impl Recovering {
             .find(|known| known.place.index.checked_add(1) == Some(index))
     }
 
-    fn state(&mut self, state: DurableState) -> Result<(), String> {
+    fn state(&mut self, state: DurableState) -> anyhow::Result<()> {
         let DurableState {
             base,
             commit,
@@ -155,10 +156,15 @@ impl Recovering {
         let is_between = |place: OperationPosition| base.index <= place.index && place.index <= commit.index;
         let in_order = is_between(executed) && is_between(mark);
         if !in_order || before.base.index > base.index || before.commit.index > commit.index {
-            return Err(format!(
+            bail!(
                 "the state says base {}, executed index {}, mark {} and commit index {} after base {} and commit index {}",
-                base.index, executed.index, mark.index, commit.index, before.base.index, before.commit.index
-            ));
+                base.index,
+                executed.index,
+                mark.index,
+                commit.index,
+                before.base.index,
+                before.commit.index
+            );
         }
         let last = self
             .places
@@ -200,7 +206,7 @@ impl Recovering {
     }
 
     /// Checks that a place of the state is in the log, or before the known places.
-    fn check(&self, what: &str, place: OperationPosition) -> Result<(), String> {
+    fn check(&self, what: &str, place: OperationPosition) -> anyhow::Result<()> {
         let (Some(first), Some(last)) = (self.places.front(), self.places.back()) else {
             return Ok(());
         };
@@ -208,10 +214,11 @@ impl Recovering {
         let found = place.index.checked_since(first.index);
         let found = found.and_then(|at| self.places.get(usize::try_from(at).ok()?));
         if place.index >= first.index && found.map(|found| found.place) != Some(place) {
-            return Err(format!(
+            bail!(
                 "the {what} index {} in the state does not match the log, which ends at {}",
-                place.index, last.index
-            ));
+                place.index,
+                last.index
+            );
         }
         Ok(())
     }
@@ -221,19 +228,19 @@ impl Recovering {
         mut self,
         compacted_through: OperationIndex,
         skipped_through: OperationIndex,
-    ) -> Result<LogTail, String> {
+    ) -> anyhow::Result<LogTail> {
         let DurableState { base, commit, .. } = self.state;
         if let Some(first) = self.unverified_first {
-            return Err(format!(
+            bail!(
                 "the log begins with operation {}, and its predecessor is unknown",
                 first.index
-            ));
+            );
         }
         if base.index < compacted_through {
-            return Err(format!(
+            bail!(
                 "the log is compacted up to {compacted_through}, but the state says {}",
                 base.index
-            ));
+            );
         }
         if self.places.is_empty() {
             let last = if commit.index == skipped_through {
@@ -244,10 +251,10 @@ impl Recovering {
             self.places.push_back(last.into());
         }
         let Some(first) = self.places.front_mut().filter(|first| first.place == commit) else {
-            return Err(format!(
+            bail!(
                 "the state has commit index {}, which is not in the log",
                 commit.index
-            ));
+            );
         };
         first.time = first.time.max(self.state.commit_time);
         Ok(LogTail::recovered(self.places))
@@ -255,23 +262,22 @@ impl Recovering {
 }
 
 /// Checks that an operation continues the log after `previous`.
-fn follows(operation: &Operation, timed: TimedPlace) -> Result<(), String> {
+fn follows(operation: &Operation, timed: TimedPlace) -> anyhow::Result<()> {
     let previous = timed.place;
     if previous.index.checked_add(1) != Some(operation.index) {
-        return Err(format!(
+        bail!(
             "operation {} follows operation {}",
-            operation.index, previous.index
-        ));
+            operation.index,
+            previous.index
+        );
     }
     if operation.running_hash != operation.expected_hash(previous) {
-        return Err(format!(
+        bail!(
             "the running hash of operation {} does not fit its data",
             operation.index
-        ));
+        );
     }
-    timed
-        .check_attributes(operation)
-        .map_err(|problem| problem.to_string())
+    timed.check_attributes(operation)
 }
 
 #[cfg(test)]
@@ -331,7 +337,7 @@ mod tests {
     fn recover(
         visits: Vec<Visit<OperationRecord>>,
         compacted_through: u64,
-    ) -> Result<(OperationPosition, u64), String> {
+    ) -> anyhow::Result<(OperationPosition, u64)> {
         let mut recovering = Recovering::default();
         for visit in visits {
             recovering.visit(visit)?;
@@ -436,7 +442,7 @@ mod tests {
                 (4, 5),
             ),
         ] {
-            assert_eq!(recover(visits, through), Ok((place(commit), last)), "{name}");
+            assert_eq!(recover(visits, through).unwrap(), (place(commit), last), "{name}");
         }
     }
 

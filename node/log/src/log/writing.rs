@@ -224,16 +224,12 @@ impl Writing {
             attributes_from,
             ..self.state_written.clone()
         };
-        wal.append(Append {
-            truncate_from: self.truncate_from.take(),
-            records: Vec::new(),
-            state: Some(state.encode()),
-        });
+        self.write_state(wal, &state);
     }
 
-    /// Writes the state of a restored snapshot together with the pending truncation: a single write is either
+    /// Writes a state together with the pending truncation: a single write is either
     /// complete after a crash, or missing.
-    pub(super) fn write_snapshot(&mut self, wal: &mut Wal<OperationRecord>, state: &DurableState) -> Ticket {
+    pub(super) fn write_state(&mut self, wal: &mut Wal<OperationRecord>, state: &DurableState) -> Ticket {
         wal.append(Append {
             truncate_from: self.truncate_from.take(),
             records: Vec::new(),

@@ -120,19 +120,14 @@ pub(super) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()>
     let mut servers = JoinSet::new();
     for (listener, services) in listeners.grpc {
         let health = HealthReporter::new();
-        let routes = serve::routes(
-            services,
-            &handle,
-            (&watchers, &hashes, &subjects),
-            &health,
-            &guard,
-        )
-        .map_err(|error| anyhow!("cannot serve reflection: {error}"))?;
+        let routes = serve::routes(services, &handle, &watchers, &hashes, &subjects, &health, &guard)
+            .map_err(|error| anyhow!("cannot serve reflection: {error}"))?;
         tokio::spawn(serve::report_health(services, health, ready.clone()));
         let server = serve::serve(
             listener,
             services,
-            (connections.clone(), watchers.calls_max()),
+            connections.clone(),
+            watchers.calls_max(),
             guard.clone(),
             routes,
             stopping.clone(),

@@ -17,7 +17,7 @@ use raftlog_delivery::{Answer, BATCH_BYTES_MAX, Endpoint};
 use raftlog_raft::attributes::Attributes;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_time::Time;
-use replicate_log::Operation;
+use replicate_log::{Operation, WhyRefused};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
@@ -27,12 +27,13 @@ use tracing::error;
 use super::config::CallingConfig;
 use super::held_runs::{Lease, Run};
 use super::link::Link;
-use super::query::{self, Query};
+use super::query::{Query, refusal};
 use crate::effect::ExecutorEvent;
 use crate::scheduler::{
     AttemptId, BatchLimit, Effect, Event, Failure, OnFailure, Refused, Report, Scheduler, Takeover,
 };
 use attempt::Attempt;
+
 pub(super) use dead_letters::DeadLetters;
 use link::ToDriver;
 pub(super) use link::{Calling, ToCalling};
@@ -394,7 +395,7 @@ impl<E: Endpoint> CallingExecutor<E> {
     }
 
     /// Records a dead letter.
-    async fn record(&mut self, operation: Operation, failure: Failure) -> Result<(), String> {
+    async fn record(&mut self, operation: Operation, failure: Failure) -> anyhow::Result<()> {
         let letters = self.setup.dead_letters.take();
         let (directory, bytes_max) = (
             self.setup.directory.clone(),
@@ -408,8 +409,8 @@ impl<E: Endpoint> CallingExecutor<E> {
             let deletes_oldest = letters.record(&operation, failure.attempts, &failure.failed.why)?;
             Ok::<_, std::io::Error>((letters, deletes_oldest))
         });
-        let recorded = recording.await.map_err(|error| error.to_string())?;
-        let (letters, deletes_oldest) = recorded.map_err(|error| error.to_string())?;
+        let recorded = recording.await?;
+        let (letters, deletes_oldest) = recorded?;
         self.setup.dead_letters = Some(letters);
         if deletes_oldest {
             self.reporter.dead_letters_dropped();
@@ -429,6 +430,6 @@ async fn refuse(mut queries: mpsc::Receiver<Query>, kind: String) {
         let why = format!(
             "the executor {kind} answers no queries: query the application that it calls, or use --executor state-machine"
         );
-        query.answer(Err(query::Refused::Invalid(why)));
+        query.answer(Err(refusal(WhyRefused::Invalid, why)));
     }
 }

@@ -12,6 +12,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use replicate_log::WhyRefused;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -19,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::calling::{Calling, ToCalling};
 use super::held_runs::{HeldRuns, Run};
 use super::outcomes::Outcomes;
-use super::query::{Query, Refused};
+use super::query::{Query, refusal};
 use super::result_hashes::ResultHashes;
 use super::results::Results;
 use super::spans::RunSpans;
@@ -28,6 +29,7 @@ use crate::config::ExecutionConfig;
 use crate::effect::{CommandError, ExecutorEvent, Order};
 use crate::parking::{Obstacle, ParkedCounts, Parking};
 use crate::scheduler::{Command, CommandId, Event};
+
 pub use start::Setup;
 
 /// The core that owns [`Execution`](crate::Execution) and [`Parking`].
@@ -328,7 +330,7 @@ impl Executor {
         self.metrics.queries.inc();
         if let Err(refused) = self.queries.try_send(query) {
             let busy = "the executor has too many queries: ask again later".to_owned();
-            refused.into_inner().answer(Err(Refused::Busy(busy)));
+            refused.into_inner().answer(Err(refusal(WhyRefused::Busy, busy)));
         }
     }
 

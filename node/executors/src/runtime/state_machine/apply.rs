@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use anyhow::bail;
 use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
@@ -13,7 +14,7 @@ use raftlog_proto::v1::{
 };
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_time::UnixMicros;
-use replicate_log::Operation;
+use replicate_log::{Operation, QueryRefused, WhyRefused};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,10 +23,12 @@ use tonic::{Code, Status, Streaming};
 use tracing::warn;
 
 use super::copy::{Copied, Copying};
-use super::{CONNECT_MAX, Failure, FromMachine, Next, StateMachine, ToMachine, Work, connect, refuse_query};
+use super::{
+    CONNECT_MAX, Failure, FromMachine, Next, StateMachine, ToMachine, Work, connect, first_line, refuse_query,
+};
 use crate::effect::ExecutorEvent;
 use crate::runtime::held_runs::Run;
-use crate::runtime::query::{Query, Refused};
+use crate::runtime::query::{Query, refusal};
 use crate::runtime::result_hashes::Attached;
 
 /// The highest version of the service `StateMachine`.
@@ -203,7 +206,7 @@ impl StateMachine {
                 let wake_at = deadline(stream.version, results.wake_at_micros);
                 let results = stream
                     .results(results)
-                    .map_err(|error| Next::Wait(Failure::new(error)))?;
+                    .map_err(|error| Next::Wait(Failure::new(error.to_string())))?;
                 if let Some(index) = self.hashes.put(applied, &results) {
                     self.warn_of_change(stream, index);
                 }
@@ -288,7 +291,7 @@ impl ApplyStream {
     }
 
     /// Results by operation index; the error describes an invalid message.
-    fn results(&mut self, results: ApplyResults) -> Result<Vec<(OperationIndex, Bytes)>, String> {
+    fn results(&mut self, results: ApplyResults) -> anyhow::Result<Vec<(OperationIndex, Bytes)>> {
         let ApplyResults {
             applied_index,
             results,
@@ -297,17 +300,17 @@ impl ApplyStream {
         let applied_index = OperationIndex(applied_index);
         let before = std::mem::replace(&mut self.applied, applied_index);
         if applied_index <= before || applied_index > self.queued {
-            return Err(format!(
+            bail!(
                 "it says that it has applied operation {applied_index}, after {before}, where {} was the last that it was sent",
                 self.queued
-            ));
+            );
         }
         let count = applied_index - before;
         if !results.is_empty() && results.len() as u64 != count {
-            return Err(format!(
+            bail!(
                 "it has applied {count} operations, up to {applied_index}, and answers {} results",
                 results.len()
-            ));
+            );
         }
         Ok((before + 1).through(applied_index).zip(results).collect())
     }
@@ -409,16 +412,6 @@ fn check(position: &ApplyPosition) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first line of a message from a user's application, for log lines and statuses.
-pub(super) fn first_line(message: &str) -> String {
-    const CHARS_MAX: usize = 500;
-    let line = message.lines().next().unwrap_or_default();
-    line.chars()
-        .filter(|it| !it.is_control())
-        .take(CHARS_MAX)
-        .collect()
-}
-
 /// Waits for a request that changes the mode while the state machine does not answer, such as a restore.
 async fn next_mode(requests: &mut mpsc::Receiver<ToMachine>) -> Next {
     loop {
@@ -446,35 +439,41 @@ async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
     });
     let result = match timeout(QUERY_MAX, asking).await {
         // The application has restarted since then, and has not caught up.
-        Ok(Ok(response)) if response.get_ref().applied_index < executed.index.0 => {
-            Err(Refused::Busy(format!(
+        Ok(Ok(response)) if response.get_ref().applied_index < executed.index.0 => Err(refusal(
+            WhyRefused::Busy,
+            format!(
                 "the state machine has applied operations up to {} only, and has to reach {} again: try again later",
                 response.get_ref().applied_index,
                 executed.index
-            )))
-        }
+            ),
+        )),
         Ok(Ok(response)) => match response.into_inner().result {
             result if result.len() <= RESULT_BYTES_MAX => Ok(result),
-            result => Err(Refused::TooLong(format!(
-                "the result has {} bytes, but a result may have at most {RESULT_BYTES_MAX}",
-                result.len()
-            ))),
+            result => Err(refusal(
+                WhyRefused::TooLong,
+                format!(
+                    "the result has {} bytes, but a result may have at most {RESULT_BYTES_MAX}",
+                    result.len()
+                ),
+            )),
         },
         Ok(Err(status)) => Err(refused(&status)),
-        Err(_) => Err(Refused::Busy(format!(
-            "the state machine did not answer the query within {QUERY_MAX:?}: try again later"
-        ))),
+        Err(_) => Err(refusal(
+            WhyRefused::Busy,
+            format!("the state machine did not answer the query within {QUERY_MAX:?}: try again later"),
+        )),
     };
     query.answer(result);
 }
 
-fn refused(status: &Status) -> Refused {
+fn refused(status: &Status) -> QueryRefused {
     let message = first_line(status.message());
     match status.code() {
-        Code::InvalidArgument => Refused::Invalid(message),
-        Code::OutOfRange | Code::NotFound => Refused::OutOfRange(message),
-        code => Refused::Busy(format!(
-            "the state machine could not answer the query: {code}: {message}"
-        )),
+        Code::InvalidArgument => refusal(WhyRefused::Invalid, message),
+        Code::OutOfRange | Code::NotFound => refusal(WhyRefused::OutOfRange, message),
+        code => refusal(
+            WhyRefused::Busy,
+            format!("the state machine could not answer the query: {code}: {message}"),
+        ),
     }
 }

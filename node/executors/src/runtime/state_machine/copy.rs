@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::Channel;
 
-use super::apply::first_line;
+use super::first_line;
 
 /// A copy fails if no data arrives for this long.
 const SILENCE_MAX: Duration = Duration::from_mins(1);

@@ -18,16 +18,16 @@ use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, Re
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_text::root_cause;
 use raftlog_time::{Backoff, UnixMicros};
+use replicate_log::WhyRefused;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tracing::{info, warn};
 
-use self::apply::first_line;
 use crate::effect::{ExecutorEvent, Restore};
 use crate::runtime::held_runs::Run;
 use crate::runtime::link::Link;
-use crate::runtime::query::{Query, Refused};
+use crate::runtime::query::{Query, refusal};
 use crate::runtime::result_hashes::ResultHashes;
 use crate::runtime::results::Results;
 
@@ -304,7 +304,17 @@ fn described(url: &str, failure: &Failure) -> String {
 fn refuse_query(query: Query) {
     let why =
         "the state machine of this node is not connected: ask another node, or try again later".to_owned();
-    query.answer(Err(Refused::Busy(why)));
+    query.answer(Err(refusal(WhyRefused::Busy, why)));
+}
+
+/// The first line of a message from a user's application, for log lines and statuses.
+fn first_line(message: &str) -> String {
+    const CHARS_MAX: usize = 500;
+    let line = message.lines().next().unwrap_or_default();
+    line.chars()
+        .filter(|it| !it.is_control())
+        .take(CHARS_MAX)
+        .collect()
 }
 
 #[cfg(test)]

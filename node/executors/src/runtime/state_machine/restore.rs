@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::pin::pin;
 
+use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_proto::v1::{RestoreHeader, RestoreProgress, RestoreRequest, restore_request};
@@ -38,7 +39,7 @@ impl StateMachine {
         let reported = result
             .as_ref()
             .copied()
-            .map_err(|failure| failure.message.clone());
+            .map_err(|failure| anyhow!(failure.message.clone()));
         if let Err(stop) = self
             .report(FromMachine::Event(ExecutorEvent::Restored {
                 restore,

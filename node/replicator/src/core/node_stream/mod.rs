@@ -252,13 +252,13 @@ impl NodeLink {
     }
 
     /// Takes the executor's result of a restore. An error ends the stream.
-    pub(super) fn restored(&mut self, restore: u64, result: Result<(), String>) -> Result<(), Refusal> {
+    pub(super) fn restored(&mut self, restore: u64, result: anyhow::Result<()>) -> Result<(), Refusal> {
         let Some(incoming) = self.restoring(restore) else {
             return Ok(());
         };
         result
-            .and_then(|()| incoming.stored().map_err(|why| why.to_string()))
-            .map_err(|why| Refusal::NotRestored { why })
+            .and_then(|()| incoming.stored())
+            .map_err(|why| Refusal::NotRestored { why: why.to_string() })
     }
 
     /// Takes a complete snapshot. If it is above `commit`, the stream waits for [`NodeLink::installed`].

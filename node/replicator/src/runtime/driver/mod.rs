@@ -21,7 +21,7 @@ use raftlog_replicator_log::LogNotice;
 use raftlog_storage::quarantine;
 use raftlog_telemetry::story::Story;
 use replicate_log::{FromReplicator, OperationPosition, ToReplicator};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -301,7 +301,7 @@ impl Driver {
                 break;
             }
             // The executor reads the cluster when it reconnects or gets its first operations.
-            self.publish_cluster();
+            publish(&self.inbox.cluster, self.core.cluster());
             for effect in effects {
                 self.act(effect);
             }
@@ -457,12 +457,8 @@ impl Driver {
         let (commit, ready) = (status.commit.index, status.readiness.ready);
         let (dropped, is_away) = (status.before_first, status.connected.is_none());
         *self.inbox.status.lock().unwrap_or_else(PoisonError::into_inner) = status;
-        self.inbox
-            .commit
-            .send_if_modified(|published| std::mem::replace(published, commit) != commit);
-        self.inbox
-            .dropped
-            .send_if_modified(|published| std::mem::replace(published, dropped) != dropped);
+        publish(&self.inbox.commit, commit);
+        publish(&self.inbox.dropped, dropped);
         self.inbox.disconnected.send_if_modified(|since| {
             let has_changed = since.is_some() != is_away;
             if has_changed {
@@ -470,15 +466,11 @@ impl Driver {
             }
             has_changed
         });
-        self.inbox
-            .ready
-            .send_if_modified(|published| std::mem::replace(published, ready) != ready);
+        publish(&self.inbox.ready, ready);
     }
+}
 
-    fn publish_cluster(&self) {
-        let cluster = self.core.cluster();
-        self.inbox
-            .cluster
-            .send_if_modified(|published| std::mem::replace(published, cluster) != cluster);
-    }
+/// Wakes the receivers only if the value has changed.
+fn publish<T: Copy + PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|published| std::mem::replace(published, value) != value);
 }

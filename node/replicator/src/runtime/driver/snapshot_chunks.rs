@@ -16,13 +16,6 @@ use crate::core::Snapshot;
 
 const CHUNK_BYTES: u64 = 512 << 10;
 
-/// The state to send.
-enum State {
-    Whole(Bytes),
-    /// The first bytes, and a file with the others.
-    Copied(Bytes, Spool),
-}
-
 type Chunks = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
 
 /// Starts to send a snapshot. The returned handle aborts it. `None` if the snapshot refers to a copy that no
@@ -34,11 +27,9 @@ pub(in crate::runtime) fn send(
     chunks: Chunks,
 ) -> Option<AbortHandle> {
     let Snapshot { id, place, state } = snapshot;
-    let state = match (state, spool) {
-        (SnapshotState::Whole(state), _) => State::Whole(state),
-        (SnapshotState::Copied { header, .. }, Some(spool)) => {
-            State::Copied(Bytes::copy_from_slice(&header), spool)
-        }
+    let (head, spool) = match (state, spool) {
+        (Snapshot(state, None), _) => State::Whole(state),
+        (SnapshotState::Copied { header, .. }, Some(spool)) => (Bytes::copy_from_slice(&header), Some(spool)),
         (SnapshotState::Parked { head, file, bytes }, _) => {
             let opened = File::open(directory.join(file.to_string()));
             let file = opened
@@ -46,40 +37,38 @@ pub(in crate::runtime) fn send(
                     |error| warn!(%error, "cannot read the parked operations for a snapshot: {error}"),
                 )
                 .ok()?;
-            State::Copied(head, Spool { file, bytes })
+            (head, Some(Spool { file, bytes }))
         }
         (SnapshotState::Copied { .. }, None) => return None,
     };
     let sending = tokio::spawn(async move {
         // This fails only if the stream has ended.
-        let _ = send_all(id, place, state, &chunks).await;
+        let _ = send_all(id, place, head, spool, &chunks).await;
     });
     Some(sending.abort_handle())
 }
 
-async fn send_all(id: u64, place: OperationPosition, state: State, chunks: &Chunks) -> Result<(), ()> {
-    let (header, mut spool) = match state {
-        State::Whole(state) => {
-            let size = state.len() as u64;
-            let chunk = SnapshotChunk {
-                id,
-                snapshot: Some(StateSnapshot { place, size }),
-                offset: 0,
-                data: state,
-            };
-            return send_chunk(chunks, chunk).await;
-        }
-        State::Copied(header, spool) => (header, spool),
-    };
-    let mut offset = header.len() as u64;
-    let size = spool.bytes.saturating_add(offset);
+/// Sends the first bytes of a state, and then the file with the others.
+async fn send_all(
+    id: u64,
+    place: OperationPosition,
+    head: Bytes,
+    spool: Option<Spool>,
+    chunks: &Chunks,
+) -> Result<(), ()> {
+    let mut offset = head.len() as u64;
+    let size = spool
+        .as_ref()
+        .map_or(0, |spool| spool.bytes)
+        .saturating_add(offset);
     let first = SnapshotChunk {
         id,
         snapshot: Some(StateSnapshot { place, size }),
         offset: 0,
-        data: header,
+        data: head,
     };
     send_chunk(chunks, first).await?;
+    let Some(mut spool) = spool else { return Ok(()) };
     while offset < size {
         let (data, back) = read(spool, CHUNK_BYTES.min(size - offset)).await?;
         spool = back;

@@ -80,7 +80,8 @@ impl Services {
 pub(in crate::runtime) async fn serve(
     listener: Listener,
     services: Services,
-    (connections, readers_max): (Connections, u32),
+    connections: Connections,
+    readers_max: u32,
     guard: Guard,
     routes: Routes,
     stop: CancellationToken,
@@ -123,7 +124,9 @@ pub(in crate::runtime) async fn serve(
 pub(in crate::runtime) fn routes(
     services: Services,
     handle: &Handle,
-    (watchers, hashes, subjects): (&Watchers, &ResultHashes, &SubjectIndex),
+    watchers: &Watchers,
+    hashes: &ResultHashes,
+    subjects: &SubjectIndex,
     health: &HealthReporter,
     guard: &Guard,
 ) -> Result<Routes, tonic_reflection::server::Error> {

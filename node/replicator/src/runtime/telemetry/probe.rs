@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_access::Guard;
-use raftlog_process::volume::{Volume, VolumeSpace};
+use raftlog_process::volume::Volume;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_telemetry::http::{Answer, Probe};
@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::core::{OperationPosition, Readiness, Status};
+use crate::core::{OperationPosition, Readiness};
 use crate::runtime::executor_status::{self, ExecutorBody};
 use crate::runtime::grpc::watchers::{WatchStatus, Watchers};
 use crate::runtime::handle::Handle;
@@ -118,16 +118,47 @@ impl Probe for ReplicatorProbe {
 
     fn status(&self) -> Value {
         let status = self.handle.status();
-        let watches = self.watchers.slowest(status.commit.index);
-        let executor = self.executor.borrow().clone();
-        let body = body(
-            (self.node, &self.name),
-            &status,
-            self.handle.disconnected(),
-            self.volume.space(),
-            executor,
+        let (watches, slowest_watches) = self.watchers.slowest(status.commit.index);
+        let (disconnected, space) = (self.handle.disconnected(), self.volume.space());
+        let hash = |place: OperationPosition| format!("{:016x}", place.running_hash);
+        let body = StatusBody {
+            node: self.node,
+            name: self.name.clone(),
+            version: raftlog_version::VERSION,
+            git_commit: raftlog_version::COMMIT,
+            cluster_id: status.cluster.as_ref().map(ClusterId::to_string),
+            member_id: status.member.as_ref().map(MemberId::to_string),
+            node_connected: status.connected.is_some(),
+            node_disconnected_milliseconds: u64::try_from(disconnected.as_millis()).unwrap_or(u64::MAX),
+            ready: status.readiness.ready,
+            reason: reason(&status.readiness, disconnected),
+            first_index: status.first_index,
+            last_index: status.last.index,
+            last_hash: hash(status.last),
+            commit_index: status.commit.index,
+            commit_hash: hash(status.commit),
+            executed_index: status.executed.index,
+            durable_executed_index: status.durable_executed,
+            progress_mark_index: status.mark,
+            executes_in_term: status.executes_in,
+            persisted_index: status.persisted,
+            snapshot_kept_index: status.snapshot_kept,
+            executing_operations: status.executing_operations,
+            feed_buffered_bytes: status.unpersisted_bytes,
+            wal_bytes: status.wal_bytes,
+            disk_full: status.disk_full,
+            disk_bytes: space.bytes,
+            disk_free_bytes: space.free_bytes,
+            history: HistoryBody {
+                room_bytes: status.history_room_bytes,
+                cut_short: status.history_cut_short,
+                retain_all: status.retain_all,
+                unverified_bytes: status.unverified_bytes,
+            },
             watches,
-        );
+            slowest_watches,
+            executor: self.executor.borrow().clone().into(),
+        };
         let mut status = serde_json::to_value(body).unwrap_or(Value::Null);
         if let Some(fields) = status.as_object_mut() {
             fields.insert("security".to_owned(), self.guard.to_json());
@@ -154,54 +185,5 @@ fn reason(readiness: &Readiness, disconnected: Duration) -> String {
         reason + &format!("; node is not connected (for {} s)", disconnected.as_secs())
     } else {
         reason
-    }
-}
-
-fn body(
-    (node, name): (NodeNumber, &str),
-    status: &Status,
-    disconnected: Duration,
-    space: VolumeSpace,
-    executor: ExecutorStatus,
-    (watches, slowest_watches): (usize, Vec<WatchStatus>),
-) -> StatusBody {
-    let hash = |place: OperationPosition| format!("{:016x}", place.running_hash);
-    StatusBody {
-        node,
-        name: name.to_owned(),
-        version: raftlog_version::VERSION,
-        git_commit: raftlog_version::COMMIT,
-        cluster_id: status.cluster.as_ref().map(ClusterId::to_string),
-        member_id: status.member.as_ref().map(MemberId::to_string),
-        node_connected: status.connected.is_some(),
-        node_disconnected_milliseconds: u64::try_from(disconnected.as_millis()).unwrap_or(u64::MAX),
-        ready: status.readiness.ready,
-        reason: reason(&status.readiness, disconnected),
-        first_index: status.first_index,
-        last_index: status.last.index,
-        last_hash: hash(status.last),
-        commit_index: status.commit.index,
-        commit_hash: hash(status.commit),
-        executed_index: status.executed.index,
-        durable_executed_index: status.durable_executed,
-        progress_mark_index: status.mark,
-        executes_in_term: status.executes_in,
-        persisted_index: status.persisted,
-        snapshot_kept_index: status.snapshot_kept,
-        executing_operations: status.executing_operations,
-        feed_buffered_bytes: status.unpersisted_bytes,
-        wal_bytes: status.wal_bytes,
-        disk_full: status.disk_full,
-        disk_bytes: space.bytes,
-        disk_free_bytes: space.free_bytes,
-        history: HistoryBody {
-            room_bytes: status.history_room_bytes,
-            cut_short: status.history_cut_short,
-            retain_all: status.retain_all,
-            unverified_bytes: status.unverified_bytes,
-        },
-        watches,
-        slowest_watches,
-        executor: executor.into(),
     }
 }
