@@ -53,9 +53,9 @@ pub enum Order {
     /// begins none of them, and aborts the current operation where it can.
     /// [`ExecutorEvent::Released`] follows once it has released all of them.
     Revoke,
-    /// The executor `http` or `exec` begins a turn with these parked operations. It precedes the first [`Order::Execute`] of the turn.
+    /// The executor `http` or `exec` begins an epoch with these parked operations. It precedes the first [`Order::Execute`] of the epoch.
     TakeOver {
-        /// What earlier turns have left behind.
+        /// What earlier epochs have left behind.
         takeover: Takeover,
         /// As in [`Run`].
         leader_term: Option<Term>,
@@ -104,7 +104,7 @@ pub enum ExecutorEvent {
     },
     /// Changes of the parked set, and answers to commands. [`ExecutorEvent::Executed`] follows for the executed index in the report.
     Report(Report),
-    /// The executor needs these parked operations. [`Order::Loaded`] answers, unless its turn ends.
+    /// The executor needs these parked operations. [`Order::Loaded`] answers, unless its epoch ends.
     LoadParked(Vec<OperationIndex>),
     /// A command of an administrator. The driver chooses the ID and never reuses it. [`Order::Answer`] follows.
     Command(CommandId, Command),
@@ -167,7 +167,7 @@ pub struct Restore {
     /// Identifies the restore in later events and orders. Never reused.
     pub id: u64,
     /// The last operation in the snapshot.
-    pub place: OperationPosition,
+    pub position: OperationPosition,
     /// The cluster that the snapshot belongs to.
     pub cluster: Option<ClusterId>,
     /// Size of the whole state.

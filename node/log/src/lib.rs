@@ -11,7 +11,7 @@ pub use config::LogConfig;
 pub use effect::{Busy, Effects, FetchError, LogEffect, LogNotice};
 pub use log::Log;
 pub use log::ages::CommitTimes;
-pub use log::chain::TimedPlace;
+pub use log::chain::TimedPosition;
 pub use log::compaction::Compaction;
 pub use log::durable_state::DurableState;
 pub use log::identity::{Pairing, STORE_IDENTITY};

@@ -260,7 +260,7 @@ impl FromReplicator {
                 Message::Snapshot(chunk) => Self::Snapshot(SnapshotChunk {
                     id: chunk.id,
                     snapshot: chunk.snapshot.map(|snapshot| StateSnapshot {
-                        place: place(snapshot.place),
+                        place: operation_position(snapshot.place),
                         size: snapshot.size,
                     }),
                     offset: chunk.offset,
@@ -294,9 +294,9 @@ impl Position {
             cluster_id: ClusterId::new(position.cluster_id),
             member_id: MemberId::new(position.member_id),
             first_index: OperationIndex(position.first_index),
-            last: place(position.last),
-            commit: place(position.commit),
-            executed: place(position.executed),
+            last: operation_position(position.last),
+            commit: operation_position(position.commit),
+            executed: operation_position(position.executed),
             needs_state: position.needs_state,
             on_leader: position.on_leader,
             client_port: u16::try_from(position.client_port).unwrap_or(0),
@@ -359,8 +359,8 @@ impl QueryRefused {
     }
 }
 
-/// An absent place is the place before the first operation.
-fn place(place: Option<v1::Place>) -> OperationPosition {
+/// An absent position is the position before the first operation.
+fn operation_position(place: Option<v1::Place>) -> OperationPosition {
     place.unwrap_or_default().into()
 }
 
@@ -393,7 +393,7 @@ fn shorten(text: &mut String, bytes_max: usize) {
 mod tests {
     use super::*;
 
-    const PLACE: OperationPosition = OperationPosition {
+    const POSITION: OperationPosition = OperationPosition {
         index: OperationIndex(7),
         term: Term(3),
         running_hash: 99,
@@ -450,8 +450,8 @@ mod tests {
                 cluster_id: ClusterId::new(1),
                 member_id: MemberId::new(11),
                 first_index: OperationIndex(2),
-                last: PLACE,
-                commit: PLACE,
+                last: POSITION,
+                commit: POSITION,
                 executed: OperationPosition::default(),
                 needs_state: true,
                 on_leader: true,
@@ -476,7 +476,7 @@ mod tests {
             snapshot(None, CHUNK_BYTES_MAX),
             snapshot(
                 Some(StateSnapshot {
-                    place: PLACE,
+                    place: POSITION,
                     size: 100,
                 }),
                 1,
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn absent_places_are_before_the_first_operation() {
+    fn absent_positions_are_before_the_first_operation() {
         let message = Some(Message::Position(v1::Position::default()));
         assert_eq!(
             FromReplicator::decode(ReplicateLogResponse { message }),

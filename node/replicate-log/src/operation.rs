@@ -1,4 +1,4 @@
-//! Operations, and places in the log.
+//! Operations, and positions in the log.
 
 use crate::Malformed;
 use bytes::Bytes;
@@ -24,10 +24,10 @@ pub struct Operation {
     pub attributes: Option<Attributes>,
 }
 
-/// A place in the log of operations. If two logs have the same place, they are equal up to there.
+/// A position in the log of operations. If two logs have the same position, they are equal up to there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OperationPosition {
-    /// Operation index; 0 for the place before the first operation.
+    /// Operation index; 0 for the position before the first operation.
     pub index: OperationIndex,
     /// Term of that operation.
     pub term: Term,
@@ -104,7 +104,7 @@ impl Operation {
             .is_none_or(|attributes| !attributes.continues)
     }
 
-    /// Its place in the log.
+    /// Its position in the log.
     pub fn place(&self) -> OperationPosition {
         OperationPosition {
             index: self.index,

@@ -233,7 +233,7 @@ mod tests {
     use super::*;
     use crate::OperationPosition;
 
-    const PLACE: OperationPosition = OperationPosition {
+    const POSITION: OperationPosition = OperationPosition {
         index: OperationIndex(7),
         term: Term(3),
         running_hash: 99,
@@ -265,7 +265,7 @@ mod tests {
             start(StartAction::CutTo(OperationIndex(7))),
             start(StartAction::WaitUntil(OperationIndex(9))),
             start(StartAction::Restore(StateSnapshot {
-                place: PLACE,
+                place: POSITION,
                 size: 100,
             })),
             ToReplicator::Feed {

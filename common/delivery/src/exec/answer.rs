@@ -1,4 +1,4 @@
-//! The only place that interprets the exit of a command and the answers of a process.
+//! The only code that interprets the exit of a command and the answers of a process.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The only place that interprets the status of a response.
+//! The only code that interprets the status of a response.
 //!
 //! | status | outcome |
 //! | --- | --- |

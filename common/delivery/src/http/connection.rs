@@ -21,11 +21,11 @@ const USER_AGENT: &str = concat!("raft-replicator/", env!("CARGO_PKG_VERSION"));
 pub(super) struct Connection {
     proxy: Option<SecretUrl>,
     /// Absent during an attempt, so that one that fails or is dropped closes the connection.
-    idle: Option<Lease>,
+    idle: Option<OpenClient>,
 }
 
 /// A client with at most one connection, which it opens at its first request.
-pub(super) struct Lease {
+pub(super) struct OpenClient {
     pub(super) client: Client,
     tls: Arc<ClientConfig>,
     since: Instant,
@@ -41,8 +41,8 @@ impl Connection {
     }
 
     /// The client for an attempt that begins `now`.
-    pub(super) fn take(&mut self, tls: &Arc<ClientConfig>, now: Instant) -> reqwest::Result<Lease> {
-        let is_current = |idle: &Lease| now < idle.since + AGE_MAX && Arc::ptr_eq(&idle.tls, tls);
+    pub(super) fn take(&mut self, tls: &Arc<ClientConfig>, now: Instant) -> reqwest::Result<OpenClient> {
+        let is_current = |idle: &OpenClient| now < idle.since + AGE_MAX && Arc::ptr_eq(&idle.tls, tls);
         if let Some(idle) = self.idle.take().filter(is_current) {
             return Ok(idle);
         }
@@ -61,7 +61,7 @@ impl Connection {
         if let Some(proxy) = &self.proxy {
             builder = builder.proxy(Proxy::all(proxy.expose().clone())?);
         }
-        Ok(Lease {
+        Ok(OpenClient {
             client: builder.build()?,
             tls: Arc::clone(tls),
             since: now,
@@ -69,8 +69,8 @@ impl Connection {
     }
 
     /// Keeps the connection of an attempt that has succeeded.
-    pub(super) fn keep(&mut self, lease: Lease) {
-        self.idle = Some(lease);
+    pub(super) fn keep(&mut self, open: OpenClient) {
+        self.idle = Some(open);
     }
 }
 
@@ -86,11 +86,11 @@ mod tests {
         let tls = Arc::new(tls.with_no_client_auth());
         let (mut connection, start) = (Connection::new(None), Instant::now());
         for (second, opened) in [(0, 0), (29, 0), (30, 30), (59, 30), (600, 600)] {
-            let lease = connection
+            let open = connection
                 .take(&tls, start + Duration::from_secs(second))
                 .unwrap();
-            assert_eq!(lease.since, start + Duration::from_secs(opened), "{second}");
-            connection.keep(lease);
+            assert_eq!(open.since, start + Duration::from_secs(opened), "{second}");
+            connection.keep(open);
         }
     }
 }

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::answer::{Answer, Executed, Failed, Outcome};
 use crate::endpoint::{Call, Endpoint, printable_line};
 use answer::{Head, Meaning, meaning};
-use connection::{Connection, Lease};
+use connection::{Connection, OpenClient};
 use event::Message;
 use file::FromFile;
 use signature::Secrets;
@@ -148,15 +148,15 @@ impl Http {
     }
 
     /// Sends the request, and returns the head of the response with its connection.
-    async fn send(&mut self, call: &Call<'_>) -> Result<(Response, Lease, Settings), Failed> {
+    async fn send(&mut self, call: &Call<'_>) -> Result<(Response, OpenClient, Settings), Failed> {
         let begin = Instant::now();
         let settings = self.files.lock().await.since(begin).await?;
-        let lease = self.connection.take(&settings.tls, begin);
-        let lease =
-            lease.map_err(|error| Failed::unsent(format!("cannot call --http-url: {}", chain(&error))))?;
-        let request = self.request(&lease, call, &settings).map_err(unsent)?;
-        match lease.client.execute(request).await {
-            Ok(response) => Ok((response, lease, settings)),
+        let open = self.connection.take(&settings.tls, begin);
+        let open =
+            open.map_err(|error| Failed::unsent(format!("cannot call --http-url: {}", chain(&error))))?;
+        let request = self.request(&open, call, &settings).map_err(unsent)?;
+        match open.client.execute(request).await {
+            Ok(response) => Ok((response, open, settings)),
             Err(error) => Err(self.no_answer(&format!(": {}", chain(&error)))),
         }
     }
@@ -169,7 +169,7 @@ impl Http {
     }
 
     /// The error is one line.
-    fn request(&self, lease: &Lease, call: &Call<'_>, settings: &Settings) -> anyhow::Result<Request> {
+    fn request(&self, open: &OpenClient, call: &Call<'_>, settings: &Settings) -> anyhow::Result<Request> {
         let Message {
             key,
             mut headers,
@@ -185,7 +185,7 @@ impl Http {
             idempotency_key.map_err(invalid)?,
         );
         // The builder turns a user and a password in the URL into a header, which the user's headers replace.
-        let mut request = lease.client.post(self.url.expose().clone()).headers(headers);
+        let mut request = open.client.post(self.url.expose().clone()).headers(headers);
         for headers in &settings.headers {
             request = request.headers(HeaderMap::clone(headers));
         }
@@ -222,7 +222,7 @@ impl Http {
         let Ok(sent) = timeout_at(until, self.send(call)).await else {
             return Err(self.no_answer(&format!(" within {:?}", call.timeout)));
         };
-        let (response, lease, settings) = sent?;
+        let (response, open, settings) = sent?;
         let head = head(&response, &self.url);
         let (kind, message) = match meaning(head, call.leader_term.is_some(), SystemTime::now()) {
             // The endpoint has executed the operation, even where its body breaks off.
@@ -231,7 +231,7 @@ impl Http {
                     Body::Read(result) if !call.is_batch => Some(result),
                     Body::Read(_) | Body::Broken => None,
                 };
-                self.connection.keep(lease);
+                self.connection.keep(open);
                 return Ok(Executed { result });
             }
             Meaning::Failed(kind, message) => (kind, message),

@@ -11,16 +11,16 @@ use raftlog_raft::replicated_state::Parent;
 use raftlog_replicator_log::{Purpose, Reader};
 use replicate_log::{Operation, OperationPosition};
 
-use super::window::Window;
+use super::outstanding::Outstanding;
 use crate::config::ExecutionConfig;
 use crate::effect::{Effects, ExecutionEffect, ExecutionNotice, NeedsState, Order};
 use crate::snapshot_header::ExecutorKind;
 
-/// The executor's state in relation to this replicator. The window is empty unless they agree.
+/// The executor's state in relation to this replicator. Nothing is outstanding unless they agree.
 #[derive(Debug)]
 pub(crate) struct Attachment {
     state: State,
-    /// The place that the executor continues after is being read. The read may outlast `Adopting`.
+    /// The position that the executor continues after is being read. The read may outlast `Adopting`.
     reading: bool,
 }
 
@@ -34,7 +34,7 @@ enum State {
         /// Absent if the state is empty.
         cluster: Option<ClusterId>,
     },
-    /// The executor continues after this operation, once that is committed here and its place is known.
+    /// The executor continues after this operation, once that is committed here and its position is known.
     Adopting(OperationIndex),
     /// The executor's state agrees with the executed index here.
     Agreed,
@@ -119,12 +119,12 @@ impl Attachment {
         true
     }
 
-    /// Continues after the executor's last applied operation, once its place is known. Fails if the log no
+    /// Continues after the executor's last applied operation, once its position is known. Fails if the log no
     /// longer has the operations after it.
     pub(super) fn adopt_when_known(
         &mut self,
         config: &ExecutionConfig,
-        window: &mut Window,
+        outstanding: &mut Outstanding,
         log: &mut Reader<'_>,
         effects: &mut dyn Effects,
     ) -> Result<(), NeedsState> {
@@ -137,12 +137,12 @@ impl Attachment {
             let first = log.base().saturating_add(1);
             return Err(NeedsState { applied, first });
         }
-        if let Some(place) = log.known_place(applied, window.executed()) {
-            self.adopt(place, config, window, effects);
+        if let Some(position) = log.known_position(applied, outstanding.executed()) {
+            self.adopt(position, config, outstanding, effects);
         } else if !self.reading {
             self.reading = true;
             if let Some(operations) = log.read_one(Purpose::Adoption, applied) {
-                self.read_back(&operations, log.base(), config, window, effects);
+                self.read_back(&operations, log.base(), config, outstanding, effects);
             }
         }
         Ok(())
@@ -153,7 +153,7 @@ impl Attachment {
         operations: &[Operation],
         base: OperationIndex,
         config: &ExecutionConfig,
-        window: &mut Window,
+        outstanding: &mut Outstanding,
         effects: &mut dyn Effects,
     ) {
         self.reading = false;
@@ -162,18 +162,18 @@ impl Attachment {
             && self.state == State::Adopting(found.index)
             && found.index >= base
         {
-            self.adopt(found.place(), config, window, effects);
+            self.adopt(found.place(), config, outstanding, effects);
         }
     }
 
     fn adopt(
         &mut self,
-        place: OperationPosition,
+        position: OperationPosition,
         config: &ExecutionConfig,
-        window: &mut Window,
+        outstanding: &mut Outstanding,
         effects: &mut dyn Effects,
     ) {
-        let (node, after, before) = (config.node, place.index, window.executed().index);
+        let (node, after, before) = (config.node, position.index, outstanding.executed().index);
         if after != before {
             effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutorGoesOn {
                 node,
@@ -182,7 +182,7 @@ impl Attachment {
             }));
         }
         if !config.planted.has(Bug::AppliedIndexIgnored) {
-            window.continue_after(place);
+            outstanding.continue_after(position);
         }
         self.state = State::Agreed;
     }

@@ -14,7 +14,7 @@ pub(super) enum Copying {
     /// A copy is wanted. It is requested once the operations that the executor was given end with a whole submission.
     Draining,
     Requested,
-    /// A copy of the state at this place has begun.
+    /// A copy of the state at this position has begun.
     Begun(OperationPosition),
     /// The copy is complete and has this size.
     Copied(OperationPosition, u64),
@@ -48,13 +48,13 @@ impl Copying {
             (Self::Begun(_), Some(bytes)) if planted.has(Bug::CopyPlacedLate) => {
                 Self::Copied(executed, bytes)
             }
-            (Self::Begun(place), Some(bytes)) => Self::Copied(place, bytes),
+            (Self::Begun(position), Some(bytes)) => Self::Copied(position, bytes),
             _ => Self::Idle,
         };
     }
 
-    /// Returns the place and size of the finished copy, or begins to drain the executor if it `can_copy`. A copy is
-    /// returned only once its place is `durable`, so that a crash cannot undo it.
+    /// Returns the position and size of the finished copy, or begins to drain the executor if it `can_copy`. A copy is
+    /// returned only once its position is `durable`, so that a crash cannot undo it.
     pub(super) fn take_or_drain(
         &mut self,
         durable: OperationIndex,
@@ -63,12 +63,12 @@ impl Copying {
     ) -> Option<(OperationPosition, u64)> {
         match *self {
             // The node already has a newer snapshot.
-            Self::Copied(place, _) if place.index < kept => *self = Self::Idle,
-            // The place may be that of the node's latest snapshot. Entries without operations fill the node's
+            Self::Copied(position, _) if position.index < kept => *self = Self::Idle,
+            // The position may be that of the node's latest snapshot. Entries without operations fill the node's
             // log, too, and the same state lets the node drop them.
-            Self::Copied(place, bytes) if place.index <= durable => {
+            Self::Copied(position, bytes) if position.index <= durable => {
                 *self = Self::Idle;
-                return Some((place, bytes));
+                return Some((position, bytes));
             }
             Self::Idle if can_copy => *self = Self::Draining,
             _ => {}

@@ -3,9 +3,9 @@
 //!
 //! If only the leader's replicator executes, the log contains execution marks. A mark says how far the
 //! leaders' replicators have executed. The node passes each mark on once it is committed. Operations at or
-//! below it count as executed everywhere. So the executed place of a follower's replicator is at the
+//! below it count as executed everywhere. So the executed position of a follower's replicator is at the
 //! mark or beyond. A replicator whose node begins to lead a term continues directly after the mark, even if
-//! that is before its own executed place: other replicators may have executed the operations after the mark
+//! that is before its own executed position: other replicators may have executed the operations after the mark
 //! again, and an endpoint must not end up with an earlier operation as the last.
 //!
 //! Neither snapshots nor the beginning of the log are ever beyond the mark, since the next leader's
@@ -17,7 +17,7 @@ use raftlog_raft::planted::Bug;
 use raftlog_replicator_log::{Purpose, Reader};
 use replicate_log::{Leading, Operation, OperationPosition};
 
-use super::window::Window;
+use super::outstanding::Outstanding;
 use crate::config::{ExecuteOn, ExecutionConfig};
 use crate::effect::{Effects, ExecutionEffect, ExecutionNotice, Order};
 
@@ -25,33 +25,33 @@ use crate::effect::{Effects, ExecutionEffect, ExecutionNotice, Order};
 /// stays `Follows`.
 #[derive(Debug)]
 pub(super) struct Leadership {
-    /// The place of the current mark. It never decreases, and is at most `announced` and the commit index.
+    /// The position of the current mark. It never decreases, and is at most `announced` and the commit index.
     mark: OperationPosition,
-    /// The highest index that the node has reported as executed. It is above `mark` while its place is being
+    /// The highest index that the node has reported as executed. It is above `mark` while its position is being
     /// read, and the index of a snapshot may even be above the commit index.
     announced: OperationIndex,
-    /// The place of a mark is being read from disk.
+    /// The position of a mark is being read from disk.
     reading: bool,
     role: Role,
     /// The last term in which this process executed; with `Leads`, that term.
     led: Option<Term>,
     /// The executor has not released all revoked operations. It gets no others meanwhile.
     revoking: bool,
-    /// The executor may retry parked operations, so it has something to revoke even if the window is empty.
+    /// The executor may retry parked operations, so it has something to revoke even if nothing is outstanding.
     retries_parked: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// The node follows or is disconnected. The window is empty.
+    /// The node follows or is disconnected. Nothing is outstanding.
     Follows,
-    /// The node leads this term. The place to continue after is not known yet, so the window is empty.
+    /// The node leads this term. The position to continue after is not known yet, so nothing is outstanding.
     Begins(Term),
     Leads(Term),
 }
 
 impl Leadership {
-    /// Operations up to this place count as executed by all.
+    /// Operations up to this position count as executed by all.
     pub(super) fn new(mark: OperationPosition) -> Self {
         Self {
             mark,
@@ -64,7 +64,12 @@ impl Leadership {
         }
     }
 
-    pub(super) fn assert_invariants(&self, execute_on: ExecuteOn, commit: OperationIndex, window: &Window) {
+    pub(super) fn assert_invariants(
+        &self,
+        execute_on: ExecuteOn,
+        commit: OperationIndex,
+        outstanding: &Outstanding,
+    ) {
         let (mark, announced) = (self.mark.index, self.announced);
         assert!(
             mark <= announced && mark <= commit,
@@ -76,7 +81,7 @@ impl Leadership {
         match execute_on {
             ExecuteOn::EveryNode => assert_eq!(self.role, Role::Follows, "no replicator executes for all"),
             ExecuteOn::Leader => assert!(
-                window.is_idle() || self.term().is_some(),
+                outstanding.is_idle() || self.term().is_some(),
                 "only the leader's replicator executes: {self:?}"
             ),
         }
@@ -94,8 +99,8 @@ impl Leadership {
         }
     }
 
-    /// Whether this replicator executes for all now. It does not while the mark is ahead of the executed place:
-    /// the mark's place is being read, or the executor is about to reach it, and operations up to the mark must
+    /// Whether this replicator executes for all now. It does not while the mark is ahead of the executed position:
+    /// the mark's position is being read, or the executor is about to reach it, and operations up to the mark must
     /// not be handed out again.
     pub(super) fn may_execute(&self, executed: OperationIndex, commit: OperationIndex) -> bool {
         self.term().is_some() && self.announced.min(commit) <= executed
@@ -107,10 +112,10 @@ impl Leadership {
     }
 
     /// A snapshot was restored: its operations are executed.
-    pub(super) fn restored(&mut self, place: OperationPosition) {
-        if place.index > self.mark.index {
-            self.mark = place;
-            self.announce(place.index);
+    pub(super) fn restored(&mut self, position: OperationPosition) {
+        if position.index > self.mark.index {
+            self.mark = position;
+            self.announce(position.index);
         }
     }
 
@@ -119,35 +124,35 @@ impl Leadership {
         &mut self,
         leading: Leading,
         config: &ExecutionConfig,
-        window: &mut Window,
+        outstanding: &mut Outstanding,
         effects: &mut dyn Effects,
     ) {
         self.announce(leading.execute_after);
         match leading.leads {
             Some(term) if self.role == Role::Leads(term) => {}
             Some(term) => {
-                self.stop_executing(window, effects);
+                self.stop_executing(outstanding, effects);
                 self.role = Role::Begins(term);
             }
             None if config.planted.has(Bug::ExecutedWithoutLeading) => {}
-            None => self.stop_leading(window, effects),
+            None => self.stop_leading(outstanding, effects),
         }
     }
 
     /// The node no longer leads, or has disconnected.
-    pub(super) fn stop_leading(&mut self, window: &mut Window, effects: &mut dyn Effects) {
+    pub(super) fn stop_leading(&mut self, outstanding: &mut Outstanding, effects: &mut dyn Effects) {
         if self.role != Role::Follows {
             self.role = Role::Follows;
-            self.stop_executing(window, effects);
+            self.stop_executing(outstanding, effects);
         }
     }
 
-    fn stop_executing(&mut self, window: &mut Window, effects: &mut dyn Effects) {
-        if std::mem::take(&mut self.retries_parked) || !window.is_idle() {
+    fn stop_executing(&mut self, outstanding: &mut Outstanding, effects: &mut dyn Effects) {
+        if std::mem::take(&mut self.retries_parked) || !outstanding.is_idle() {
             self.revoking = true;
             effects.order(Order::Revoke);
         }
-        window.revoke();
+        outstanding.revoke();
     }
 
     pub(super) fn retries_parked(&mut self) {
@@ -158,22 +163,22 @@ impl Leadership {
         self.revoking = false;
     }
 
-    /// Moves the executed place to the mark, and begins to execute if the node leads.
+    /// Moves the executed position to the mark, and begins to execute if the node leads.
     pub(super) fn follow_marks(
         &mut self,
         config: &ExecutionConfig,
-        window: &mut Window,
+        outstanding: &mut Outstanding,
         log: &mut Reader<'_>,
         effects: &mut dyn Effects,
     ) {
-        self.find_mark(window.executed(), log);
-        let (mark, executed) = (self.mark.index, window.executed().index);
+        self.find_mark(outstanding.executed(), log);
+        let (mark, executed) = (self.mark.index, outstanding.executed().index);
         // The mark comes from an earlier process under the same leadership. If the executor already has these
         // operations again, it reaches the mark by itself.
-        let gets_there = self.term().is_some() && mark <= window.given().index;
+        let gets_there = self.term().is_some() && mark <= outstanding.given().index;
         let is_ahead = mark > executed && !gets_there;
         if is_ahead {
-            self.stop_executing(window, effects);
+            self.stop_executing(outstanding, effects);
         }
         if self.revoking {
             return;
@@ -183,25 +188,25 @@ impl Leadership {
                 // Only this replicator can have executed anything in its node's own term.
                 let goes_on = self.led == Some(term) && executed >= mark;
                 if !goes_on && !config.planted.has(Bug::MarkIgnored) {
-                    self.continue_after_mark(window);
+                    self.continue_after_mark(outstanding);
                 }
                 self.role = Role::Leads(term);
                 self.led = Some(term);
-                let (node, after) = (config.node, window.executed().index);
+                let (node, after) = (config.node, outstanding.executed().index);
                 effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutesForAll {
                     node,
                     term,
                     after,
                 }));
             }
-            _ if is_ahead => self.continue_after_mark(window),
+            _ if is_ahead => self.continue_after_mark(outstanding),
             _ => {}
         }
     }
 
-    pub(super) fn continue_after_mark(&self, window: &mut Window) {
-        if window.executed() != self.mark {
-            window.continue_after(self.mark);
+    pub(super) fn continue_after_mark(&self, outstanding: &mut Outstanding) {
+        if outstanding.executed() != self.mark {
+            outstanding.continue_after(self.mark);
         }
     }
 
@@ -210,8 +215,8 @@ impl Leadership {
         if index <= self.mark.index {
             return;
         }
-        if let Some(place) = log.known_place(index, executed) {
-            self.mark = place;
+        if let Some(position) = log.known_position(index, executed) {
+            self.mark = position;
         } else if !self.reading {
             self.reading = true;
             if let Some(operations) = log.read_one(Purpose::Mark, index) {
@@ -224,8 +229,8 @@ impl Leadership {
         self.reading = false;
         // A snapshot may have been restored since the read began.
         let found = operations.first().map(Operation::place);
-        if let Some(place) = found.filter(|place| place.index > self.mark.index) {
-            self.mark = place;
+        if let Some(position) = found.filter(|position| position.index > self.mark.index) {
+            self.mark = position;
         }
     }
 }

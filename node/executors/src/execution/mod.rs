@@ -4,8 +4,8 @@
 mod attachment;
 mod copying;
 mod leadership;
+mod outstanding;
 mod submission_end;
-mod window;
 
 use anyhow::bail;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
@@ -22,14 +22,14 @@ use crate::snapshot_header::STATE_HEADER_BYTES;
 use attachment::Attachment;
 use copying::Copying;
 use leadership::Leadership;
+use outstanding::Outstanding;
 use submission_end::SubmissionEnd;
-use window::Window;
 
 /// Everything that the core knows about the executor.
 #[derive(Debug)]
 pub struct Execution {
     config: ExecutionConfig,
-    window: Window,
+    outstanding: Outstanding,
     attachment: Attachment,
     leadership: Leadership,
     copying: Copying,
@@ -39,21 +39,21 @@ pub struct Execution {
     /// If every replicator executes: the last operation that was executed before the cluster was restored. It is
     /// above the commit index until the node has sent those operations.
     executed_by_parent: OperationIndex,
-    /// The durable executed place does not pass this place, because changes of the parked set after it are not on disk.
+    /// The durable executed position does not pass this position, because changes of the parked set after it are not on disk.
     held: Option<OperationPosition>,
     /// The node's snapshots cover the operations up to here.
     covered: OperationIndex,
 }
 
 impl Execution {
-    /// Continues after the executed place and the mark that are on disk.
+    /// Continues after the executed position and the mark that are on disk.
     pub fn new(
         config: ExecutionConfig,
         executed: OperationPosition,
         mark: Option<OperationPosition>,
     ) -> Self {
         Self {
-            window: Window::new(executed),
+            outstanding: Outstanding::new(executed),
             attachment: Attachment::new(config.executor),
             // Without a mark, every replicator has executed these operations.
             leadership: Leadership::new(mark.unwrap_or(executed)),
@@ -69,11 +69,11 @@ impl Execution {
 
     /// Checks what the fields of its parts state, in constant time.
     pub fn assert_invariants(&self, commit: OperationIndex) {
-        self.window.assert_invariants(commit);
+        self.outstanding.assert_invariants(commit);
         self.leadership
-            .assert_invariants(self.config.execute_on, commit, &self.window);
+            .assert_invariants(self.config.execute_on, commit, &self.outstanding);
         assert!(
-            self.window.is_idle() || self.attachment.is_agreed(),
+            self.outstanding.is_idle() || self.attachment.is_agreed(),
             "an executor has operations only while its state agrees: {:?}",
             self.attachment
         );
@@ -81,13 +81,13 @@ impl Execution {
 
     /// Everything up to here is executed.
     pub fn executed(&self) -> OperationPosition {
-        self.window.executed()
+        self.outstanding.executed()
     }
 
-    /// The executed place for the next write.
+    /// The executed position for the next write.
     pub fn executed_to_record(&self) -> OperationPosition {
         if self.config.planted.has(Bug::ExecutedRecordedEarly) {
-            self.window.given()
+            self.outstanding.given()
         } else {
             self.executed_unless_held()
         }
@@ -103,24 +103,24 @@ impl Execution {
         self.held
     }
 
-    pub(crate) fn hold_at(&mut self, place: Option<OperationPosition>) {
-        self.held = place;
+    pub(crate) fn hold_at(&mut self, position: Option<OperationPosition>) {
+        self.held = position;
     }
 
-    /// The executor may call its endpoint without any operation in the window, until it is revoked.
+    /// The executor may call its endpoint without any outstanding operation, until it is revoked.
     pub(crate) fn retries_parked(&mut self) {
         self.leadership.retries_parked();
     }
 
     /// What was done after the mark no longer counts. The executor must have no operations.
     pub(crate) fn go_back_to_mark(&mut self) {
-        self.leadership.continue_after_mark(&mut self.window);
+        self.leadership.continue_after_mark(&mut self.outstanding);
     }
 
-    /// The executed place that would survive a crash. An executor with its own state may have less than the
+    /// The executed position that would survive a crash. An executor with its own state may have less than the
     /// disk records.
     pub fn durable_executed(&self, on_disk: OperationPosition) -> OperationPosition {
-        std::cmp::min_by_key(on_disk, self.executed_unless_held(), |place| place.index)
+        std::cmp::min_by_key(on_disk, self.executed_unless_held(), |position| position.index)
     }
 
     /// The last operation that no replicator will execute again, even after crashes and changes of the
@@ -164,12 +164,12 @@ impl Execution {
 
     /// Number of operations at the executor.
     pub fn operations(&self) -> usize {
-        self.window.operations()
+        self.outstanding.operations()
     }
 
     /// The executor has no operations, and none are being read for it.
     pub fn is_quiet(&self) -> bool {
-        self.window.is_idle() && !self.window.is_reading()
+        self.outstanding.is_idle() && !self.outstanding.is_reading()
     }
 
     /// Whether the executor lags, and can catch up while the node's messages are held back.
@@ -182,14 +182,15 @@ impl Execution {
     }
 
     fn may_execute(&self, commit: OperationIndex) -> bool {
-        let has_turn = !self.is_on_leader() || self.leadership.may_execute(self.executed().index, commit);
-        !self.window.is_reading() && self.attachment.is_agreed() && has_turn
+        let is_responsible =
+            !self.is_on_leader() || self.leadership.may_execute(self.executed().index, commit);
+        !self.outstanding.is_reading() && self.attachment.is_agreed() && is_responsible
     }
 
     fn is_full(&self) -> bool {
         let (count, bytes) = self.config.run_max();
-        self.window.bytes() + bytes > self.config.executing_bytes_max
-            || self.window.operations() + count > self.config.executing_operations_max
+        self.outstanding.bytes() + bytes > self.config.executing_bytes_max
+            || self.outstanding.operations() + count > self.config.executing_operations_max
     }
 
     /// Hands out committed operations while the executor has room.
@@ -201,10 +202,10 @@ impl Execution {
         };
         let (count, bytes) = self.config.run_max();
         while self.may_execute(log.commit()) {
-            let first = self.window.given().index + 1;
+            let first = self.outstanding.given().index + 1;
             // A state machine may acknowledge only whole submissions, so it always gets the rest of one.
             let needs_rest =
-                self.config.executor.has_state() && self.window.given_ends_submission() == Some(false);
+                self.config.executor.has_state() && self.outstanding.given_ends_submission() == Some(false);
             if first > last || self.is_full() && !needs_rest {
                 return;
             }
@@ -212,7 +213,7 @@ impl Execution {
             let cached = log.cached(first, last, bytes);
             match cached.or_else(|| log.read(Purpose::Execution, first, last, bytes)) {
                 Some(run) => self.hand_out(run, effects),
-                None => self.window.begin_read(),
+                None => self.outstanding.begin_read(),
             }
         }
     }
@@ -225,7 +226,7 @@ impl Execution {
         is_paused: bool,
         effects: &mut dyn Effects,
     ) {
-        if self.window.end_read() && !is_paused && self.may_execute(commit) {
+        if self.outstanding.end_read() && !is_paused && self.may_execute(commit) {
             self.hand_out(run, effects);
         }
     }
@@ -237,7 +238,7 @@ impl Execution {
             // The others follow the request for the copy, or wait for room.
             operations.truncate(end + 1);
         }
-        self.window.hand_out(&operations);
+        self.outstanding.hand_out(&operations);
         let leader_term = self.leader_term();
         effects.order(Order::Execute(Run {
             operations,
@@ -250,12 +251,12 @@ impl Execution {
 
     /// The executor reports that it has executed everything up to `through`.
     pub fn done(&mut self, through: OperationIndex) {
-        self.window.done(through);
+        self.outstanding.done(through);
     }
 
     /// The executor has connected and reported its state.
     pub fn attached(&mut self, applied: OperationIndex, cluster: Option<ClusterId>) {
-        self.window.revoke();
+        self.outstanding.revoke();
         self.attachment.attached(applied, cluster);
     }
 
@@ -272,7 +273,7 @@ impl Execution {
 
     /// The executor gets nothing more until it connects again.
     pub fn detach(&mut self) {
-        self.window.revoke();
+        self.outstanding.revoke();
         self.attachment.detached();
         self.copying.executor_gone();
     }
@@ -288,14 +289,14 @@ impl Execution {
         self.attachment.check(ours, parent, is_node_connected, effects)
     }
 
-    /// Continues after the executor's last applied operation, once its place is known.
+    /// Continues after the executor's last applied operation, once its position is known.
     pub fn adopt_when_known(
         &mut self,
         log: &mut Reader<'_>,
         effects: &mut dyn Effects,
     ) -> Result<(), NeedsState> {
         self.attachment
-            .adopt_when_known(&self.config, &mut self.window, log, effects)
+            .adopt_when_known(&self.config, &mut self.outstanding, log, effects)
     }
 
     /// Takes the result of a read for [`Purpose::Adoption`]. The log begins after `base` now.
@@ -306,7 +307,7 @@ impl Execution {
         effects: &mut dyn Effects,
     ) {
         self.attachment
-            .read_back(operations, base, &self.config, &mut self.window, effects);
+            .read_back(operations, base, &self.config, &mut self.outstanding, effects);
     }
 
     /// Checks the node's report of whether it leads, and of the mark. The error is its violation of the protocol.
@@ -339,13 +340,13 @@ impl Execution {
             self.leadership.announce(self.covered);
         }
         self.leadership
-            .reported(leading, &self.config, &mut self.window, effects);
+            .reported(leading, &self.config, &mut self.outstanding, effects);
     }
 
     /// Without its node, a replicator does not execute for all.
     pub fn node_disconnected(&mut self, effects: &mut dyn Effects) {
         self.submission_end.abandon();
-        self.leadership.stop_leading(&mut self.window, effects);
+        self.leadership.stop_leading(&mut self.outstanding, effects);
     }
 
     /// The executor has released all revoked operations.
@@ -353,11 +354,11 @@ impl Execution {
         self.leadership.released();
     }
 
-    /// Moves the executed place to the mark, and begins to execute if the node leads.
+    /// Moves the executed position to the mark, and begins to execute if the node leads.
     pub fn follow_marks(&mut self, log: &mut Reader<'_>, effects: &mut dyn Effects) {
         if self.is_on_leader() {
             self.leadership
-                .follow_marks(&self.config, &mut self.window, log, effects);
+                .follow_marks(&self.config, &mut self.outstanding, log, effects);
         }
     }
 
@@ -385,54 +386,54 @@ impl Execution {
     /// state machine needs them for its state.
     pub fn skip_restored(&mut self, log: &Log) {
         let index = self.executed_by_parent.min(log.commit().index);
-        if index > self.window.given().index
+        if index > self.outstanding.given().index
             && !self.config.executor.has_state()
-            && let Some(place) = log.place(index)
+            && let Some(position) = log.position(index)
         {
-            self.window.continue_after(place);
+            self.outstanding.continue_after(position);
         }
     }
 
     /// The executor has the state of a snapshot within the log, which it lacked.
-    pub fn state_restored(&mut self, place: OperationPosition) {
-        self.window.continue_after(place);
+    pub fn state_restored(&mut self, position: OperationPosition) {
+        self.outstanding.continue_after(position);
     }
 
     /// A snapshot has replaced the log.
-    pub fn log_restored(&mut self, place: OperationPosition) {
-        self.window.continue_after(place);
-        self.leadership.restored(place);
-        self.held = self.held.map(|_| place);
+    pub fn log_restored(&mut self, position: OperationPosition) {
+        self.outstanding.continue_after(position);
+        self.leadership.restored(position);
+        self.held = self.held.map(|_| position);
     }
 
     /// The executor has begun to copy its state.
     pub fn copy_begun(&mut self) {
-        self.copying.begun(self.window.executed());
+        self.copying.begun(self.outstanding.executed());
     }
 
     /// The copy is complete and has this size, or has failed.
     pub fn copied(&mut self, bytes: Option<u64>) {
         self.copying
-            .ended(bytes, self.window.executed(), self.config.planted);
+            .ended(bytes, self.outstanding.executed(), self.config.planted);
     }
 
     /// Returns a snapshot for the node, as soon as there are durably executed operations. `on_disk` is the
-    /// executed place on disk, and `kept` the index that the node's snapshots already cover.
+    /// executed position on disk, and `kept` the index that the node's snapshots already cover.
     ///
     /// A snapshot pairs a state with the last operation in it. A replicator that has lost everything else can
     /// continue directly after it, for these reasons:
     ///
-    /// - Its place is at or below the executed place on disk, which is written after the operations
+    /// - Its position is at or below the executed position on disk, which is written after the operations
     ///   themselves and only after the executor has executed them. So after a crash the replicator has never
     ///   executed less than the snapshot contains, although the node may have dropped those operations.
-    /// - Place and state match. An executor without its own state has the same state everywhere. An executor
-    ///   with its own state copies it between two operations, and the snapshot has the place of the first of
+    /// - Position and state match. An executor without its own state has the same state everywhere. An executor
+    ///   with its own state copies it between two operations, and the snapshot has the position of the first of
     ///   them, however long the copy takes and however many operations are executed meanwhile.
-    /// - If only the leader's replicator executes, the place is at or below the execution mark: the next
+    /// - If only the leader's replicator executes, the position is at or below the execution mark: the next
     ///   leader's replicator continues there and needs all later operations.
-    /// - The place is the end of a submission, since the node's log has one entry for all of it. Without a state, an
-    ///   earlier place is as good. An executor with its own state gets the rest of the submission before it copies.
-    /// - The place includes the term and the running hash of its operation, and a node accepts the snapshot
+    /// - The position is the end of a submission, since the node's log has one entry for all of it. Without a state, an
+    ///   earlier position is as good. An executor with its own state gets the rest of the submission before it copies.
+    /// - The position includes the term and the running hash of its operation, and a node accepts the snapshot
     ///   only if its own log has the same there.
     pub fn snapshot(
         &mut self,
@@ -443,9 +444,9 @@ impl Execution {
     ) -> Option<(OperationPosition, SnapshotState)> {
         let executor = self.config.executor;
         if !executor.has_state() {
-            let place = self.submission_end(self.final_executed(on_disk), log)?;
-            return (place.index > OperationIndex(0))
-                .then(|| (place, SnapshotState::Whole(executor.empty_state())));
+            let position = self.submission_end(self.final_executed(on_disk), log)?;
+            return (position.index > OperationIndex(0))
+                .then(|| (position, SnapshotState::Whole(executor.empty_state())));
         }
         let durable = self.durable_executed(on_disk).index;
         let can_copy = self.attachment.is_agreed() && self.executed().index > OperationIndex(0);
@@ -453,18 +454,18 @@ impl Execution {
         if self.copying == Copying::Draining && can_copy && self.is_drained(log) {
             self.copying.drained(effects);
         }
-        let (place, bytes) = copied?;
+        let (position, bytes) = copied?;
         let state = SnapshotState::Copied {
             header: executor.header(),
             bytes: bytes.saturating_add(STATE_HEADER_BYTES as u64),
         };
-        Some((place, state))
+        Some((position, state))
     }
 
     /// Whether the operations that the executor was given are known to end with a whole submission.
     fn is_drained(&mut self, log: &mut Reader<'_>) -> bool {
-        let given = self.window.given();
-        match self.window.given_ends_submission() {
+        let given = self.outstanding.given();
+        match self.outstanding.given_ends_submission() {
             Some(ends) => ends || self.config.planted.has(Bug::HalfSubmissionInSnapshot),
             None => self.submission_end(given, log) == Some(given),
         }
@@ -473,12 +474,12 @@ impl Execution {
     /// See [`SubmissionEnd::at_or_before`].
     fn submission_end(
         &mut self,
-        place: OperationPosition,
+        position: OperationPosition,
         log: &mut Reader<'_>,
     ) -> Option<OperationPosition> {
         if self.config.planted.has(Bug::HalfSubmissionInSnapshot) {
-            return Some(place);
+            return Some(position);
         }
-        self.submission_end.at_or_before(place, log)
+        self.submission_end.at_or_before(position, log)
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the last end of a submission at or before a place. The executed index and marks may lie inside a submission, and snapshots may
+//! Finds the last end of a submission at or before a position. The executed index and marks may lie inside a submission, and snapshots may
 //! not.
 
 use raftlog_raft::entry::OPERATION_BYTES_MAX;
@@ -33,37 +33,40 @@ struct Search {
 }
 
 impl SubmissionEnd {
-    /// The last end of a submission at or before a committed `place`. `None` while the disk is read, and if that end was compacted.
+    /// The last end of a submission at or before a committed `position`. `None` while the disk is read, and if that end was compacted.
     ///
-    /// A search that waits for the disk continues even if `place` advances, so that it ends under any load. Its result is then an
+    /// A search that waits for the disk continues even if `position` advances, so that it ends under any load. Its result is then an
     /// earlier end.
     pub(super) fn at_or_before(
         &mut self,
-        place: OperationPosition,
+        position: OperationPosition,
         log: &mut Reader<'_>,
     ) -> Option<OperationPosition> {
         if self.reading {
             return None;
         }
-        if place.attributes_hash == 0 {
-            return Some(place);
+        if position.attributes_hash == 0 {
+            return Some(position);
         }
         let base = log.base();
         let search = self.search.take();
         let has_waited = std::mem::take(&mut self.has_waited);
         let search = search.filter(|search| {
-            (search.target == place.index || has_waited && search.target < place.index) && search.first > base
+            (search.target == position.index || has_waited && search.target < position.index)
+                && search.first > base
         });
-        let mut search = search.unwrap_or_else(|| Search::at(place.index));
+        let mut search = search.unwrap_or_else(|| Search::at(position.index));
         loop {
             if search.next > search.last && search.found.is_none() && search.last > base {
                 search.step_back(base);
             }
             if search.next > search.last || search.last <= base {
-                let base = log.base_if_it_ends_submission().filter(|_| base <= place.index);
+                let base = log
+                    .base_if_it_ends_submission()
+                    .filter(|_| base <= position.index);
                 let found = search.found.or(base);
                 // The caller may ask again and again, and must not cause a read each time.
-                self.search = Some(search).filter(|search| search.target == place.index);
+                self.search = Some(search).filter(|search| search.target == position.index);
                 return found;
             }
             let (next, last) = (search.next, search.last);

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | 1 [`Step::Changed`] | is in memory. The durable executed index is held before it | |
 //! | 2 [`Step::Saving`] | is in the save that has begun: copies first, then the errors, then the manifest | |
-//! | 3 [`Step::Saved`] | is on disk | the durable executed index, the mark, the beginning of a turn, and the report to the node |
+//! | 3 [`Step::Saved`] | is on disk | the durable executed index, the mark, the beginning of an epoch, and the report to the node |
 //! | 4 [`Durable`] | is committed, if only the leader's replicator executes | answers to commands, and the news of a drop or a skip |
 //!
 //! One save runs at a time, and has every change before its beginning. So no change is at a later step than an earlier change.
@@ -31,7 +31,7 @@ impl Step {
     }
 }
 
-/// How far the reports of a turn are durable in the cluster.
+/// How far the reports of an epoch are durable in the cluster.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Durable {
     /// Every replicator executes for itself.

@@ -1,7 +1,7 @@
 //! The files with parked operations, and the single disk operation that is pending on them.
 //!
 //! Copies are only appended, so a snapshot can be sent from a prefix of the file while it grows. To get rid of released operations, or to
-//! take those of a snapshot, a spare file is filled and takes the place of the current file. The manifest says which file counts, and
+//! take those of a snapshot, a spare file is filled and replaces the current file. The manifest says which file counts, and
 //! how much of it.
 //!
 //! A copy has the failures up to the time when it was made. The latest failures are in a file of their own. They only inform people, so

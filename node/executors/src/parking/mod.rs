@@ -1,20 +1,20 @@
 //! The operations that the executor has parked, dropped or skipped. The executor decides; this part makes its decisions durable, and
 //! never lets the executed index or the mark pass an operation that would be lost with the log.
 //!
-//! The executor works in **turns**: one for the life of the process if every replicator executes, and otherwise one each time that the
-//! replicator executes for all. A turn starts from the durable set, and changes a set of its own.
+//! The executor works in **epochs**: one for the life of the process if every replicator executes, and otherwise one each time that the
+//! replicator executes for all. An epoch starts from the durable set, and changes a set of its own.
 //!
 //! | | every replicator executes | only the leader's does |
 //! | --- | --- | --- |
-//! | the set on disk | that of the turn | the committed set, from the node |
+//! | the set on disk | that of the epoch | the committed set, from the node |
 //! | copies on disk | of its parked operations | of those that are parked in either set |
-//! | the durable executed index waits for | the next save | the next save, after which the node gets the set of the turn |
+//! | the durable executed index waits for | the next save | the next save, after which the node gets the set of the epoch |
 //! | the mark waits for | | the save of the committed set that belongs to it |
 //! | snapshots | have nothing, and replace nothing | have the set and the copies on disk, and replace both |
 //!
 //! `durability` has the order of these steps, and [`Parking::assert_invariants`] checks it after each event.
 //!
-//! A drop or a skip is final, so nobody learns of it before it is durable: the next turn might deliver the operation after all.
+//! A drop or a skip is final, so nobody learns of it before it is durable: the next epoch might deliver the operation after all.
 //!
 //! The log is compacted only up to the durable executed index and the mark, so an operation without a copy is still in it. A node that
 //! replays its log passes on outdated sets, with operations whose copies are gone. It never leads with such a set.
@@ -56,7 +56,7 @@ pub use view::{Listed, Obstacle, ParkedCounts, ParkedPage};
 pub struct Parking {
     config: ExecutionConfig,
     store: Store,
-    /// The set that the next turn starts from.
+    /// The set that the next epoch starts from.
     settled: Arc<ParkedSet>,
     /// The mark that `settled` belongs to. It never decreases.
     through: OperationIndex,
@@ -64,7 +64,7 @@ pub struct Parking {
     cleared: OperationIndex,
     /// Feature level 3 is known to be committed.
     is_replicated: bool,
-    turn: Option<Turn>,
+    epoch: Option<Epoch>,
     node: Option<FromNode>,
     /// The step of the latest change of either set.
     latest_step: Step,
@@ -78,12 +78,12 @@ pub struct Parking {
     version: u64,
     commands: Commands,
     counts: ParkedCounts,
-    /// How often the whole set was counted: after each save, and when a turn began or ended.
+    /// How often the whole set was counted: after each save, and when an epoch began or ended.
     revision: u64,
 }
 
 #[derive(Debug)]
-struct Turn {
+struct Epoch {
     /// `None` if every replicator executes.
     term: Option<Term>,
     set: Arc<ParkedSet>,
@@ -91,7 +91,7 @@ struct Turn {
     shown: ParkedSet,
     /// The drops and skips that are not durable yet, by report. Each is of another operation that is parked or still in the log.
     undecided: Vec<(Wait, Vec<(OperationIndex, Fate)>)>,
-    /// The stream and the node's number for the turn, if the node takes reports.
+    /// The stream and the node's number for the epoch, if the node takes reports.
     reports_to: Option<(StreamId, u64)>,
     reported: Option<Arc<ParkedSet>>,
     /// What the executor was told last.
@@ -113,8 +113,8 @@ struct FromNode {
 #[derive(Debug)]
 struct Saving {
     through: OperationIndex,
-    /// The set of the turn and the executed place, until the turn ends.
-    turn: Option<(Arc<ParkedSet>, OperationPosition)>,
+    /// The set of the epoch and the executed position, until the epoch ends.
+    epoch: Option<(Arc<ParkedSet>, OperationPosition)>,
 }
 
 impl Parking {
@@ -163,7 +163,7 @@ impl Parking {
             through,
             cleared: through,
             is_replicated: on_leader && has_level_3,
-            turn: None,
+            epoch: None,
             node: None,
             latest_step: Step::Saved,
             settled_step: Step::Saved,
@@ -184,7 +184,7 @@ impl Parking {
     /// Checks the order of steps that the fields state, in constant time.
     pub fn assert_invariants(&self, execution: &Execution) {
         let (latest, settled) = (self.latest_step, self.settled_step);
-        let undecided = self.turn.as_ref().map_or(&[][..], |turn| &turn.undecided);
+        let undecided = self.epoch.as_ref().map_or(&[][..], |epoch| &epoch.undecided);
         let [first, last] =
             [undecided.first(), undecided.last()].map(|it| it.map_or(latest, |(wait, _)| wait.step));
         assert!(
@@ -208,8 +208,8 @@ impl Parking {
             "marks: passed on {passed_on:?} <= cleared {cleared} <= through {through}, and saving {saving:?} <= through"
         );
         assert!(
-            execution.held().is_none() || self.turn.is_some() && !self.is_saved(),
-            "only unsaved changes of a turn hold the durable executed index"
+            execution.held().is_none() || self.epoch.is_some() && !self.is_saved(),
+            "only unsaved changes of an epoch hold the durable executed index"
         );
     }
 
@@ -222,7 +222,7 @@ impl Parking {
         self.latest_step.reach(step);
         self.settled_step.reach(step);
         self.commands.reach(step);
-        for (wait, _) in self.turn.iter_mut().flat_map(|turn| &mut turn.undecided) {
+        for (wait, _) in self.epoch.iter_mut().flat_map(|epoch| &mut epoch.undecided) {
             wait.step.reach(step);
         }
     }
@@ -243,7 +243,7 @@ impl Parking {
 
     /// The version of the report that the durable executed index depends on.
     pub fn version(&self) -> u64 {
-        let reported = self.turn.as_ref().and_then(|turn| turn.reported.as_ref());
+        let reported = self.epoch.as_ref().and_then(|epoch| epoch.reported.as_ref());
         reported.map_or(0, |_| self.version)
     }
 
@@ -293,7 +293,7 @@ impl Parking {
         }
     }
 
-    /// What execution may newly know of the node's last message. The mark and the beginning of a turn wait until the set is saved.
+    /// What execution may newly know of the node's last message. The mark and the beginning of an epoch wait until the set is saved.
     pub fn take_leading(&mut self) -> Option<Leading> {
         if self.is_settled_saved() {
             self.cleared = self.through;
@@ -317,39 +317,39 @@ impl Parking {
         self.store.abandon_snapshot();
     }
 
-    /// Ends and begins turns, as execution has stopped or begun.
+    /// Ends and begins epochs, as execution has stopped or begun.
     pub fn follow(&mut self, execution: &mut Execution, effects: &mut dyn Effects) {
         let term = execution.leader_term();
-        if let Some(turn) = self.turn.take_if(|turn| turn.term != term) {
-            self.end_turn(&turn, execution, effects);
+        if let Some(epoch) = self.epoch.take_if(|epoch| epoch.term != term) {
+            self.end_epoch(&epoch, execution, effects);
         }
-        if self.turn.is_none()
+        if self.epoch.is_none()
             && (term.is_some() || !self.config.is_on_leader())
             && self.config.executor.can_give_up()
         {
-            self.begin_turn(term, execution, effects);
+            self.begin_epoch(term, execution, effects);
         }
     }
 
-    fn end_turn(&mut self, turn: &Turn, execution: &mut Execution, effects: &mut dyn Effects) {
-        if self.is_replicated && turn.set != self.settled {
+    fn end_epoch(&mut self, epoch: &Epoch, execution: &mut Execution, effects: &mut dyn Effects) {
+        if self.is_replicated && epoch.set != self.settled {
             // The operations after the mark count as done only together with these changes.
             execution.go_back_to_mark();
         }
         execution.hold_at(None);
         if let Some(saving) = &mut self.saving {
-            saving.turn = None;
+            saving.epoch = None;
         }
         self.store.load(None);
         self.commands.leadership_lost(effects);
-        // The next save lets go of the copies that only this turn has needed.
-        if turn.set.parked_count() > 0 {
+        // The next save lets go of the copies that only this epoch has needed.
+        if epoch.set.parked_count() > 0 {
             self.latest_step = Step::Changed;
         }
         self.count();
     }
 
-    fn begin_turn(&mut self, term: Option<Term>, execution: &mut Execution, effects: &mut dyn Effects) {
+    fn begin_epoch(&mut self, term: Option<Term>, execution: &mut Execution, effects: &mut dyn Effects) {
         let mut set = Arc::clone(&self.settled);
         if let Some(mark) = execution
             .mark()
@@ -388,7 +388,7 @@ impl Parking {
             may_park: self.may_park(),
         };
         let node = self.node.as_ref();
-        self.turn = Some(Turn {
+        self.epoch = Some(Epoch {
             term,
             set: Arc::clone(&set),
             shown: ParkedSet::clone(&set),
@@ -412,29 +412,33 @@ impl Parking {
         self.config.parks && (self.is_replicated || !self.config.is_on_leader()) && !self.store.is_full()
     }
 
-    /// Sends the node a set of this turn whose copies are on disk, unless it has that set.
+    /// Sends the node a set of this epoch whose copies are on disk, unless it has that set.
     fn report(&mut self, set: Arc<ParkedSet>, effects: &mut dyn Effects) {
-        if let Some(Turn {
-            reports_to: Some((stream, turn)),
+        if let Some(Epoch {
+            reports_to: Some((stream, epoch)),
             reported,
             ..
-        }) = &mut self.turn
+        }) = &mut self.epoch
             && reported.as_ref() != Some(&set)
         {
             self.version += 1;
             *reported = Some(Arc::clone(&set));
-            let (turn, version) = (*turn, self.version);
+            let (epoch, version) = (*epoch, self.version);
             effects.push(ExecutionEffect::Parking(
                 *stream,
-                ParkingReport { set, turn, version },
+                ParkingReport {
+                    set,
+                    turn: epoch,
+                    version,
+                },
             ));
         }
     }
 
     /// Takes a report of the executor, before execution learns of the executed index in it.
     pub fn take(&mut self, report: Report, execution: &mut Execution, effects: &mut dyn Effects) {
-        let Some(turn) = &mut self.turn else { return };
-        let term = turn.term.unwrap_or_default();
+        let Some(epoch) = &mut self.epoch else { return };
+        let term = epoch.term.unwrap_or_default();
         let failures = |status: ParkedStatus| Failures {
             attempts: status.attempts,
             error: status.error,
@@ -450,7 +454,7 @@ impl Parking {
                         .insert(operation.index, Details::of(&operation, failures(status)));
                     (operation.index, Some(fate))
                 }
-                Change::Status { index, .. } if !turn.set.is_parked(index) => continue,
+                Change::Status { index, .. } if !epoch.set.is_parked(index) => continue,
                 Change::Status { index, status } => {
                     let fate = view::fate(status.state);
                     if let Some(details) = self.store.details.get_mut(&index) {
@@ -462,25 +466,26 @@ impl Parking {
                 Change::Dropped(index) => (index, Some(Fate::Dropped)),
                 Change::Skipped(index) => (index, Some(Fate::Skipped)),
             };
-            if turn.set.fate(index) != fate {
-                has_changed |= Arc::make_mut(&mut turn.set).set(index, fate);
+            if epoch.set.fate(index) != fate {
+                has_changed |= Arc::make_mut(&mut epoch.set).set(index, fate);
             }
             match fate {
                 Some(fate) if !fate.is_parked() => undecided.push((index, fate)),
                 _ => self
                     .counts
-                    .show(&mut turn.shown, index, fate, self.store.weight(index)),
+                    .show(&mut epoch.shown, index, fate, self.store.weight(index)),
             }
         }
         if has_changed || has_new_error {
             self.latest_step = Step::Changed;
         }
         if let Some(last) = undecided.iter().map(|(index, _)| *index).max() {
-            turn.undecided
+            epoch
+                .undecided
                 .push((Wait::new(self.latest_step, last), undecided));
         }
         if has_changed {
-            self.store.limit_load_to(&turn.set);
+            self.store.limit_load_to(&epoch.set);
             if execution.held().is_none() && !self.config.planted.has(Bug::ParkedNotSynced) {
                 execution.hold_at(Some(execution.executed()));
             }
@@ -492,7 +497,7 @@ impl Parking {
 
     /// Takes the command of an administrator. [`Order::Answer`] follows.
     pub fn command(&mut self, id: CommandId, command: Command, effects: &mut dyn Effects) {
-        let error = match &self.turn {
+        let error = match &self.epoch {
             Some(_) => return self.commands.begin(id, command, effects),
             None if self.config.executor.can_give_up() => CommandError::Refused(Refused::NotExecuting),
             None => CommandError::OtherExecutor,
@@ -502,8 +507,8 @@ impl Parking {
 
     /// The executor needs these parked operations.
     pub fn load(&mut self, indexes: Vec<OperationIndex>) {
-        if let Some(turn) = &self.turn {
-            let parked = indexes.into_iter().filter(|&index| turn.set.is_parked(index));
+        if let Some(epoch) = &self.epoch {
+            let parked = indexes.into_iter().filter(|&index| epoch.set.is_parked(index));
             self.store.load(Some(parked.collect()));
         }
     }
@@ -529,7 +534,7 @@ impl Parking {
         self.store.read_back(operations);
     }
 
-    /// Saves changes, and does what has waited for that. `installs` is the place of a snapshot that is ready to replace the log.
+    /// Saves changes, and does what has waited for that. `installs` is the position of a snapshot that is ready to replace the log.
     pub fn advance(
         &mut self,
         is_urgent: bool,
@@ -541,7 +546,7 @@ impl Parking {
         loop {
             if self.store.advance(log, effects) {
                 self.finish_save(execution, effects);
-            } else if !(installs.is_some_and(|place| self.prepare_install(place))
+            } else if !(installs.is_some_and(|position| self.prepare_install(position))
                 || self.store.rewrite_when_due(log.write_bytes())
                 || self.save_when_due(is_urgent || installs.is_some(), execution))
             {
@@ -549,8 +554,8 @@ impl Parking {
             }
         }
         let may_park = self.may_park();
-        if let Some(turn) = &mut self.turn
-            && std::mem::replace(&mut turn.may_park, may_park) != may_park
+        if let Some(epoch) = &mut self.epoch
+            && std::mem::replace(&mut epoch.may_park, may_park) != may_park
         {
             effects.order(Order::MayPark(may_park));
         }
@@ -566,14 +571,14 @@ impl Parking {
 
     /// Shows the drops and skips that are durable.
     fn decide(&mut self, durable: Durable, effects: &mut dyn Effects) {
-        let Some(turn) = &mut self.turn else { return };
-        for (_, decided) in turn
+        let Some(epoch) = &mut self.epoch else { return };
+        for (_, decided) in epoch
             .undecided
             .extract_if(.., |(wait, _)| wait.is_over(self.version, durable))
         {
             for &(index, fate) in &decided {
                 self.counts
-                    .show(&mut turn.shown, index, Some(fate), self.store.weight(index));
+                    .show(&mut epoch.shown, index, Some(fate), self.store.weight(index));
             }
             let causes = decided.into_iter().map(|(index, fate)| (index, fate.into()));
             effects.order(Order::Decided(causes.collect()));
@@ -587,7 +592,7 @@ impl Parking {
         if !self.store.is_free() || !is_due && !self.store.is_outdated() {
             return false;
         }
-        let own = self.turn.as_ref().map(|turn| Arc::clone(&turn.set));
+        let own = self.epoch.as_ref().map(|epoch| Arc::clone(&epoch.set));
         match &own {
             Some(own) if !self.config.is_on_leader() => self.store.begin_save(Arc::clone(own), None),
             _ => self.store.begin_save(Arc::clone(&self.settled), own.as_deref()),
@@ -596,7 +601,7 @@ impl Parking {
         self.reach(Step::Saving);
         self.saving = Some(Saving {
             through: self.through,
-            turn: own.map(|set| (set, execution.executed())),
+            epoch: own.map(|set| (set, execution.executed())),
         });
         true
     }
@@ -608,14 +613,15 @@ impl Parking {
             .expect("the store completes only a save that has begun");
         self.reach(Step::Saved);
         self.cleared = self.cleared.max(saving.through);
-        if let Some((set, executed)) = saving.turn {
-            // Changes since the save began may have been the first to hold execution, at a later place.
+        if let Some((set, executed)) = saving.epoch {
+            // Changes since the save began may have been the first to hold execution, at a later position.
             let held = execution.held().filter(|_| !self.is_saved());
-            execution.hold_at(held.map(|held| std::cmp::max_by_key(held, executed, |place| place.index)));
+            execution
+                .hold_at(held.map(|held| std::cmp::max_by_key(held, executed, |position| position.index)));
             self.report(set, effects);
         }
         self.store
-            .forget_details(self.turn.as_ref().map(|turn| &turn.shown));
+            .forget_details(self.epoch.as_ref().map(|epoch| &epoch.shown));
         self.count();
     }
 
@@ -630,10 +636,10 @@ impl Parking {
         self.store.takes_chunk()
     }
 
-    /// Takes a chunk of the state of a snapshot at `place`. The error is a phrase.
+    /// Takes a chunk of the state of a snapshot at `position`. The error is a phrase.
     pub fn take_chunk(
         &mut self,
-        place: OperationIndex,
+        position: OperationIndex,
         offset: u64,
         is_last: bool,
         data: &[u8],
@@ -641,7 +647,7 @@ impl Parking {
         if !self.config.is_on_leader() {
             return Ok(());
         }
-        self.store.take_chunk(place, offset, data)?;
+        self.store.take_chunk(position, offset, data)?;
         if is_last {
             self.store.check_snapshot_end()
         } else {
@@ -654,20 +660,20 @@ impl Parking {
         self.store.abandon_snapshot();
     }
 
-    /// Prepares for a complete snapshot at `place` to replace the log. Returns whether that has changed anything.
-    fn prepare_install(&mut self, place: OperationIndex) -> bool {
-        if let Some(place) = self.store.take_snapshot() {
-            (self.settled, self.through) = (Arc::clone(self.store.set()), self.through.max(place));
-        } else if let Some(turn) = self
-            .turn
+    /// Prepares for a complete snapshot at `position` to replace the log. Returns whether that has changed anything.
+    fn prepare_install(&mut self, position: OperationIndex) -> bool {
+        if let Some(position) = self.store.take_snapshot() {
+            (self.settled, self.through) = (Arc::clone(self.store.set()), self.through.max(position));
+        } else if let Some(epoch) = self
+            .epoch
             .as_mut()
-            .filter(|turn| turn.set.unknown_through() < place)
+            .filter(|epoch| epoch.set.unknown_through() < position)
         {
-            let set = Arc::make_mut(&mut turn.set);
+            let set = Arc::make_mut(&mut epoch.set);
             if self.config.planted.has(Bug::ParkedReplaced) {
                 set.truncate(OperationIndex(0));
             }
-            set.forget_through(place);
+            set.forget_through(position);
         } else {
             return false;
         }

@@ -68,7 +68,7 @@ enum Job {
 /// The state of a snapshot, as far as it has arrived.
 #[derive(Debug)]
 struct Incoming {
-    place: OperationIndex,
+    position: OperationIndex,
     has_header: bool,
     set: Option<ParkedSet>,
     /// The beginning of the next frame.
@@ -410,10 +410,10 @@ impl Store {
             .is_none_or(|incoming| incoming.unwritten.is_empty())
     }
 
-    /// Takes a chunk of the state of a snapshot at `place`. The caller checks the order of chunks, and the header. The error is a phrase.
+    /// Takes a chunk of the state of a snapshot at `position`. The caller checks the order of chunks, and the header. The error is a phrase.
     pub(super) fn take_chunk(
         &mut self,
-        place: OperationIndex,
+        position: OperationIndex,
         offset: u64,
         data: &[u8],
     ) -> anyhow::Result<()> {
@@ -421,7 +421,7 @@ impl Store {
             self.abandon_snapshot();
         }
         let incoming = self.incoming.get_or_insert_with(|| Incoming {
-            place,
+            position,
             has_header: false,
             set: None,
             rest: Bytes::new(),
@@ -433,13 +433,16 @@ impl Store {
             incoming.has_header = true;
             if from.first() != Some(&STATE_WITH_PARKED) {
                 // It does not tell what was dropped or skipped long ago.
-                incoming.set.get_or_insert_default().forget_through(place);
+                incoming.set.get_or_insert_default().forget_through(position);
             }
             from.advance(STATE_HEADER_BYTES);
         }
         while let Some(frame) = format::take_frame(&mut from)? {
             let Some(set) = &incoming.set else {
-                incoming.set.insert(format::decode_set(&frame)?).truncate(place);
+                incoming
+                    .set
+                    .insert(format::decode_set(&frame)?)
+                    .truncate(position);
                 continue;
             };
             let (operation, failures) = format::decode_copy(&frame)?;
@@ -472,7 +475,7 @@ impl Store {
         }
     }
 
-    /// Replaces set and copies by those of the complete snapshot, once they are written. Returns its place. The next save makes that
+    /// Replaces set and copies by those of the complete snapshot, once they are written. Returns its position. The next save makes that
     /// durable.
     pub(super) fn take_snapshot(&mut self) -> Option<OperationIndex> {
         let is_written = matches!(self.job, Some(Job::Receive)) && self.files.is_idle() && self.takes_chunk();
@@ -490,6 +493,6 @@ impl Store {
         self.take_spare();
         (self.set, self.details) = (Arc::new(incoming.set.unwrap_or_default()), incoming.details);
         self.needed = None;
-        Some(incoming.place)
+        Some(incoming.position)
     }
 }

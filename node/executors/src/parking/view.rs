@@ -109,13 +109,15 @@ pub(super) fn fate(state: ParkedState) -> Fate {
 impl Parking {
     /// The most recent set that this replicator knows, without drops and skips that are not durable.
     fn latest(&self) -> &ParkedSet {
-        self.turn.as_ref().map_or(&self.settled, |turn| &turn.shown)
+        self.epoch.as_ref().map_or(&self.settled, |epoch| &epoch.shown)
     }
 
     /// Whether the executor has skipped the operation, and that is not durable yet.
     pub fn is_undecided(&self, index: OperationIndex) -> bool {
-        self.turn.as_ref().is_some_and(|turn| {
-            !turn.undecided.is_empty() && turn.set.fate(index).is_some() && turn.shown.fate(index).is_none()
+        self.epoch.as_ref().is_some_and(|epoch| {
+            !epoch.undecided.is_empty()
+                && epoch.set.fate(index).is_some()
+                && epoch.shown.fate(index).is_none()
         })
     }
 
@@ -128,7 +130,7 @@ impl Parking {
 
     /// Whether a list is complete and not outdated, provided that the node still leads.
     pub fn is_current(&self) -> bool {
-        !self.config.is_on_leader() || self.node_leads() && (self.turn.is_some() || self.is_settled_saved())
+        !self.config.is_on_leader() || self.node_leads() && (self.epoch.is_some() || self.is_settled_saved())
     }
 
     /// Whether the node's next message about the mark may correct the [cause](Self::cause) of an operation that the mark has passed.
@@ -141,8 +143,8 @@ impl Parking {
 
     /// Why an operation that the executor is done with, or that the executed index has passed, does not count as executed.
     pub fn cause(&self, index: OperationIndex) -> Option<Cause> {
-        let is_known = match &self.turn {
-            Some(turn) => index > turn.set.unknown_through() && !self.is_undecided(index),
+        let is_known = match &self.epoch {
+            Some(epoch) => index > epoch.set.unknown_through() && !self.is_undecided(index),
             None => self.is_replicated && index > self.settled.unknown_through() && index <= self.through,
         };
         match self.latest().fate(index) {
@@ -239,7 +241,7 @@ impl Parking {
     /// The parked operations in numbers.
     pub fn counts(&self) -> ParkedCounts {
         // The executed index may pass a skip before that is durable.
-        let has_own = self.turn.as_ref().is_some_and(|turn| !turn.set.is_empty());
+        let has_own = self.epoch.as_ref().is_some_and(|epoch| !epoch.set.is_empty());
         ParkedCounts {
             has_fates: self.counts.has_fates || has_own,
             ..self.counts
@@ -264,7 +266,7 @@ impl Parking {
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         if !self.config.parks {
             (self.latest().parked_count() > 0).then_some(Obstacle::FlagMissing)
-        } else if self.config.is_on_leader() && !self.is_replicated && self.turn.is_some() {
+        } else if self.config.is_on_leader() && !self.is_replicated && self.epoch.is_some() {
             Some(Obstacle::FeatureLevel)
         } else {
             self.store.is_full().then_some(Obstacle::DiskFull)

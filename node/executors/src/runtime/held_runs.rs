@@ -16,17 +16,17 @@ pub(crate) struct Run {
     pub(super) operations: Vec<Operation>,
     /// The term in which the node leads, with `--execute-on leader`. Every call to an endpoint carries it.
     pub(super) leader_term: Option<Term>,
-    pub(super) lease: Lease,
+    pub(super) permit: Permit,
 }
 
 /// The permission to execute. Dropping it releases what it came with. The executor reports the executed operations before that.
 #[derive(Debug)]
-pub(crate) struct Lease {
+pub(crate) struct Permit {
     revoked: CancellationToken,
     _held: mpsc::Sender<Infallible>,
 }
 
-impl Lease {
+impl Permit {
     pub(super) fn revoked(&self) -> &CancellationToken {
         &self.revoked
     }
@@ -36,7 +36,7 @@ impl Run {
     /// Cancelled when the run is revoked: the executor begins no further operation of it, and aborts the
     /// current operation where it can.
     pub(super) fn revoked(&self) -> &CancellationToken {
-        self.lease.revoked()
+        self.permit.revoked()
     }
 }
 
@@ -70,13 +70,13 @@ impl HeldRuns {
         Some(Run {
             operations,
             leader_term,
-            lease: self.lease()?,
+            permit: self.permit()?,
         })
     }
 
-    /// A lease that is revoked with the runs; `None` while the executor still holds revoked leases.
-    pub(crate) fn lease(&self) -> Option<Lease> {
-        Some(Lease {
+    /// A permit that is revoked with the runs; `None` while the executor still holds revoked permits.
+    pub(crate) fn permit(&self) -> Option<Permit> {
+        Some(Permit {
             revoked: self.revoked.clone(),
             _held: self.held.clone()?,
         })

@@ -120,8 +120,8 @@ impl RecentHashes {
     }
 
     fn at(&mut self, index: OperationIndex) -> Option<&mut u64> {
-        let place = usize::try_from(index.checked_since(self.first)?).ok()?;
-        self.hashes.get_mut(place)
+        let offset = usize::try_from(index.checked_since(self.first)?).ok()?;
+        self.hashes.get_mut(offset)
     }
 
     /// Operations were applied without results.
@@ -136,10 +136,10 @@ impl RecentHashes {
     /// The hashes of the operations from `from` on that the state includes, and the index of the first.
     fn since(&mut self, from: OperationIndex) -> (OperationIndex, Vec<u64>) {
         let from = from.max(self.first);
-        let place = |index: OperationIndex| usize::try_from(index - self.first).unwrap_or(usize::MAX);
+        let offset = |index: OperationIndex| usize::try_from(index - self.first).unwrap_or(usize::MAX);
         let (begin, end) = (
-            place(from),
-            place(self.applied.saturating_add(1).clamp(self.first, self.end())),
+            offset(from),
+            offset(self.applied.saturating_add(1).clamp(self.first, self.end())),
         );
         let hashes = self.hashes.make_contiguous().get(begin..end);
         (from, hashes.unwrap_or_default().to_vec())

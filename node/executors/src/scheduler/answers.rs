@@ -10,7 +10,7 @@ use raftlog_raft::planted::Bug;
 use raftlog_time::Time;
 
 use super::backlog::{Claim, Hold};
-use super::deliveries::{Beginning, Delivery, Failing, Phase, Role, Turn};
+use super::deliveries::{Beginning, Delivery, Failing, Phase, Role, Sequence};
 use super::policy::Next;
 use super::{AttemptId, Change, Effect, Failure, Notice, OnFailure, ParkedState, ParkedStatus, Scheduler};
 
@@ -52,21 +52,21 @@ impl Scheduler {
         let mut outcomes = outcomes.into_iter();
         // Subjects with a failed operation. Their later operations are repeated after it, whatever their outcome.
         let mut failed_subjects = HashSet::new();
-        for (turn, claim) in (delivery.last.turn.0..).map(Turn).zip(claims) {
+        for (sequence, claim) in (delivery.last.sequence.0..).map(Sequence).zip(claims) {
             let (index, outcome) = (claim.operation.index, outcomes.next());
             let follows_failure = failed_subjects.contains(&claim.key)
                 && !(self.config.planted.has(Bug::LineAfterFailureCounts) && matches!(outcome, Some(Ok(_))));
             match outcome.filter(|_| !follows_failure && self.backlog.contains(index)) {
                 None => self.backlog.release(&claim.key),
                 Some(Ok(executed)) => {
-                    self.turns.succeeded = self.turns.succeeded.max(turn);
+                    self.history.succeeded = self.history.succeeded.max(sequence);
                     self.executed(&claim, executed.result);
                 }
                 Some(Err(failed)) => {
                     let (key, last) = (
                         claim.key.clone(),
                         Beginning {
-                            turn,
+                            sequence,
                             ..delivery.last
                         },
                     );
@@ -97,7 +97,7 @@ impl Scheduler {
     /// Suspects that have failed before the latest success are tried again at once: either an outage is over, or they are to be parked.
     fn hurry_suspects(&mut self, now: Time) {
         while let Some((awaited, id)) = self.deliveries.first_awaiting_success()
-            && awaited <= self.turns.succeeded
+            && awaited <= self.history.succeeded
         {
             let mut suspect = self.deliveries.remove(id);
             suspect.awaits_success = false;
@@ -117,7 +117,7 @@ impl Scheduler {
         let first = &delivery.claims[0].operation;
         Failing {
             counted: counted + u64::from(failed.kind.is_counted()),
-            next_turn: self.turns.next(),
+            next_sequence: self.history.next(),
             not_before: now + failed.kind.retry_after(),
             last: Failure {
                 index: first.index,
@@ -150,13 +150,13 @@ impl Scheduler {
     fn fails_alone(&self, delivery: &Delivery) -> bool {
         let planted = self.config.planted;
         let succeeded = if planted.has(Bug::ParkedAfterOutage) {
-            self.turns.succeeded
+            self.history.succeeded
         } else {
             delivery.last.succeeded
         };
         let before = delivery.failing.as_ref();
-        let is_between_failures = before.is_some_and(|before| before.next_turn <= succeeded);
-        is_between_failures || planted.has(Bug::ParkedInOutage) && delivery.first_turn() < succeeded
+        let is_between_failures = before.is_some_and(|before| before.next_sequence <= succeeded);
+        is_between_failures || planted.has(Bug::ParkedInOutage) && delivery.first_sequence() < succeeded
     }
 
     fn batch_failed(&mut self, now: Time, mut delivery: Delivery, failed: Failed, random: f64) {
@@ -211,7 +211,7 @@ impl Scheduler {
         let index = delivery.claims[0].operation.index;
         if self.backlog.hold_of(index).is_some() {
             let took = now - delivery.last.time;
-            self.turns.parked_retry_failed(now, took, self.config.parallel);
+            self.history.parked_retry_failed(now, took, self.config.parallel);
             self.held_failed(now, index, failed, random);
             return self.dissolve(delivery);
         }

@@ -10,26 +10,26 @@ use replicate_log::Operation;
 
 use super::backlog::Key;
 use super::config::BatchRoom;
-use super::deliveries::{Beginning, Delivery, Phase, Role, Turn};
+use super::deliveries::{Beginning, Delivery, Phase, Role, Sequence};
 use super::{Effect, Scheduler};
 
 /// Limit for the weight of the parked operations that are loaded at a time.
 const LOAD_BYTES_MAX: usize = 4 << 20;
-/// Retries of parked operations get one of this many places, and about that share of the time while other operations wait.
+/// Retries of parked operations get one of this many slots, and about that share of the time while other operations wait.
 const PARKED_SHARE: u32 = 4;
 
-/// Whose turn it is, and has been.
+/// What the choice of the next attempt remembers of earlier attempts.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
-    last: Turn,
-    /// The latest turn that has succeeded.
-    pub(super) succeeded: Turn,
+pub(super) struct History {
+    last: Sequence,
+    /// The latest sequence number that has succeeded.
+    pub(super) succeeded: Sequence,
     /// The last attempt was of a suspect or a parked operation. These alternate with new operations: if several of them time out, one of them
     /// is always due.
     is_fresh_next: bool,
     /// Before this time, parked operations are retried only if no other operation waits.
     pub(super) parked_retries_from: Time,
-    /// It takes a place.
+    /// It takes a slot.
     load: Option<Load>,
 }
 
@@ -41,9 +41,9 @@ struct Load {
     role: Role,
 }
 
-impl Turns {
-    pub(super) fn next(&self) -> Turn {
-        Turn(self.last.0 + 1)
+impl History {
+    pub(super) fn next(&self) -> Sequence {
+        Sequence(self.last.0 + 1)
     }
 
     /// The retry of a parked operation has failed after this long.
@@ -69,27 +69,27 @@ impl Scheduler {
         if is_busy {
             return false;
         }
-        let is_loading = self.turns.load.is_some();
-        let free = parallel.saturating_sub(self.deliveries.places() + usize::from(is_loading));
+        let is_loading = self.history.load.is_some();
+        let free = parallel.saturating_sub(self.deliveries.slots() + usize::from(is_loading));
         let ready = self.backlog.first_ready();
         let released = self.backlog.first_released().filter(|_| !is_loading);
         let fresh = ready.into_iter().chain(released).min().filter(|_| free > 0);
-        if fresh.is_none() || !self.turns.is_fresh_next {
+        if fresh.is_none() || !self.history.is_fresh_next {
             if let Some((_, id)) = self.deliveries.first_due_suspect().filter(is_due) {
-                self.turns.is_fresh_next = true;
+                self.history.is_fresh_next = true;
                 let delivery = self.deliveries.remove(id);
                 self.attempt(now, delivery);
                 return true;
             }
             let has_share = self.deliveries.parked_retries() < parallel.div_ceil(PARKED_SHARE as usize)
-                && (fresh.is_none() || self.turns.parked_retries_from <= now);
+                && (fresh.is_none() || self.history.parked_retries_from <= now);
             if let Some((due, first)) = self.backlog.first_retry()
                 && due <= now
                 && has_share
                 && free > 0
                 && !is_loading
             {
-                self.turns.is_fresh_next = true;
+                self.history.is_fresh_next = true;
                 self.load(now, first, Role::ParkedRetry);
                 return true;
             }
@@ -97,9 +97,9 @@ impl Scheduler {
         let Some(first) = fresh else {
             return false;
         };
-        self.turns.is_fresh_next = false;
+        self.history.is_fresh_next = false;
         if fresh == ready {
-            // A batch leaves their share of the subjects to the other free places.
+            // A batch leaves their share of the subjects to the other free slots.
             let subjects = self.backlog.ready_queues().div_ceil(free);
             let claims = self.backlog.claim_ready(self.room(Role::Ordinary), subjects);
             self.attempt(now, Delivery::new(claims, Role::Ordinary));
@@ -128,11 +128,11 @@ impl Scheduler {
         }
         let operations: Vec<_> = operations.cloned().collect();
         delivery.last = Beginning {
-            turn: self.turns.next(),
+            sequence: self.history.next(),
             time: now,
-            succeeded: self.turns.succeeded,
+            succeeded: self.history.succeeded,
         };
-        self.turns.last.0 += operations.len() as u64;
+        self.history.last.0 += operations.len() as u64;
         delivery.first.get_or_insert(delivery.last);
         (delivery.phase, delivery.awaits_success) = (Phase::Running, false);
         let failed = match (&delivery.failing, delivery.role) {
@@ -160,7 +160,7 @@ impl Scheduler {
 
     fn load(&mut self, now: Time, first: OperationIndex, role: Role) {
         let (key, parked) = self.backlog.reserve(first, self.batch(role), LOAD_BYTES_MAX);
-        self.turns.load = Some(Load { key, first, role });
+        self.history.load = Some(Load { key, first, role });
         if parked.is_empty() {
             self.loaded(now, &[]);
         } else {
@@ -169,7 +169,7 @@ impl Scheduler {
     }
 
     pub(super) fn loaded(&mut self, now: Time, operations: &[Operation]) {
-        let Some(Load { key, first, role }) = self.turns.load.take() else {
+        let Some(Load { key, first, role }) = self.history.load.take() else {
             return;
         };
         if self.backlog.contains(first) {

@@ -9,23 +9,23 @@ use super::messages::{AttemptId, Failure};
 
 /// Numbers the operations of all attempts in the order in which the attempts begin. It tells which of two attempts came later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Turn(pub(super) u64);
+pub(super) struct Sequence(pub(super) u64);
 
 /// The beginning of an attempt.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Beginning {
     /// Of its first operation.
-    pub(super) turn: Turn,
+    pub(super) sequence: Sequence,
     pub(super) time: Time,
-    /// The latest turn that had succeeded by then.
-    pub(super) succeeded: Turn,
+    /// The latest sequence number that had succeeded by then.
+    pub(super) succeeded: Sequence,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// It takes one of the `parallel` places, also between its attempts: a failing endpoint gets no further operations.
+    /// It takes one of the `parallel` slots, also between its attempts: a failing endpoint gets no further operations.
     Ordinary,
-    /// It is parked if it fails while other subjects succeed. So it leaves its place to them.
+    /// It is parked if it fails while other subjects succeed. So it leaves its slot to them.
     Suspect,
     /// A single attempt at a held operation that has failed before.
     ParkedRetry,
@@ -45,8 +45,8 @@ pub(super) struct Failing {
     pub(super) last: Failure,
     /// The attempts that count towards the limits.
     pub(super) counted: u64,
-    /// The next turn at the time of the last failure.
-    pub(super) next_turn: Turn,
+    /// The next sequence number at the time of the last failure.
+    pub(super) next_sequence: Sequence,
     /// The earliest time for the next attempt that the endpoint accepts.
     pub(super) not_before: Time,
 }
@@ -86,8 +86,8 @@ impl Delivery {
         }
     }
 
-    pub(super) fn first_turn(&self) -> Turn {
-        self.first.unwrap_or(self.last).turn
+    pub(super) fn first_sequence(&self) -> Sequence {
+        self.first.unwrap_or(self.last).sequence
     }
 }
 
@@ -98,11 +98,11 @@ pub(super) struct Deliveries {
     last_id: u64,
     due: BTreeSet<(Time, AttemptId)>,
     due_suspects: BTreeSet<(Time, AttemptId)>,
-    given_up: BTreeSet<(Turn, AttemptId)>,
-    /// By the turn of their first attempt.
-    failing: BTreeSet<(Turn, AttemptId)>,
-    /// By the first turn whose success they wait for.
-    awaiting_success: BTreeSet<(Turn, AttemptId)>,
+    given_up: BTreeSet<(Sequence, AttemptId)>,
+    /// By the sequence number of their first attempt.
+    failing: BTreeSet<(Sequence, AttemptId)>,
+    /// By the first sequence number whose success they wait for.
+    awaiting_success: BTreeSet<(Sequence, AttemptId)>,
     running: usize,
     suspects: usize,
     parked_retries: usize,
@@ -136,7 +136,7 @@ impl Deliveries {
             (Phase::Due(due), Role::Suspect) => set(&mut self.due_suspects, (due, id), is_present),
             (Phase::Due(due), _) => set(&mut self.due, (due, id), is_present),
             (Phase::Running, _) => count(&mut self.running),
-            (Phase::GivenUp, _) => set(&mut self.given_up, (delivery.first_turn(), id), is_present),
+            (Phase::GivenUp, _) => set(&mut self.given_up, (delivery.first_sequence(), id), is_present),
         }
         match delivery.role {
             Role::Ordinary => {}
@@ -144,9 +144,13 @@ impl Deliveries {
             Role::ParkedRetry => count(&mut self.parked_retries),
         }
         if let Some(failing) = &delivery.failing {
-            set(&mut self.failing, (delivery.first_turn(), id), is_present);
+            set(&mut self.failing, (delivery.first_sequence(), id), is_present);
             if delivery.awaits_success {
-                set(&mut self.awaiting_success, (failing.next_turn, id), is_present);
+                set(
+                    &mut self.awaiting_success,
+                    (failing.next_sequence, id),
+                    is_present,
+                );
             }
         }
     }
@@ -159,8 +163,8 @@ impl Deliveries {
         self.running
     }
 
-    /// The number of deliveries that take a place.
-    pub(super) fn places(&self) -> usize {
+    /// The number of deliveries that take a slot.
+    pub(super) fn slots(&self) -> usize {
         self.all.len() - self.suspects
     }
 
@@ -185,12 +189,12 @@ impl Deliveries {
         self.given_up.first().map(|(_, id)| *id)
     }
 
-    /// The deliveries that have failed, oldest first, with the turn of their first attempt.
-    pub(super) fn failing(&self) -> impl DoubleEndedIterator<Item = (Turn, AttemptId)> {
+    /// The deliveries that have failed, oldest first, with the sequence number of their first attempt.
+    pub(super) fn failing(&self) -> impl DoubleEndedIterator<Item = (Sequence, AttemptId)> {
         self.failing.iter().copied()
     }
 
-    pub(super) fn first_awaiting_success(&self) -> Option<(Turn, AttemptId)> {
+    pub(super) fn first_awaiting_success(&self) -> Option<(Sequence, AttemptId)> {
         self.awaiting_success.first().copied()
     }
 }

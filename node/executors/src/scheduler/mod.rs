@@ -39,7 +39,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::planted::Bug;
 use raftlog_time::Time;
 
-use attempts::Turns;
+use attempts::History;
 use backlog::Backlog;
 use commands::{Letter, Unconfirmed};
 pub use config::{BatchLimit, Config};
@@ -66,7 +66,7 @@ pub struct Scheduler {
     inherited: Inherited,
     backlog: Backlog,
     deliveries: Deliveries,
-    turns: Turns,
+    history: History,
     lookahead: Lookahead,
     /// Skipped operations whose dead letters are not on disk yet. They have left the backlog.
     letters: BTreeMap<OperationIndex, Letter>,
@@ -88,7 +88,7 @@ impl Scheduler {
             inherited: Inherited::new(&takeover, config.planted),
             backlog: Backlog::new(takeover.parked, config.planted),
             deliveries: Deliveries::default(),
-            turns: Turns::default(),
+            history: History::default(),
             lookahead: Lookahead::default(),
             letters: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
@@ -147,7 +147,7 @@ impl Scheduler {
             self.deliveries.first_due().map(|(due, _)| due),
             self.deliveries.first_due_suspect().map(|(due, _)| due),
             retry,
-            retry.map(|_| self.turns.parked_retries_from),
+            retry.map(|_| self.history.parked_retries_from),
             self.lookahead_due(),
         ];
         times.into_iter().flatten().filter(|due| *due > now).min()
@@ -183,11 +183,11 @@ impl Scheduler {
         let oldest = self.deliveries.get(oldest);
         let failure = &oldest.failing.as_ref()?.last;
         let nothing_succeeds =
-            newest > self.turns.succeeded && (failure.attempts > 1 || self.deliveries.all_fail());
+            newest > self.history.succeeded && (failure.attempts > 1 || self.deliveries.all_fail());
         // Without another success, it is not parked.
         let is_left_alone = self.deliveries.all_fail()
-            && oldest.failing.as_ref()?.next_turn > self.turns.succeeded
-            && oldest.last.succeeded == self.turns.succeeded;
+            && oldest.failing.as_ref()?.next_sequence > self.history.succeeded
+            && oldest.last.succeeded == self.history.succeeded;
         let lasts = failure.attempts >= SHOWN_AFTER && (!self.config.parks() || is_left_alone);
         (nothing_succeeds || lasts).then_some(failure)
     }
@@ -230,7 +230,7 @@ impl Scheduler {
         let is_needed = self.deliveries.first_awaiting_success().is_some()
             && self.window.is_full()
             && self.backlog.first_ready().is_none()
-            && self.deliveries.places() == self.deliveries.parked_retries()
+            && self.deliveries.slots() == self.deliveries.parked_retries()
             && self.may_begin()
             && !self.config.planted.has(Bug::NoLookahead);
         self.lookahead.due().filter(|_| is_needed)

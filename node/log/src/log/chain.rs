@@ -4,27 +4,27 @@ use anyhow::anyhow;
 use raftlog_time::UnixMicros;
 use replicate_log::{Operation, OperationPosition};
 
-/// A place in the log, with everything that the next operation is checked against.
+/// A position in the log, with everything that the next operation is checked against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct TimedPlace {
+pub struct TimedPosition {
     /// The operation.
-    pub place: OperationPosition,
-    /// The time of the operation; 0 if it has none, or if only its place is known.
+    pub position: OperationPosition,
+    /// The time of the operation; 0 if it has none, or if only its position is known.
     pub time: UnixMicros,
 }
 
-impl TimedPlace {
+impl TimedPosition {
     pub(crate) fn of(operation: &Operation) -> Self {
         let time = operation.attributes.as_ref().map(|attributes| attributes.time);
         Self {
-            place: operation.place(),
+            position: operation.place(),
             time: time.unwrap_or_default(),
         }
     }
 
     /// Checks the attributes of the next operation. The error is a phrase.
     pub fn check_attributes(&self, next: &Operation) -> anyhow::Result<()> {
-        let (index, previous) = (next.index, self.place.attributes_hash);
+        let (index, previous) = (next.index, self.position.attributes_hash);
         match &next.attributes {
             None if previous == 0 => Ok(()),
             None => Err(anyhow!(
@@ -42,10 +42,10 @@ impl TimedPlace {
     }
 }
 
-impl From<OperationPosition> for TimedPlace {
-    fn from(place: OperationPosition) -> Self {
+impl From<OperationPosition> for TimedPosition {
+    fn from(position: OperationPosition) -> Self {
         Self {
-            place,
+            position,
             time: UnixMicros(0),
         }
     }

@@ -1,6 +1,6 @@
 //! Compaction drops the beginning of the log once neither the node nor a restart of this process needs it.
 //!
-//! The order makes every crash safe. First, the place of the last operation to drop is read. Then it is
+//! The order makes every crash safe. First, the position of the last operation to drop is read. Then it is
 //! written as part of the state. When that is on disk, the log drops its segments. If a crash prevents the
 //! last step, the next start repeats it.
 
@@ -59,7 +59,7 @@ impl Compaction {
         self.room_bytes = retention::room_bytes(self.volume_bytes, log_bytes, free_bytes);
     }
 
-    /// Begins a compaction if one is due, and returns the last operation to drop, whose place has to be read.
+    /// Begins a compaction if one is due, and returns the last operation to drop, whose position has to be read.
     /// The retention limits keep some needless operations for clients that watch, unless the disk is full.
     pub(super) fn begin(
         &mut self,

@@ -10,8 +10,8 @@ use replicate_log::OperationPosition;
 
 use crate::log::ages::CommitTimes;
 
-/// The state in every write to the log. No place in it is beyond the operations that were written before or
-/// with it, except after a restored snapshot: then all three places are that of the snapshot, and the log
+/// The state in every write to the log. No position in it is beyond the operations that were written before or
+/// with it, except after a restored snapshot: then all three positions are that of the snapshot, and the log
 /// continues there.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DurableState {
@@ -19,7 +19,7 @@ pub struct DurableState {
     pub cluster: Option<ClusterId>,
     /// The member ID of the last paired node.
     pub member: Option<MemberId>,
-    /// The log begins at or before the operation after this place. Everything up to this place is in
+    /// The log begins at or before the operation after this position. Everything up to this position is in
     /// snapshots.
     pub base: OperationPosition,
     /// The last committed operation.
@@ -56,7 +56,7 @@ impl DurableState {
     /// `version u8, cluster u64 (0: none), member u64 (0: none)`, then commit, executed, base and, if any, the mark, each as
     /// `index u64, term u64, running_hash u64`; little-endian. Then the ages, if there are any or there is a mark.
     ///
-    /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each place, and
+    /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each position, and
     /// always the ages.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(163);
@@ -75,15 +75,15 @@ impl DurableState {
         }
         out.put_u64_le(self.cluster.map_or(0, ClusterId::get));
         out.put_u64_le(self.member.map_or(0, MemberId::get));
-        for place in [self.commit, self.executed, self.base]
+        for position in [self.commit, self.executed, self.base]
             .into_iter()
             .chain(self.mark)
         {
-            out.put_u64_le(place.index.0);
-            out.put_u64_le(place.term.0);
-            out.put_u64_le(place.running_hash);
+            out.put_u64_le(position.index.0);
+            out.put_u64_le(position.term.0);
+            out.put_u64_le(position.running_hash);
             if version == VERSION {
-                out.put_u64_le(place.attributes_hash);
+                out.put_u64_le(position.attributes_hash);
             }
         }
         if version >= VERSION_WITHOUT_MARK {
@@ -117,7 +117,7 @@ impl DurableState {
         };
         let cluster = ClusterId::new(next()?);
         let member = MemberId::new(next()?);
-        let mut place = || {
+        let mut position = || {
             anyhow::Ok(OperationPosition {
                 index: OperationIndex(next()?),
                 term: Term(next()?),
@@ -125,13 +125,13 @@ impl DurableState {
                 attributes_hash: if version == VERSION { next()? } else { 0 },
             })
         };
-        let (commit, executed) = (place()?, place()?);
+        let (commit, executed) = (position()?, position()?);
         let base = if version == VERSION_WITHOUT_BASE {
             OperationPosition::default()
         } else {
-            place()?
+            position()?
         };
-        let mark = (flags & HAS_MARK != 0).then(place).transpose()?;
+        let mark = (flags & HAS_MARK != 0).then(position).transpose()?;
         let ages = if version >= VERSION_WITHOUT_MARK {
             CommitTimes::decode(&mut from, commit.index)?
         } else {
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
     use crate::log::ages::Ages;
 
-    fn place(index: u64) -> OperationPosition {
+    fn position(index: u64) -> OperationPosition {
         OperationPosition {
             index: OperationIndex(index),
             term: Term(1),
@@ -176,9 +176,9 @@ mod tests {
         DurableState {
             cluster: ClusterId::new(5),
             member: None,
-            base: place(7),
-            commit: place(9),
-            executed: place(8),
+            base: position(7),
+            commit: position(9),
+            executed: position(8),
             ages,
             ..DurableState::default()
         }
@@ -189,12 +189,14 @@ mod tests {
         ages.tick(
             1_000,
             Duration::from_secs(32),
-            (OperationIndex(7), OperationIndex(8)),
+            OperationIndex(7),
+            OperationIndex(8),
         );
         ages.tick(
             2_000,
             Duration::from_secs(32),
-            (OperationIndex(7), OperationIndex(9)),
+            OperationIndex(7),
+            OperationIndex(9),
         );
         ages.times()
     }
@@ -202,11 +204,11 @@ mod tests {
     #[test]
     fn state_survives_a_round_trip_and_invalid_states_are_refused() {
         let marked = DurableState {
-            mark: Some(place(7)),
+            mark: Some(position(7)),
             ..state(commit_times())
         };
         let only_marked = DurableState {
-            mark: Some(place(7)),
+            mark: Some(position(7)),
             ..state(Arc::default())
         };
         let with_attributes = |state: &DurableState| DurableState {

@@ -22,7 +22,7 @@ use replicate_log::{Operation, OperationPosition};
 use super::config::LogConfig;
 use super::effect::{LogEffect, LogNotice};
 use crate::effect::Effects;
-use chain::TimedPlace;
+use chain::TimedPosition;
 use compaction::Compaction;
 use durable_state::DurableState;
 use reader::{Purpose, Reader};
@@ -36,9 +36,9 @@ use writing::Writing;
 pub struct Log {
     config: LogConfig,
     wal: Wal<OperationRecord>,
-    /// Its first place is `commit`, except between [`Log::commit_to`] and [`Log::finish_commit`].
+    /// Its first position is `commit`, except between [`Log::commit_to`] and [`Log::finish_commit`].
     tail: LogTail,
-    /// The log may begin after this place; index 0 until it is first compacted. It never decreases. It is ahead
+    /// The log may begin after this position; index 0 until it is first compacted. It never decreases. It is ahead
     /// of the base on disk while a compaction is being written, and segments are dropped only up to the latter.
     base: OperationPosition,
     /// The operation after `base` belongs to the same submission.
@@ -91,7 +91,7 @@ impl Log {
         assert_eq!(
             self.tail.first(),
             self.commit,
-            "places are kept from the commit index on"
+            "positions are kept from the commit index on"
         );
         if let Some((_, state)) = &self.installing {
             let snapshot = state.base.index;
@@ -123,19 +123,19 @@ impl Log {
         self.wal.compacted_through().saturating_add(1)
     }
 
-    /// The place of an operation at or above the commit index.
-    pub fn place(&self, index: OperationIndex) -> Option<OperationPosition> {
-        self.tail.place(index)
+    /// The position of an operation at or above the commit index.
+    pub fn position(&self, index: OperationIndex) -> Option<OperationPosition> {
+        self.tail.position(index)
     }
 
-    /// Like [`Log::place`], with the time.
-    pub fn timed_place(&self, index: OperationIndex) -> Option<&TimedPlace> {
-        self.tail.timed_place(index)
+    /// Like [`Log::position`], with the time.
+    pub fn timed_position(&self, index: OperationIndex) -> Option<&TimedPosition> {
+        self.tail.timed_position(index)
     }
 
     /// The log's part of the state that belongs on disk.
     pub fn durable_state(&self) -> DurableState {
-        let commit = self.timed_place(self.commit.index);
+        let commit = self.timed_position(self.commit.index);
         DurableState {
             cluster: None,
             member: None,
@@ -145,7 +145,7 @@ impl Log {
             ages: self.compaction.ages.times(),
             mark: None,
             attributes_from: self.attributes_from,
-            commit_time: commit.expect("there is always the commit place").time,
+            commit_time: commit.expect("there is always the commit position").time,
             base_continues: self.base_continues,
         }
     }
@@ -235,18 +235,18 @@ impl Log {
         effects.push(LogEffect::Notice(LogNotice::Cut { node, from }));
     }
 
-    /// Advances the commit index to an operation in the log. The places before it stay known until
+    /// Advances the commit index to an operation in the log. The positions before it stay known until
     /// [`Log::finish_commit`], which spares execution a read from disk.
     pub fn commit_to(&mut self, index: OperationIndex) {
         assert!(index > self.commit.index, "the commit index never decreases");
         self.commit = self
-            .place(index)
+            .position(index)
             .expect("the log holds the operations that both logs share");
     }
 
-    /// Forgets the places before the commit index, and reports that index.
+    /// Forgets the positions before the commit index, and reports that index.
     pub fn finish_commit(&mut self, effects: &mut dyn Effects) {
-        self.tail.forget_places_below(self.commit.index);
+        self.tail.forget_positions_below(self.commit.index);
         effects.push(LogEffect::Committed {
             commit: self.commit.index,
             total: self.last().index,
@@ -334,7 +334,7 @@ impl Log {
         effects.push(LogEffect::Notice(LogNotice::DiskFull { node, full }));
     }
 
-    /// Everything up to `ticket` is on disk. Returns the place of a snapshot that has thereby replaced the log.
+    /// Everything up to `ticket` is on disk. Returns the position of a snapshot that has thereby replaced the log.
     pub fn persisted(&mut self, ticket: Ticket, effects: &mut dyn Effects) -> Option<OperationPosition> {
         let node = self.config.node;
         self.writing.written(ticket, &self.tail);
@@ -346,26 +346,26 @@ impl Log {
         }
 
         let (_, state) = self.installing.take_if(|(write, _)| *write <= ticket)?;
-        let (place, index) = (state.base, state.base.index);
+        let (position, index) = (state.base, state.base.index);
         self.compaction.ages.begin_anew();
-        self.tail = LogTail::at(place);
-        (self.commit, self.base, self.base_continues) = (place, place, false);
+        self.tail = LogTail::at(position);
+        (self.commit, self.base, self.base_continues) = (position, position, false);
         self.writing.restored(state);
         self.wal.compact(index);
         effects.push(LogEffect::Notice(LogNotice::Restored { node, index }));
         self.finish_commit(effects);
-        Some(place)
+        Some(position)
     }
 
-    /// Begins to replace the log by a snapshot at `place`, which is above the commit index.
-    pub fn install(&mut self, place: OperationPosition, state: &DurableState, effects: &mut dyn Effects) {
+    /// Begins to replace the log by a snapshot at `position`, which is above the commit index.
+    pub fn install(&mut self, position: OperationPosition, state: &DurableState, effects: &mut dyn Effects) {
         self.truncate(self.commit.index + 1, effects);
         let state = DurableState {
-            base: place,
-            commit: place,
-            executed: place,
+            base: position,
+            commit: position,
+            executed: position,
             ages: Arc::default(),
-            mark: state.mark.map(|_| place),
+            mark: state.mark.map(|_| position),
             commit_time: UnixMicros(0),
             base_continues: false,
             ..*state

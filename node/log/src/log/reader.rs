@@ -13,11 +13,11 @@ pub enum Purpose {
     Execution,
     /// A client's request. These count from 1.
     Fetch(u64),
-    /// The place of an execution mark.
+    /// The position of an execution mark.
     Mark,
-    /// The place that the executor continues after.
+    /// The position that the executor continues after.
     Adoption,
-    /// The place that the log will begin after.
+    /// The position that the log will begin after.
     Compaction,
     /// The end of a submission, for a snapshot.
     SubmissionEnd,
@@ -89,16 +89,16 @@ impl Reader<'_> {
         self.0.first_index()
     }
 
-    /// The place of an operation, if it is known without a read from disk, or is `executed`.
-    pub fn known_place(
+    /// The position of an operation, if it is known without a read from disk, or is `executed`.
+    pub fn known_position(
         &self,
         index: OperationIndex,
         executed: OperationPosition,
     ) -> Option<OperationPosition> {
         let known = [OperationPosition::default(), self.0.base, executed];
-        let known = known.into_iter().find(|place| place.index == index);
+        let known = known.into_iter().find(|position| position.index == index);
         let in_memory = || self.0.tail.range(index, index)?.next().map(Operation::place);
-        known.or_else(|| self.0.tail.place(index)).or_else(in_memory)
+        known.or_else(|| self.0.tail.position(index)).or_else(in_memory)
     }
 
     /// The operations from `first` on that fit into `bytes_max`, at least one. `None` unless all up to `last`

@@ -10,7 +10,7 @@ use replicate_log::{Operation, OperationPosition};
 
 use crate::config::LogConfig;
 use crate::log::Log;
-use crate::log::chain::TimedPlace;
+use crate::log::chain::TimedPosition;
 use crate::log::durable_state::DurableState;
 use crate::log::identity::Pairing;
 use crate::log::record::OperationRecord;
@@ -19,14 +19,14 @@ use crate::log::tail::LogTail;
 /// The state of the log while it is read.
 ///
 /// A compacted log has only its later records, but every state that is on disk. One of those states has the
-/// place before the first record, and it may follow that record. Until then, the first record is not
+/// position before the first record, and it may follow that record. Until then, the first record is not
 /// verified. The same holds after a checkpoint, which ends at the commit index of a state.
 #[derive(Default)]
 struct Recovering {
-    /// Consecutive places, from the commit index on. Before that is known, from the place before the first
+    /// Consecutive positions, from the commit index on. Before that is known, from the position before the first
     /// record, or from the first record. Empty until there is a record, and after a restored snapshot.
-    places: VecDeque<TimedPlace>,
-    /// The first record, until the place before it is known.
+    positions: VecDeque<TimedPosition>,
+    /// The first record, until the position before it is known.
     unverified_first: Option<Operation>,
     state: DurableState,
 }
@@ -110,37 +110,41 @@ impl Recovering {
         if from <= commit {
             bail!("the log truncates operations from {from} on, although {commit} is committed");
         }
-        while self.places.pop_back_if(|last| last.place.index >= from).is_some() {}
+        while self
+            .positions
+            .pop_back_if(|last| last.position.index >= from)
+            .is_some()
+        {}
         self.unverified_first.take_if(|first| first.index >= from);
         Ok(())
     }
 
     fn record(&mut self, operation: &Operation) -> anyhow::Result<()> {
-        let previous = match self.places.back() {
+        let previous = match self.positions.back() {
             Some(last) => Some(*last),
-            None => self.place_before(operation.index),
+            None => self.position_before(operation.index),
         };
         match previous {
             Some(previous) => follows(operation, previous)?,
             None => self.unverified_first = Some(operation.clone()),
         }
-        if self.places.is_empty() {
-            self.places.extend(previous);
+        if self.positions.is_empty() {
+            self.positions.extend(previous);
         }
-        self.places.push_back(TimedPlace::of(operation));
+        self.positions.push_back(TimedPosition::of(operation));
         Ok(())
     }
 
-    /// The place before `index`, if the state contains it.
-    fn place_before(&self, index: OperationIndex) -> Option<TimedPlace> {
-        let commit = TimedPlace {
-            place: self.state.commit,
+    /// The position before `index`, if the state contains it.
+    fn position_before(&self, index: OperationIndex) -> Option<TimedPosition> {
+        let commit = TimedPosition {
+            position: self.state.commit,
             time: self.state.commit_time,
         };
-        let known = [TimedPlace::default(), commit, self.state.base.into()];
+        let known = [TimedPosition::default(), commit, self.state.base.into()];
         known
             .into_iter()
-            .find(|known| known.place.index.checked_add(1) == Some(index))
+            .find(|known| known.position.index.checked_add(1) == Some(index))
     }
 
     fn state(&mut self, state: DurableState) -> anyhow::Result<()> {
@@ -153,7 +157,8 @@ impl Recovering {
         } = state;
         let mark = mark.unwrap_or(executed);
         let before = std::mem::replace(&mut self.state, state);
-        let is_between = |place: OperationPosition| base.index <= place.index && place.index <= commit.index;
+        let is_between =
+            |position: OperationPosition| base.index <= position.index && position.index <= commit.index;
         let in_order = is_between(executed) && is_between(mark);
         if !in_order || before.base.index > base.index || before.commit.index > commit.index {
             bail!(
@@ -167,56 +172,56 @@ impl Recovering {
             );
         }
         let last = self
-            .places
+            .positions
             .back()
-            .map_or(OperationIndex(0), |last| last.place.index);
+            .map_or(OperationIndex(0), |last| last.position.index);
         if base.index > last {
             // A snapshot was restored, and the log continues after the base.
-            self.places.clear();
+            self.positions.clear();
             self.unverified_first = None;
         }
         if let Some(first) = &self.unverified_first
-            && let Some(previous) = self.place_before(first.index)
+            && let Some(previous) = self.position_before(first.index)
         {
             follows(first, previous)?;
-            // The place of the first record may be gone already, if later operations were committed.
-            let adjoins = |first: &TimedPlace| first.place.index == previous.place.index + 1;
-            if self.places.front().is_some_and(adjoins) {
-                self.places.push_front(previous);
+            // The position of the first record may be gone already, if later operations were committed.
+            let adjoins = |first: &TimedPosition| first.position.index == previous.position.index + 1;
+            if self.positions.front().is_some_and(adjoins) {
+                self.positions.push_front(previous);
             }
             self.unverified_first = None;
         }
-        for (what, place) in [
+        for (what, position) in [
             ("base", base),
             ("executed", executed),
             ("mark", mark),
             ("commit", commit),
         ] {
-            self.check(what, place)?;
+            self.check(what, position)?;
         }
-        while self.places.len() > 1
+        while self.positions.len() > 1
             && self
-                .places
+                .positions
                 .front()
-                .is_some_and(|first| first.place.index < commit.index)
+                .is_some_and(|first| first.position.index < commit.index)
         {
-            self.places.pop_front();
+            self.positions.pop_front();
         }
         Ok(())
     }
 
-    /// Checks that a place of the state is in the log, or before the known places.
-    fn check(&self, what: &str, place: OperationPosition) -> anyhow::Result<()> {
-        let (Some(first), Some(last)) = (self.places.front(), self.places.back()) else {
+    /// Checks that a position of the state is in the log, or before the known positions.
+    fn check(&self, what: &str, position: OperationPosition) -> anyhow::Result<()> {
+        let (Some(first), Some(last)) = (self.positions.front(), self.positions.back()) else {
             return Ok(());
         };
-        let (first, last) = (first.place, last.place);
-        let found = place.index.checked_since(first.index);
-        let found = found.and_then(|at| self.places.get(usize::try_from(at).ok()?));
-        if place.index >= first.index && found.map(|found| found.place) != Some(place) {
+        let (first, last) = (first.position, last.position);
+        let found = position.index.checked_since(first.index);
+        let found = found.and_then(|at| self.positions.get(usize::try_from(at).ok()?));
+        if position.index >= first.index && found.map(|found| found.position) != Some(position) {
             bail!(
                 "the {what} index {} in the state does not match the log, which ends at {}",
-                place.index,
+                position.index,
                 last.index
             );
         }
@@ -242,28 +247,32 @@ impl Recovering {
                 base.index
             );
         }
-        if self.places.is_empty() {
+        if self.positions.is_empty() {
             let last = if commit.index == skipped_through {
                 commit
             } else {
                 base
             };
-            self.places.push_back(last.into());
+            self.positions.push_back(last.into());
         }
-        let Some(first) = self.places.front_mut().filter(|first| first.place == commit) else {
+        let Some(first) = self
+            .positions
+            .front_mut()
+            .filter(|first| first.position == commit)
+        else {
             bail!(
                 "the state has commit index {}, which is not in the log",
                 commit.index
             );
         };
         first.time = first.time.max(self.state.commit_time);
-        Ok(LogTail::recovered(self.places))
+        Ok(LogTail::recovered(self.positions))
     }
 }
 
 /// Checks that an operation continues the log after `previous`.
-fn follows(operation: &Operation, timed: TimedPlace) -> anyhow::Result<()> {
-    let previous = timed.place;
+fn follows(operation: &Operation, timed: TimedPosition) -> anyhow::Result<()> {
+    let previous = timed.position;
     if previous.index.checked_add(1) != Some(operation.index) {
         bail!(
             "operation {} follows operation {}",
@@ -306,16 +315,16 @@ mod tests {
         log
     }
 
-    fn place(index: u64) -> OperationPosition {
+    fn position(index: u64) -> OperationPosition {
         let at = index.checked_sub(1).map(|at| usize::try_from(at).unwrap());
         at.map_or(OperationPosition::default(), |at| log()[at].place())
     }
 
     fn state(base: u64, executed: u64, commit: u64) -> Visit<OperationRecord> {
         let state = DurableState {
-            base: place(base),
-            executed: place(executed),
-            commit: place(commit),
+            base: position(base),
+            executed: position(executed),
+            commit: position(commit),
             ..DurableState::default()
         };
         Visit::State(state.encode())
@@ -333,7 +342,7 @@ mod tests {
         }))
     }
 
-    /// The commit place and last index of a log that begins after `compacted_through` and has these records.
+    /// The commit position and last index of a log that begins after `compacted_through` and has these records.
     fn recover(
         visits: Vec<Visit<OperationRecord>>,
         compacted_through: u64,
@@ -345,12 +354,12 @@ mod tests {
         let commit = recovering.state.commit;
         let through = OperationIndex(compacted_through);
         let tail = recovering.tail(through, through)?;
-        assert_eq!(tail.place(commit.index), Some(commit));
+        assert_eq!(tail.position(commit.index), Some(commit));
         Ok((commit, tail.last().index.0))
     }
 
     #[test]
-    fn recovery_finds_the_commit_place_and_the_end_of_the_log() {
+    fn recovery_finds_the_commit_position_and_the_end_of_the_log() {
         for (name, visits, through, (commit, last)) in [
             ("nothing", vec![], 0, (0, 0)),
             ("no state", vec![record(1), record(2)], 0, (0, 2)),
@@ -361,13 +370,13 @@ mod tests {
                 (2, 3),
             ),
             (
-                "its beginning is dropped, the place was known before",
+                "its beginning is dropped, the position was known before",
                 vec![state(0, 1, 2), state(4, 4, 4), record(5), record(6), record(7)],
                 4,
                 (4, 7),
             ),
             (
-                "its beginning is dropped, the place was known later",
+                "its beginning is dropped, the position was known later",
                 vec![
                     state(0, 1, 2),
                     record(5),
@@ -380,7 +389,7 @@ mod tests {
                 (6, 7),
             ),
             (
-                "its beginning is dropped, the place was known only after later operations were committed",
+                "its beginning is dropped, the position was known only after later operations were committed",
                 vec![
                     state(0, 1, 2),
                     record(5),
@@ -442,7 +451,11 @@ mod tests {
                 (4, 5),
             ),
         ] {
-            assert_eq!(recover(visits, through).unwrap(), (place(commit), last), "{name}");
+            assert_eq!(
+                recover(visits, through).unwrap(),
+                (position(commit), last),
+                "{name}"
+            );
         }
     }
 
@@ -521,7 +534,10 @@ mod tests {
             ),
         ] {
             let problem = recover(visits, through).err();
-            assert!(problem.is_some_and(|problem| !problem.contains('\n')), "{name}");
+            assert!(
+                problem.is_some_and(|problem| !problem.to_string().contains('\n')),
+                "{name}"
+            );
         }
     }
 }

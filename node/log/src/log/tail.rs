@@ -1,62 +1,62 @@
-//! The end of the log in memory: the most recent operations, and all places from the commit index on.
+//! The end of the log in memory: the most recent operations, and all positions from the commit index on.
 
 use std::collections::VecDeque;
 
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::{Operation, OperationPosition};
 
-use super::chain::TimedPlace;
+use super::chain::TimedPosition;
 
 /// The end of the log. Older operations are read back from disk.
 #[derive(Debug)]
 pub(super) struct LogTail {
-    /// Consecutive and never empty. The first is the place of the commit index, or the place that the log
+    /// Consecutive and never empty. The first is the position of the commit index, or the position that the log
     /// begins after. The last is that of the last operation.
-    places: VecDeque<TimedPlace>,
+    positions: VecDeque<TimedPosition>,
     /// Consecutive operations up to the last of the log.
     recent: VecDeque<Operation>,
     recent_bytes: usize,
 }
 
 impl LogTail {
-    /// The tail of a log that ends at this place.
-    pub(super) fn at(place: OperationPosition) -> Self {
-        Self::recovered(VecDeque::from([place.into()]))
+    /// The tail of a log that ends at this position.
+    pub(super) fn at(position: OperationPosition) -> Self {
+        Self::recovered(VecDeque::from([position.into()]))
     }
 
-    /// The tail of a log on disk, from its places between commit index and end, at least one. Their
+    /// The tail of a log on disk, from its positions between commit index and end, at least one. Their
     /// operations are not in memory.
-    pub(super) fn recovered(places: VecDeque<TimedPlace>) -> Self {
-        assert!(!places.is_empty(), "there is always the commit place");
+    pub(super) fn recovered(positions: VecDeque<TimedPosition>) -> Self {
+        assert!(!positions.is_empty(), "there is always the commit position");
         Self {
-            places,
+            positions,
             recent: VecDeque::new(),
             recent_bytes: 0,
         }
     }
 
     pub(super) fn first(&self) -> OperationPosition {
-        self.places
+        self.positions
             .front()
-            .expect("there is always the commit place")
-            .place
+            .expect("there is always the commit position")
+            .position
     }
 
     pub(super) fn last(&self) -> OperationPosition {
-        self.places
+        self.positions
             .back()
-            .expect("there is always the commit place")
-            .place
+            .expect("there is always the commit position")
+            .position
     }
 
-    /// The place of an operation, if it is at the commit index or above.
-    pub(super) fn place(&self, index: OperationIndex) -> Option<OperationPosition> {
-        self.timed_place(index).map(|timed| timed.place)
+    /// The position of an operation, if it is at the commit index or above.
+    pub(super) fn position(&self, index: OperationIndex) -> Option<OperationPosition> {
+        self.timed_position(index).map(|timed| timed.position)
     }
 
-    /// Like [`LogTail::place`], with the time.
-    pub(super) fn timed_place(&self, index: OperationIndex) -> Option<&TimedPlace> {
-        self.places.get(position(self.first().index, index)?)
+    /// Like [`LogTail::position`], with the time.
+    pub(super) fn timed_position(&self, index: OperationIndex) -> Option<&TimedPosition> {
+        self.positions.get(offset(self.first().index, index)?)
     }
 
     /// The first operation in memory, or the next index if none is.
@@ -73,7 +73,7 @@ impl LogTail {
 
     pub(super) fn push(&mut self, operation: Operation) {
         assert_eq!(operation.index, self.last().index + 1, "the log is dense");
-        self.places.push_back(TimedPlace::of(&operation));
+        self.positions.push_back(TimedPosition::of(&operation));
         self.recent_bytes += operation.weight();
         self.recent.push_back(operation);
     }
@@ -82,8 +82,8 @@ impl LogTail {
     /// that were in memory.
     pub(super) fn truncate(&mut self, from: OperationIndex) -> Vec<Operation> {
         while self.last().index >= from {
-            assert!(self.places.len() > 1, "committed operations are never dropped");
-            self.places.pop_back();
+            assert!(self.positions.len() > 1, "committed operations are never dropped");
+            self.positions.pop_back();
         }
         let mut dropped = Vec::new();
         while self
@@ -98,10 +98,10 @@ impl LogTail {
         dropped
     }
 
-    /// Forgets the places before `index`.
-    pub(super) fn forget_places_below(&mut self, index: OperationIndex) {
-        while self.places.len() > 1 && self.first().index < index {
-            self.places.pop_front();
+    /// Forgets the positions before `index`.
+    pub(super) fn forget_positions_below(&mut self, index: OperationIndex) {
+        while self.positions.len() > 1 && self.first().index < index {
+            self.positions.pop_front();
         }
     }
 
@@ -119,13 +119,13 @@ impl LogTail {
         first: OperationIndex,
         last: OperationIndex,
     ) -> Option<impl Iterator<Item = &Operation> + Clone> {
-        let from = position(self.recent.front()?.index, first)?;
-        let to = position(self.recent.front()?.index, last)?;
+        let from = offset(self.recent.front()?.index, first)?;
+        let to = offset(self.recent.front()?.index, last)?;
         (from <= to && to < self.recent.len()).then(|| self.recent.range(from..=to))
     }
 }
 
-fn position(first: OperationIndex, index: OperationIndex) -> Option<usize> {
+fn offset(first: OperationIndex, index: OperationIndex) -> Option<usize> {
     usize::try_from(index.checked_since(first)?).ok()
 }
 
@@ -177,17 +177,18 @@ mod tests {
     }
 
     #[test]
-    fn truncation_drops_places_and_operations() {
+    fn truncation_drops_positions_and_operations() {
         let mut tail = tail_of(5);
-        tail.forget_places_below(OperationIndex(2));
+        tail.forget_positions_below(OperationIndex(2));
         assert_eq!(tail.truncate(OperationIndex(4)).len(), 2);
         assert_eq!(tail.last().index, OperationIndex(3));
         assert_eq!(
-            (tail.place(OperationIndex(1)), tail.place(OperationIndex(4))),
+            (tail.position(OperationIndex(1)), tail.position(OperationIndex(4))),
             (None, None)
         );
         assert_eq!(
-            tail.place(OperationIndex(2)).map(|place| place.running_hash),
+            tail.position(OperationIndex(2))
+                .map(|position| position.running_hash),
             Some(2)
         );
     }
@@ -196,7 +197,7 @@ mod tests {
     #[should_panic(expected = "committed operations are never dropped")]
     fn truncating_committed_operations_panics() {
         let mut tail = tail_of(5);
-        tail.forget_places_below(OperationIndex(3));
+        tail.forget_positions_below(OperationIndex(3));
         tail.truncate(OperationIndex(3));
     }
 }

@@ -28,7 +28,7 @@ pub struct Writing {
     under_way: VecDeque<Written>,
     /// The last operation on disk. A truncation lowers it. All later operations are in memory.
     persisted: OperationIndex,
-    /// The executed place on disk. It is ahead of the executor after that has lost state, or has gone back to
+    /// The executed position on disk. It is ahead of the executor after that has lost state, or has gone back to
     /// the execution mark.
     durable_executed: OperationPosition,
     /// The base in the state on disk.
@@ -99,7 +99,7 @@ impl Writing {
         self.persisted
     }
 
-    /// The executed place on disk.
+    /// The executed position on disk.
     pub fn durable_executed(&self) -> OperationPosition {
         self.durable_executed
     }

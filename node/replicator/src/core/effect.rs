@@ -192,7 +192,7 @@ pub struct Snapshot {
     /// The node's ID for the request.
     pub id: u64,
     /// The last operation in the snapshot.
-    pub place: OperationPosition,
+    pub position: OperationPosition,
     /// The executor's state after that operation.
     pub state: SnapshotState,
 }

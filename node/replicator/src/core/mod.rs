@@ -35,8 +35,8 @@
 //! - The commit index never decreases, and operations at or below it are never replaced.
 //! - Operations are executed in order, and only after they are committed.
 //! - The executed index on disk is never ahead of the executor, nor of the operations on disk.
-//! - If the log was compacted, the place before its first operation is on disk, and at or below the durable
-//!   executed index. Everything up to that place is in a snapshot of the node, or was restored from a
+//! - If the log was compacted, the position before its first operation is on disk, and at or below the durable
+//!   executed index. Everything up to that position is in a snapshot of the node, or was restored from a
 //!   snapshot.
 //!
 //! Writes are delayed: neither execution nor progress waits for them, since the node can send operations

@@ -330,10 +330,10 @@ impl Replicator {
             self.log.compaction().kept(),
         );
         self.link.answer_snapshot_request(&mut self.effects, |effects| {
-            let (place, state) = self
-                .execution
-                .snapshot(on_disk, kept, &mut self.log.reader(), effects)?;
-            Some((place, self.parking.snapshot().unwrap_or(state)))
+            let (position, state) =
+                self.execution
+                    .snapshot(on_disk, kept, &mut self.log.reader(), effects)?;
+            Some((position, self.parking.snapshot().unwrap_or(state)))
         });
         self.log.start_disk_operations(&mut self.effects);
         if is_stopping
@@ -354,7 +354,7 @@ impl Replicator {
             &mut self.log.reader(),
             &mut self.effects,
         );
-        // The mark or the turn may have waited for a save.
+        // The mark or the epoch may have waited for a save.
         self.follow_marks();
         if self.parking.needs_wake() {
             self.log
@@ -497,7 +497,7 @@ impl Replicator {
         };
         let taken = self
             .parking
-            .take_chunk(snapshot.place().index, offset, snapshot.is_complete(), data);
+            .take_chunk(snapshot.position().index, offset, snapshot.is_complete(), data);
         taken.map_err(|why| Rejected::Protocol(snapshot.problem(&why)))
     }
 
@@ -631,7 +631,7 @@ impl Replicator {
         if let Some(leading) = self.parking.take_leading() {
             self.execution.leading(leading, &mut self.effects);
         }
-        // The turn ends before the next begins, even in the same term.
+        // The epoch ends before the next begins, even in the same term.
         self.parking.follow(&mut self.execution, &mut self.effects);
         if !self.is_restoring() {
             self.execution
@@ -686,11 +686,11 @@ impl Replicator {
         self.link.has_complete_snapshot() && !self.execution.is_quiet()
     }
 
-    /// The place of a complete snapshot, once the executor has finished its operations.
+    /// The position of a complete snapshot, once the executor has finished its operations.
     fn snapshot_to_install(&self) -> Option<OperationIndex> {
         let snapshot = self.link.incoming().filter(|snapshot| snapshot.is_complete())?;
         let is_quiet = self.phase == Phase::Running && !self.log.is_installing() && self.execution.is_quiet();
-        is_quiet.then_some(snapshot.place().index)
+        is_quiet.then_some(snapshot.position().index)
     }
 
     /// Writes a complete snapshot to disk, once the executor has finished its operations and the parked operations are on disk.
@@ -702,22 +702,24 @@ impl Replicator {
         let (Some(stream), Some(snapshot)) = (self.link.stream(), self.link.take_complete(commit)) else {
             return;
         };
-        let place = snapshot.place();
-        if place.index > commit {
-            return self.log.install(place, &self.durable_state(), &mut self.effects);
+        let position = snapshot.position();
+        if position.index > commit {
+            return self
+                .log
+                .install(position, &self.durable_state(), &mut self.effects);
         }
         // Only the executor lacked this state. The log goes further than the snapshot, and stays.
         if snapshot.restore().is_some() {
-            self.execution.state_restored(place);
-            let (node, index) = (self.config.log.node, place.index);
+            self.execution.state_restored(position);
+            let (node, index) = (self.config.log.node, position.index);
             self.notice(Notice::Log(LogNotice::Restored { node, index }));
         }
         self.effects.push(Effect::Position(stream, self.position()));
     }
 
-    fn installed(&mut self, place: OperationPosition) {
-        self.execution.log_restored(place);
-        self.read_indexes.committed(place.index, &mut self.effects);
+    fn installed(&mut self, position: OperationPosition) {
+        self.execution.log_restored(position);
+        self.read_indexes.committed(position.index, &mut self.effects);
         self.link.installed(self.position(), &mut self.effects);
     }
 

@@ -22,7 +22,7 @@ pub struct Status {
     pub connected: Option<NodeNumber>,
     /// The log was compacted up to this index; 0 if it never was.
     pub compacted_through: OperationIndex,
-    /// The place of the last compacted operation.
+    /// The position of the last compacted operation.
     pub before_first: OperationPosition,
     /// Maximum size of the log on disk that is kept for clients that watch, in bytes.
     pub history_room_bytes: u64,

@@ -226,13 +226,13 @@ impl Handle {
 
     /// Like [`Handle::fetch`] for a single operation. Callers take turns, so that any number of them may ask at once.
     pub(super) async fn look_up(&self, index: OperationIndex) -> Result<Fetched, Stopping> {
-        let _turn = self.lookups.acquire().await.map_err(|_| Stopping)?;
+        let _slot = self.lookups.acquire().await.map_err(|_| Stopping)?;
         self.fetch(index, index, 1).await
     }
 
     /// The hash of the submission that begins at `index`; `None` unless all of it is committed and in the log.
     pub(super) async fn content_hash(&self, index: OperationIndex) -> Result<Option<u64>, Stopping> {
-        let _turn = self.lookups.acquire().await.map_err(|_| Stopping)?;
+        let _slot = self.lookups.acquire().await.map_err(|_| Stopping)?;
         let last = index.saturating_add(OPERATIONS_MAX as u64 - 1);
         // Most submissions have a single operation.
         let (mut hash, mut next, mut bytes_max) = (ContentHash::default(), index, 1);

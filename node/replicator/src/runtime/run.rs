@@ -229,12 +229,12 @@ fn resume_quarantine(config: &Config) -> anyhow::Result<()> {
             "cannot move data aside in {directory}: {error}; move the data away by hand and start it again"
         )
     })?;
-    if let Some(place) = moved {
+    if let Some(aside) = moved {
         info!(
-            directory = %place.display(),
+            directory = %aside.display(),
             "Node {}: its replicator begins anew, what it held of another cluster is in {} now",
             config.node,
-            place.display()
+            aside.display()
         );
     }
     Ok(())

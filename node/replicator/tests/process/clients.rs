@@ -268,7 +268,7 @@ async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
             }
         }
     });
-    ended.await.expect("there is a free place");
+    ended.await.expect("there is a free slot");
 }
 
 #[test_support::test]

@@ -100,7 +100,7 @@ impl Cluster {
                 if restoring.is_complete() && is_stored {
                     self.restore(number, &restoring);
                 }
-                let result = Err("the connection ended".to_owned());
+                let result = Err(anyhow::anyhow!("the connection ended"));
                 Some(Event::Executor(ExecutorEvent::Restored { restore, result }))
             }
         };
@@ -231,7 +231,7 @@ impl Cluster {
         let mut state = state.freeze();
         let second = state.split_off(self.random.random_range(1..state.len()));
         let of = StateSnapshot {
-            place: snapshot.place,
+            place: snapshot.position,
             size: *bytes,
         };
         let first_bytes = state.len() as u64;
@@ -260,7 +260,7 @@ impl Cluster {
             Effect::Executor(Order::CopyState) => self.copy_state(number),
             Effect::Executor(Order::RestoreBegin(Restore {
                 id: restore,
-                place,
+                position: place,
                 cluster,
                 bytes,
             })) => {

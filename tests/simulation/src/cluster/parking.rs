@@ -318,7 +318,7 @@ impl Cluster {
         };
         let mut offset = 0;
         let mut description = Some(StateSnapshot {
-            place: snapshot.place,
+            place: snapshot.position,
             size: state.len() as u64,
         });
         while !state.is_empty() {

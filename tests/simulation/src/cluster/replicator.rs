@@ -172,7 +172,7 @@ impl Cluster {
             // No cluster is recovered here, so nothing is ever quarantined.
             Effect::Fatal(why) | Effect::Quarantine { why, .. } => self.replicator_stops(number, &why),
             Effect::Snapshot(stream, snapshot) => {
-                self.judge_snapshot(snapshot.place);
+                self.judge_snapshot(snapshot.position);
                 if self.options.state_machine {
                     self.say_copy(number, stream, &snapshot);
                 } else {

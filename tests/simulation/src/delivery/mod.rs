@@ -332,7 +332,7 @@ impl<'a> Run<'a> {
                 let is_full = self.now < FAULTS_END && self.random.random_bool(0.03);
                 let result = if is_full {
                     self.plan(FAULTS_END + Duration::from_secs(1), Happening::MakeRoom);
-                    Err("the disk is full".to_owned())
+                    Err(anyhow::anyhow!("the disk is full"))
                 } else {
                     Ok(())
                 };

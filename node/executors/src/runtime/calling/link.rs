@@ -5,7 +5,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::effect::ExecutorEvent;
-use crate::runtime::held_runs::{Lease, Run};
+use crate::runtime::held_runs::{Permit, Run};
 use crate::scheduler::{Event, Takeover};
 
 /// Messages that the core has not taken. The executor begins nothing while the queue is full.
@@ -14,11 +14,11 @@ const REPORTS_MAX: usize = 64;
 /// A message for the task, other than a run.
 #[derive(Debug)]
 pub(crate) enum ToCalling {
-    /// Begin to execute. It precedes the first run that has the same lease.
+    /// Begin to execute. It precedes the first run that has the same permit.
     TakeOver {
         takeover: Takeover,
         leader_term: Option<Term>,
-        lease: Lease,
+        permit: Permit,
     },
     /// For the scheduler.
     Event(Event),

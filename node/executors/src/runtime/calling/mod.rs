@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use super::config::CallingConfig;
-use super::held_runs::{Lease, Run};
+use super::held_runs::{Permit, Run};
 use super::link::Link;
 use super::query::{Query, refusal};
 use crate::effect::ExecutorEvent;
@@ -103,7 +103,7 @@ pub(super) struct CallingExecutor<E> {
     idle: Vec<E>,
     tasks: JoinSet<Finished<E>>,
     /// Absent while this replicator does not execute.
-    tenure: Option<Tenure>,
+    epoch: Option<Epoch>,
     link: Link,
     driver: ToDriver,
     reporter: Reporter,
@@ -112,13 +112,13 @@ pub(super) struct CallingExecutor<E> {
     started: Instant,
 }
 
-/// A period in which this replicator executes without interruption.
-struct Tenure {
+/// A period in which this replicator executes without interruption, as in [`Parking`](crate::Parking).
+struct Epoch {
     scheduler: Scheduler,
     leader_term: Option<Term>,
-    /// Ends the attempts. It is cancelled with the lease, or before.
+    /// Ends the attempts. It is cancelled with the permit, or before.
     abort: CancellationToken,
-    _lease: Lease,
+    _permit: Permit,
 }
 
 /// The result of a task.
@@ -142,7 +142,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             model: endpoint,
             idle: Vec::new(),
             tasks: JoinSet::new(),
-            tenure: None,
+            epoch: None,
             link,
             driver,
             setup,
@@ -157,7 +157,7 @@ impl<E: Endpoint> CallingExecutor<E> {
         let queries = std::mem::replace(&mut self.link.queries, no_queries);
         tokio::spawn(refuse(queries, self.link.status.borrow().kind.clone()));
         self.execute_all().await;
-        self.end_tenure().await;
+        self.end_epoch().await;
         self.driver.ended.cancel();
         // The driver may have sent more runs, and now takes them back.
         while self.driver.runs.recv().await.is_some() {}
@@ -179,11 +179,11 @@ impl<E: Endpoint> CallingExecutor<E> {
                 .into_iter()
                 .flatten()
                 .min();
-            let abort = self.tenure.as_ref().map(|tenure| &tenure.abort);
+            let abort = self.epoch.as_ref().map(|epoch| &epoch.abort);
             tokio::select! {
                 biased;
                 Some(()) = async { abort?.cancelled().await; Some(()) } => {
-                    self.end_tenure().await;
+                    self.end_epoch().await;
                     // Another leader's replicator is responsible for the operations now.
                     self.reporter.clear();
                 }
@@ -212,8 +212,8 @@ impl<E: Endpoint> CallingExecutor<E> {
 
     fn handle(&mut self, event: Event) {
         let now = self.now();
-        if let Some(tenure) = &mut self.tenure {
-            tenure.scheduler.handle(now, event);
+        if let Some(epoch) = &mut self.epoch {
+            epoch.scheduler.handle(now, event);
         }
     }
 
@@ -222,9 +222,9 @@ impl<E: Endpoint> CallingExecutor<E> {
             ToCalling::TakeOver {
                 takeover,
                 leader_term,
-                lease,
-            } => self.begin_tenure(takeover, leader_term, lease).await,
-            ToCalling::Event(Event::Command(id, _)) if self.tenure.is_none() => {
+                permit,
+            } => self.begin_epoch(takeover, leader_term, permit).await,
+            ToCalling::Event(Event::Command(id, _)) if self.epoch.is_none() => {
                 let answers = vec![(id, Err(Refused::NotExecuting))];
                 let report = Report {
                     answers,
@@ -244,10 +244,10 @@ impl<E: Endpoint> CallingExecutor<E> {
         if run.revoked().is_cancelled() {
             return;
         }
-        match &mut self.tenure {
-            Some(tenure) => tenure.leader_term = run.leader_term,
+        match &mut self.epoch {
+            Some(epoch) => epoch.leader_term = run.leader_term,
             None => {
-                self.begin_tenure(Takeover::default(), run.leader_term, run.lease)
+                self.begin_epoch(Takeover::default(), run.leader_term, run.permit)
                     .await;
             }
         }
@@ -267,33 +267,33 @@ impl<E: Endpoint> CallingExecutor<E> {
         }
     }
 
-    async fn begin_tenure(&mut self, takeover: Takeover, leader_term: Option<Term>, lease: Lease) {
+    async fn begin_epoch(&mut self, takeover: Takeover, leader_term: Option<Term>, permit: Permit) {
         self.end_attempts().await;
         let batch_limit = BatchLimit {
             bytes: batch_bytes,
             bytes_max: BATCH_BYTES_MAX,
         };
-        self.tenure = Some(Tenure {
+        self.epoch = Some(Epoch {
             scheduler: Scheduler::new(self.setup.config.schedule, batch_limit, takeover),
             leader_term,
-            abort: lease.revoked().child_token(),
-            _lease: lease,
+            abort: permit.revoked().child_token(),
+            _permit: permit,
         });
     }
 
-    /// Ends the tenure and its attempts. Returns it, so that the caller decides when its lease ends.
-    async fn end_attempts(&mut self) -> Option<Tenure> {
-        let tenure = self.tenure.take()?;
-        tenure.abort.cancel();
+    /// Ends the epoch and its attempts. Returns it, so that the caller decides when its permit ends.
+    async fn end_attempts(&mut self) -> Option<Epoch> {
+        let epoch = self.epoch.take()?;
+        epoch.abort.cancel();
         while let Some(finished) = self.tasks.join_next().await {
             self.take_finished(finished);
         }
-        Some(tenure)
+        Some(epoch)
     }
 
-    /// Ends everything that runs, and then the lease.
-    async fn end_tenure(&mut self) {
-        let _tenure = self.end_attempts().await;
+    /// Ends everything that runs, and then the permit.
+    async fn end_epoch(&mut self) {
+        let _epoch = self.end_attempts().await;
         let endings = self
             .idle
             .drain(..)
@@ -311,12 +311,9 @@ impl<E: Endpoint> CallingExecutor<E> {
         loop {
             let now = self.now();
             // The next leader decides whether operations are given up.
-            let tenure = self
-                .tenure
-                .as_mut()
-                .filter(|tenure| !tenure.abort.is_cancelled())?;
-            let (effects, report) = (tenure.scheduler.effects(now), tenure.scheduler.report());
-            let wake_at = tenure.scheduler.wake_at(now);
+            let epoch = self.epoch.as_mut().filter(|epoch| !epoch.abort.is_cancelled())?;
+            let (effects, report) = (epoch.scheduler.effects(now), epoch.scheduler.report());
+            let wake_at = epoch.scheduler.wake_at(now);
             // A load may ask for an operation that only this report parks.
             let (loads, effects): (Vec<_>, Vec<_>) = effects
                 .into_iter()
@@ -328,7 +325,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             }
             // The status changes first: whoever sees the progress also sees that a failure is over.
             self.reporter
-                .show(self.tenure.as_ref()?.scheduler.status(), report.as_ref());
+                .show(self.epoch.as_ref()?.scheduler.status(), report.as_ref());
             if let Some(report) = report {
                 self.send(ExecutorEvent::Report(report)).await;
             }
@@ -362,25 +359,25 @@ impl<E: Endpoint> CallingExecutor<E> {
                 self.handle(Event::Recorded { index, result });
             }
             Effect::Notice(notice) => {
-                let leader_term = self.tenure.as_ref().and_then(|tenure| tenure.leader_term);
+                let leader_term = self.epoch.as_ref().and_then(|epoch| epoch.leader_term);
                 self.reporter.note(&notice, leader_term);
             }
         }
     }
 
     fn begin_attempt(&mut self, id: AttemptId, operations: Vec<Operation>, number: u64) {
-        let tenure = self.tenure.as_ref().expect("only a tenure has effects");
+        let epoch = self.epoch.as_ref().expect("only an epoch has effects");
         let attempt = Attempt {
             node: self.link.node,
             cluster: *self.link.host.cluster.borrow(),
             operations,
             number,
             is_batch: self.setup.config.schedule.batch.is_some(),
-            leader_term: tenure.leader_term,
+            leader_term: epoch.leader_term,
             timeout: self.setup.config.attempt_timeout,
         };
         let mut endpoint = self.idle.pop().unwrap_or_else(|| self.model.another());
-        let (abort, metrics) = (tenure.abort.clone(), self.setup.metrics.clone());
+        let (abort, metrics) = (epoch.abort.clone(), self.setup.metrics.clone());
         self.tasks.spawn(async move {
             let answer = tokio::select! {
                 biased;

@@ -69,8 +69,8 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     };
     let setup = CallingSetup::new(1, config, 1, Path::new(""), &mut Registry::default());
     let (mut executor, mut calling) = CallingExecutor::new(Rejecting, link, setup);
-    let lease = HeldRuns::default().lease().unwrap();
-    executor.begin_tenure(Takeover::default(), None, lease).await;
+    let permit = HeldRuns::default().permit().unwrap();
+    executor.begin_epoch(Takeover::default(), None, permit).await;
     executor.handle(Event::Committed(vec![Operation {
         index: OperationIndex(1),
         term: Term(1),
@@ -78,7 +78,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
         data: "op".into(),
         attributes: None,
     }]));
-    let scheduler = &mut executor.tenure.as_mut().unwrap().scheduler;
+    let scheduler = &mut executor.epoch.as_mut().unwrap().scheduler;
     let Some(Effect::Attempt { id, .. }) = scheduler.effects(Time(0)).pop() else {
         panic!("the operation is attempted");
     };

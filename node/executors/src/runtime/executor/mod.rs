@@ -226,15 +226,15 @@ impl Executor {
                 takeover,
                 leader_term,
             } => {
-                let lease = self
+                let permit = self
                     .held_runs
-                    .lease()
+                    .permit()
                     .context("the executor took over before it had released the revoked operations")?;
                 self.note_takeover(&takeover, core);
                 self.send_to_calling(ToCalling::TakeOver {
                     takeover,
                     leader_term,
-                    lease,
+                    permit,
                 });
             }
             Order::MayPark(may_park) => self.schedule(Event::MayPark(may_park)),

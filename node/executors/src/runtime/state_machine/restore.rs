@@ -25,7 +25,7 @@ impl StateMachine {
     /// stops, aborts the restore or begins another.
     pub(super) async fn restore(&mut self, snapshot: Restore) -> Next {
         let restore = snapshot.id;
-        self.last_sent = self.last_sent.max(snapshot.place.index);
+        self.last_sent = self.last_sent.max(snapshot.position.index);
         // The snapshot may be of another member, whose results may have differed.
         self.hashes.clear();
         let result = match self.pass_on(snapshot).await {
@@ -64,7 +64,7 @@ impl StateMachine {
         let url = self.url.clone();
         let mut answer = pin!(send(url, header(&snapshot), outgoing));
         let mut progress = RestoreProgress {
-            index: snapshot.place.index.0,
+            index: snapshot.position.index.0,
             received_bytes: 0,
             total_bytes: snapshot.bytes,
         };
@@ -118,7 +118,7 @@ fn split(mut data: Bytes) -> impl Iterator<Item = RestoreRequest> {
 
 fn header(snapshot: &Restore) -> RestoreRequest {
     let header = RestoreHeader {
-        applied_index: snapshot.place.index.0,
+        applied_index: snapshot.position.index.0,
         cluster_id: snapshot.cluster.map_or(0, ClusterId::get),
         size: snapshot.bytes,
     };

@@ -7,7 +7,7 @@ use raftlog_raft::planted::Bug;
 use raftlog_replicator_log::Log;
 use replicate_log::{Operation, StartAction, StateSnapshot};
 
-use super::incoming::{IncomingSnapshot, check_place};
+use super::incoming::{IncomingSnapshot, check_position};
 use crate::core::config::Config;
 use crate::core::effect::Effect;
 
@@ -33,19 +33,22 @@ pub(super) fn agree(
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
         StartAction::WaitUntil(_) => Ok((Some(commit), None)),
-        StartAction::Restore(StateSnapshot { place, .. })
-            if config.log.retain_all && place.index > commit && commit > log.base().index =>
+        StartAction::Restore(StateSnapshot { place: position, .. })
+            if config.log.retain_all && position.index > commit && commit > log.base().index =>
         {
             Err(Rejected::Protocol(anyhow!(
                 "it offers a snapshot at index {} instead of the operations after {commit}, which this replicator keeps \
                  (--retain-all): replace this member, or start the replicator with an empty data directory",
-                place.index
+                position.index
             )))
         }
-        StartAction::Restore(StateSnapshot { place, size }) => {
+        StartAction::Restore(StateSnapshot {
+            place: position,
+            size,
+        }) => {
             let lacks_from = needs_state.then_some(log.base().index);
-            check_place(place, commit, lacks_from)
-                .and_then(|()| IncomingSnapshot::new(place, size, config.execution.executor))
+            check_position(position, commit, lacks_from)
+                .and_then(|()| IncomingSnapshot::new(position, size, config.execution.executor))
                 .map(|incoming| (None, Some(incoming)))
                 .map_err(Rejected::Protocol)
         }
@@ -123,9 +126,9 @@ fn take(
         )));
     }
     let previous = log
-        .timed_place(index - 1)
-        .expect("places are known from the commit index on");
-    let expected = operation.expected_hash(previous.place);
+        .timed_position(index - 1)
+        .expect("positions are known from the commit index on");
+    let expected = operation.expected_hash(previous.position);
     if operation.running_hash != expected {
         return Err(Rejected::Fatal(format!(
             "operation {index} of node {node} has running hash {:016x}, but this replicator computes {expected:016x}: \
@@ -140,7 +143,7 @@ fn take(
              start this replicator with an empty data directory"
         )));
     }
-    if log.place(index) == Some(operation.place()) {
+    if log.position(index) == Some(operation.place()) {
         return Ok(());
     }
     if index <= last {

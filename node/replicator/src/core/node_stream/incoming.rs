@@ -2,7 +2,7 @@
 //! needs.
 //!
 //! The previous state remains valid until the whole snapshot is on disk. A single write makes it durable: it
-//! truncates the uncommitted operations and records that the log begins at the snapshot's place, and that
+//! truncates the uncommitted operations and records that the log begins at the snapshot's position, and that
 //! everything up to there is executed. Only then does the log drop its segments. If a crash prevents that,
 //! the next start repeats it.
 //!
@@ -24,7 +24,7 @@ const UNTAKEN_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Debug)]
 pub(in crate::core) struct IncomingSnapshot {
-    place: OperationPosition,
+    position: OperationPosition,
     executor: ExecutorKind,
     /// At least the size of the header.
     size: u64,
@@ -60,7 +60,11 @@ pub(super) struct Recipient {
 
 impl IncomingSnapshot {
     /// Begins with an announced snapshot. The error is a phrase.
-    pub(super) fn new(place: OperationPosition, size: u64, executor: ExecutorKind) -> anyhow::Result<Self> {
+    pub(super) fn new(
+        position: OperationPosition,
+        size: u64,
+        executor: ExecutorKind,
+    ) -> anyhow::Result<Self> {
         let header = STATE_HEADER_BYTES as u64;
         if size < header {
             bail!(
@@ -68,7 +72,7 @@ impl IncomingSnapshot {
             );
         }
         Ok(Self {
-            place,
+            position,
             executor,
             size,
             received: 0,
@@ -86,8 +90,8 @@ impl IncomingSnapshot {
         self.size - STATE_HEADER_BYTES as u64
     }
 
-    pub(in crate::core) fn place(&self) -> OperationPosition {
-        self.place
+    pub(in crate::core) fn position(&self) -> OperationPosition {
+        self.position
     }
 
     pub(in crate::core) fn is_complete(&self) -> bool {
@@ -158,14 +162,14 @@ impl IncomingSnapshot {
             applied,
             cluster,
         } = recipient;
-        if applied.is_some_and(|applied| applied >= self.place.index) {
+        if applied.is_some_and(|applied| applied >= self.position.index) {
             self.target = Target::Skipped;
             return;
         }
         self.target = Target::Executor { restore, untaken: 0 };
         effects.push(Effect::Executor(Order::RestoreBegin(Restore {
             id: restore,
-            place: self.place,
+            position: self.position,
             cluster,
             bytes: self.state_bytes(),
         })));
@@ -207,18 +211,18 @@ impl IncomingSnapshot {
     pub(in crate::core) fn problem(&self, why: &anyhow::Error) -> anyhow::Error {
         anyhow!(
             "the snapshot's state at index {} cannot be used: {why}",
-            self.place.index
+            self.position.index
         )
     }
 }
 
-/// Checks whether this replicator needs a snapshot at `place`. The error is a phrase.
-pub(super) fn check_place(
-    place: OperationPosition,
+/// Checks whether this replicator needs a snapshot at `position`. The error is a phrase.
+pub(super) fn check_position(
+    position: OperationPosition,
     commit: OperationIndex,
     lacks_from: Option<OperationIndex>,
 ) -> anyhow::Result<()> {
-    let index = place.index;
+    let index = position.index;
     match lacks_from {
         _ if index > commit => Ok(()),
         // The executor lacks operations that the log no longer has.
@@ -236,7 +240,7 @@ pub(super) fn check_place(
 mod tests {
     use super::*;
 
-    fn place(index: u64) -> OperationPosition {
+    fn position(index: u64) -> OperationPosition {
         OperationPosition {
             index: OperationIndex(index),
             ..OperationPosition::default()
@@ -254,8 +258,8 @@ mod tests {
             (2, 7, Some(3), false),
         ] {
             assert_eq!(
-                check_place(
-                    place(index),
+                check_position(
+                    position(index),
                     OperationIndex(commit),
                     lacks_from.map(OperationIndex)
                 )
@@ -268,7 +272,7 @@ mod tests {
 
     #[test]
     fn chunks_must_be_consecutive_and_within_the_size() {
-        let mut incoming = IncomingSnapshot::new(place(8), 10, ExecutorKind::StateMachine).unwrap();
+        let mut incoming = IncomingSnapshot::new(position(8), 10, ExecutorKind::StateMachine).unwrap();
         for (offset, bytes, is_taken) in [
             (1, 2, false),
             (0, 0, false),
@@ -300,7 +304,10 @@ mod tests {
             (2, ExecutorKind::Log, true),
             (3, ExecutorKind::Log, true),
         ] {
-            assert_eq!(IncomingSnapshot::new(place(1), size, executor).is_ok(), is_taken);
+            assert_eq!(
+                IncomingSnapshot::new(position(1), size, executor).is_ok(),
+                is_taken
+            );
         }
     }
 }

@@ -204,10 +204,10 @@ impl NodeLink {
         if let Some(stream) = &mut self.stream
             && stream.agreed.is_some()
             && let Some(id) = stream.snapshot_request
-            && let Some((place, state)) = take(effects)
+            && let Some((position, state)) = take(effects)
         {
             stream.snapshot_request = None;
-            effects.push(Effect::Snapshot(stream.id, Snapshot { id, place, state }));
+            effects.push(Effect::Snapshot(stream.id, Snapshot { id, position, state }));
         }
     }
 
@@ -265,7 +265,7 @@ impl NodeLink {
     pub(super) fn take_complete(&mut self, commit: OperationIndex) -> Option<IncomingSnapshot> {
         let stream = self.stream.as_mut()?;
         let snapshot = stream.incoming.take_if(|incoming| incoming.is_complete())?;
-        stream.installing = snapshot.place().index > commit;
+        stream.installing = snapshot.position().index > commit;
         Some(snapshot)
     }
 

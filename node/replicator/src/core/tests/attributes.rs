@@ -49,12 +49,15 @@ fn a_truncated_raise_is_forgotten() {
 
 #[test]
 fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node() {
-    let place = raised()[3].place();
+    let position = raised()[3].place();
     let mut rig = Rig::new();
     let stream = rig.opened();
     let start = ToReplicator::Start {
-        action: StartAction::Restore(StateSnapshot { place, size: 2 }),
-        commit: place.index,
+        action: StartAction::Restore(StateSnapshot {
+            place: position,
+            size: 2,
+        }),
+        commit: position.index,
         attributes_from: OperationIndex(3),
     };
     let data = Bytes::copy_from_slice(&ExecutorKind::Log.header());
@@ -66,7 +69,7 @@ fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node()
     let status = rig.core.status();
     assert_eq!(
         (status.attributes_from, status.commit),
-        (OperationIndex(3), place)
+        (OperationIndex(3), position)
     );
     assert_eq!(rig.core.progress().first_index, OperationIndex(5));
 }

@@ -45,7 +45,7 @@ struct Restoring {
 }
 
 impl Cluster {
-    fn place(&self, index: u64) -> OperationPosition {
+    fn position(&self, index: u64) -> OperationPosition {
         match index {
             0 => OperationPosition::default(),
             index => self.log[usize::try_from(index).unwrap() - 1].place(),
@@ -65,7 +65,8 @@ impl Cluster {
             };
             let mut data = vec![0; bytes];
             rig.random.fill_bytes(&mut data);
-            self.log.push(follows(self.place(self.last()), self.term, data));
+            self.log
+                .push(follows(self.position(self.last()), self.term, data));
         }
     }
 
@@ -82,8 +83,8 @@ impl Cluster {
     fn connect(&mut self, rig: &mut Rig) {
         let stream = rig.opened();
         let position = rig.core.position();
-        let agrees = |place: OperationPosition| {
-            place.index <= OperationIndex(self.last()) && self.place(place.index.0) == place
+        let agrees = |position: OperationPosition| {
+            position.index <= OperationIndex(self.last()) && self.position(position.index.0) == position
         };
         assert!(
             agrees(position.commit),
@@ -107,7 +108,7 @@ impl Cluster {
                 sent: 0,
             });
             StartAction::Restore(StateSnapshot {
-                place: self.place(index),
+                place: self.position(index),
                 size: STATE.len() as u64,
             })
         };
@@ -152,17 +153,17 @@ impl Cluster {
             message: ToReplicator::TakeSnapshot { id: 1 },
         });
         let given = rig.take_others().into_iter().find_map(|effect| match effect {
-            Effect::Snapshot(_, snapshot) => Some(snapshot.place),
+            Effect::Snapshot(_, snapshot) => Some(snapshot.position),
             _ => None,
         });
-        if let Some(place) = given {
+        if let Some(position) = given {
             assert_eq!(
-                place,
-                self.place(place.index.0),
+                position,
+                self.position(position.index.0),
                 "all operations in it are committed"
             );
-            assert!(place.index <= rig.core.progress().durable_executed_index);
-            self.base = self.base.max(place.index.0);
+            assert!(position.index <= rig.core.progress().durable_executed_index);
+            self.base = self.base.max(position.index.0);
             let index = OperationIndex(self.base);
             rig.handle(Event::Received {
                 stream,
@@ -291,7 +292,7 @@ fn run(seed: u64) -> (bool, bool, bool) {
         cluster.feed(&mut rig);
         rig.settle();
     }
-    assert_eq!(rig.core.position().executed, cluster.place(cluster.last()));
+    assert_eq!(rig.core.position().executed, cluster.position(cluster.last()));
     check(&lives, &rig.printed, cluster.last(), &cluster.restored);
     read_all(&mut rig, &cluster.log);
     let dropped = rig.core.status().compacted_through > OperationIndex(0);

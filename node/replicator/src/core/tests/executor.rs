@@ -88,10 +88,10 @@ fn restores(rig: &mut Rig) -> Vec<String> {
     let told = |effect| match effect {
         Effect::Executor(Order::RestoreBegin(Restore {
             id: restore,
-            place,
+            position,
             bytes,
             ..
-        })) => Some(format!("begin {restore}: {bytes} at {}", place.index)),
+        })) => Some(format!("begin {restore}: {bytes} at {}", position.index)),
         Effect::Executor(Order::RestoreChunk(data)) => Some(format!("chunk of {}", data.len())),
         Effect::Executor(Order::RestoreAbort(restore)) => Some(format!("abort {restore}")),
         _ => None,
@@ -325,8 +325,14 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
     assert!(closed(&others).is_some_and(|why| why.contains("needs a snapshot")));
     assert!(rig.core.position().needs_state);
     // The node has a snapshot up to 40. The replicator's log ends at 50.
-    let place = ours[39].place();
-    let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 12 }), 50);
+    let position = ours[39].place();
+    let stream = rig.started(
+        StartAction::Restore(StateSnapshot {
+            place: position,
+            size: 12,
+        }),
+        50,
+    );
     chunk(&mut rig, stream, 0, &[1, 4, 7, 7]);
     rig.handle(Event::Executor(ExecutorEvent::RestoreTaken {
         restore: 1,
@@ -348,14 +354,14 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
         result: Ok(()),
     }));
     rig.settle();
-    let position = rig.take_others().into_iter().find_map(|effect| match effect {
+    let sent = rig.take_others().into_iter().find_map(|effect| match effect {
         Effect::Position(to, position) if to == stream => Some(position),
         _ => None,
     });
-    let position = position.unwrap();
+    let sent = sent.unwrap();
     assert_eq!(
-        (position.last.index, position.executed, position.needs_state),
-        (OperationIndex(50), place, false)
+        (sent.last.index, sent.executed, sent.needs_state),
+        (OperationIndex(50), position, false)
     );
     rig.handle(Event::Received {
         stream,
@@ -388,8 +394,11 @@ fn executor_that_disconnects_during_a_restore_ends_the_stream() {
         "{others:?}"
     );
     // With a restore announced, the stream stays open.
-    let place = ours[39].place();
-    let action = StartAction::Restore(StateSnapshot { place, size: 12 });
+    let position = ours[39].place();
+    let action = StartAction::Restore(StateSnapshot {
+        place: position,
+        size: 12,
+    });
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
@@ -422,14 +431,20 @@ fn compaction_keeps_operations_for_a_state_machine_that_went_back() {
 
 #[test]
 fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
-    let place = OperationPosition {
+    let position = OperationPosition {
         index: OperationIndex(8),
         term: Term(4),
         running_hash: 88,
         attributes_hash: 0,
     };
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 5 }), 8);
+    let stream = rig.started(
+        StartAction::Restore(StateSnapshot {
+            place: position,
+            size: 5,
+        }),
+        8,
+    );
     assert!(!rig.core.takes_feed(), "no state machine is connected to take it");
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
@@ -443,27 +458,39 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     rig.settle();
     assert_eq!(
         (rig.core.position().last, rig.core.position().executed),
-        (place, place)
+        (position, position)
     );
     attach(&mut rig, 8, Some(cluster(1)));
-    rig.feed(stream, &[follows(place, 4, "operation-9")], 9);
+    rig.feed(stream, &[follows(position, 4, "operation-9")], 9);
     rig.settle();
     assert_eq!(rig.printed, [9]);
     // After a power failure directly after the executor's answer, the executor is ahead.
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 5 }), 8);
+    let stream = rig.started(
+        StartAction::Restore(StateSnapshot {
+            place: position,
+            size: 5,
+        }),
+        8,
+    );
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
     rig.restart(true);
     attach(&mut rig, 8, Some(cluster(1)));
-    let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 5 }), 8);
+    let stream = rig.started(
+        StartAction::Restore(StateSnapshot {
+            place: position,
+            size: 5,
+        }),
+        8,
+    );
     rig.others.clear();
     attach(&mut rig, 8, Some(cluster(1)));
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
     assert_eq!(restores(&mut rig), [] as [&str; 0], "it has all that");
     rig.settle();
-    assert_eq!(rig.core.position().executed, place);
-    rig.feed(stream, &[follows(place, 4, "operation-9")], 9);
+    assert_eq!(rig.core.position().executed, position);
+    rig.feed(stream, &[follows(position, 4, "operation-9")], 9);
     rig.settle();
     assert_eq!(rig.printed, [9]);
 }
@@ -472,7 +499,7 @@ type Breaks = fn(&mut Rig, StreamId);
 
 #[test]
 fn interrupted_restore_is_aborted_and_repeated() {
-    let place = OperationPosition {
+    let position = OperationPosition {
         index: OperationIndex(8),
         term: Term(4),
         running_hash: 88,
@@ -496,7 +523,7 @@ fn interrupted_restore_is_aborted_and_repeated() {
             |rig, _| {
                 rig.handle(Event::Executor(ExecutorEvent::Restored {
                     restore: 1,
-                    result: Err("disk full".into()),
+                    result: Err(anyhow::anyhow!("disk full")),
                 }));
             },
             true,
@@ -510,7 +537,13 @@ fn interrupted_restore_is_aborted_and_repeated() {
     for (name, breaks, aborts) in breaks {
         let mut rig = Rig::with(state_machine(), 1);
         attach(&mut rig, 0, None);
-        let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 5 }), 8);
+        let stream = rig.started(
+            StartAction::Restore(StateSnapshot {
+                place: position,
+                size: 5,
+            }),
+            8,
+        );
         attach(&mut rig, 0, None);
         chunk(&mut rig, stream, 0, &[1, 4, 9]);
         restores(&mut rig);
@@ -524,7 +557,13 @@ fn interrupted_restore_is_aborted_and_repeated() {
         }));
         rig.settle();
         assert_eq!(rig.core.position().last.index, OperationIndex(0), "{name}");
-        let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 4 }), 8);
+        let stream = rig.started(
+            StartAction::Restore(StateSnapshot {
+                place: position,
+                size: 4,
+            }),
+            8,
+        );
         attach(&mut rig, 0, None);
         restores(&mut rig);
         chunk(&mut rig, stream, 0, &[1, 4, 9, 9]);
@@ -534,13 +573,13 @@ fn interrupted_restore_is_aborted_and_repeated() {
             result: Ok(()),
         }));
         rig.settle();
-        assert_eq!(rig.core.position().executed, place, "{name}");
+        assert_eq!(rig.core.position().executed, position, "{name}");
     }
 }
 
 #[test]
 fn slow_executor_delays_the_chunks_of_a_snapshot() {
-    let place = OperationPosition {
+    let position = OperationPosition {
         index: OperationIndex(8),
         term: Term(4),
         running_hash: 88,
@@ -548,7 +587,13 @@ fn slow_executor_delays_the_chunks_of_a_snapshot() {
     };
     let mut rig = Rig::with(state_machine(), 1);
     let size = 2 + 40 * (1 << 20);
-    let stream = rig.started(StartAction::Restore(StateSnapshot { place, size }), 8);
+    let stream = rig.started(
+        StartAction::Restore(StateSnapshot {
+            place: position,
+            size,
+        }),
+        8,
+    );
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4]);
     let mut untaken = 0;
@@ -568,7 +613,7 @@ fn slow_executor_delays_the_chunks_of_a_snapshot() {
 }
 
 #[test]
-fn copy_has_the_place_at_which_it_began() {
+fn copy_has_the_position_at_which_it_began() {
     let ours = log(&[1; 9]);
     let (mut rig, stream) = fed(state_machine(), &ours[..5], Some(0));
     rig.handle(Event::Received {
@@ -595,7 +640,7 @@ fn copy_has_the_place_at_which_it_began() {
     });
     let expected = Snapshot {
         id: 7,
-        place: ours[4].place(),
+        position: ours[4].place(),
         state: SnapshotState::Copied {
             header: [1, 4],
             bytes: 102,
@@ -617,7 +662,7 @@ fn copy_has_the_place_at_which_it_began() {
 }
 
 #[test]
-fn copy_is_sent_only_after_its_place_is_durable() {
+fn copy_is_sent_only_after_its_position_is_durable() {
     let ours = log(&[1; 5]);
     let mut rig = Rig::with(state_machine(), 1);
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
@@ -658,7 +703,7 @@ fn order_without_new_operations_is_answered() {
     rig.handle(Event::Executor(ExecutorEvent::CopyBegun));
     rig.handle(Event::Executor(ExecutorEvent::Copied { bytes: Some(1) }));
     let given = rig.take_others().into_iter().find_map(|effect| match effect {
-        Effect::Snapshot(_, snapshot) => Some(snapshot.place.index),
+        Effect::Snapshot(_, snapshot) => Some(snapshot.position.index),
         _ => None,
     });
     assert_eq!(given, Some(OperationIndex(5)));

@@ -84,10 +84,16 @@ fn start_skips_the_history_and_checks_it_later() {
 #[test]
 fn snapshot_that_would_leave_a_gap_is_refused() {
     let ours = long_log(8);
-    let place = ours[7].place();
+    let position = ours[7].place();
     for held in [0, 3] {
         let (mut rig, _) = filled(config(), &ours[..held]);
-        rig.started(StartAction::Restore(StateSnapshot { place, size: 2 }), 8);
+        rig.started(
+            StartAction::Restore(StateSnapshot {
+                place: position,
+                size: 2,
+            }),
+            8,
+        );
         let is_refusal = |effect: &Effect| matches!(effect, Effect::Close(_, Refusal::Protocol { .. }));
         assert_eq!(rig.others.iter().any(is_refusal), held > 0);
     }

@@ -167,10 +167,10 @@ fn execution_continues_after_the_mark_in_a_new_term() {
     }
 }
 
-/// Two reads from disk are pending: for execution, and for the place of a mark that followed the start of the
+/// Two reads from disk are pending: for execution, and for the position of a mark that followed the start of the
 /// leadership.
 #[test]
-fn operations_up_to_a_mark_are_not_repeated_while_its_place_is_read() {
+fn operations_up_to_a_mark_are_not_repeated_while_its_position_is_read() {
     let (mut rig, stream) = fed(&log(&[1; 9]));
     for execute_after in [0, 5] {
         rig.handle(Event::Received {
@@ -285,7 +285,7 @@ fn snapshots_and_compaction_stay_at_or_below_the_mark() {
     });
     let snapshot = |rig: &mut Rig| {
         rig.take_others().into_iter().find_map(|effect| match effect {
-            Effect::Snapshot(_, snapshot) => Some(snapshot.place.index),
+            Effect::Snapshot(_, snapshot) => Some(snapshot.position.index),
             _ => None,
         })
     };

@@ -202,7 +202,7 @@ fn other_clusters_and_nodes_are_refused() {
     assert_eq!(rig.core.status().connected, Some(NODE));
 }
 
-/// A recovered cluster has its parent's operations up to a certain place. A replicator continues if its own
+/// A recovered cluster has its parent's operations up to a certain position. A replicator continues if its own
 /// log ends there or before.
 #[test]
 fn recovered_cluster_accepts_only_the_log_of_its_parent() {

@@ -259,8 +259,14 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
 
     for length in [state.len() - 1, state.len()] {
         let mut rig = Rig::with(config(ExecuteOn::Leader), 2);
-        let (place, size) = (snapshot.place, length as u64);
-        let stream = rig.started(StartAction::Restore(StateSnapshot { place, size }), 4);
+        let (position, size) = (snapshot.position, length as u64);
+        let stream = rig.started(
+            StartAction::Restore(StateSnapshot {
+                place: position,
+                size,
+            }),
+            4,
+        );
         for offset in 0..length {
             assert!(rig.core.takes_feed());
             let (offset, data) = (offset as u64, state.slice(offset..=offset));

@@ -14,16 +14,16 @@ use crate::core::{
 /// The state of the executor `log`.
 const STATE: &[u8] = &[1, 1];
 
-const PLACE_8: OperationPosition = OperationPosition {
+const POSITION_8: OperationPosition = OperationPosition {
     index: OperationIndex(8),
     term: Term(4),
     running_hash: 88,
     attributes_hash: 0,
 };
 
-fn restore(place: OperationPosition) -> StartAction {
+fn restore(position: OperationPosition) -> StartAction {
     StartAction::Restore(StateSnapshot {
-        place,
+        place: position,
         size: STATE.len() as u64,
     })
 }
@@ -134,7 +134,7 @@ fn snapshots_contain_durably_executed_operations() {
     rig.settle();
     let expected = Snapshot {
         id: 4,
-        place: ours[1].place(),
+        position: ours[1].place(),
         state: SnapshotState::Whole(Bytes::from_static(STATE)),
     };
     assert_eq!(
@@ -165,7 +165,7 @@ fn restored_snapshot_replaces_the_log() {
         for power_failure in [false, true] {
             let ours = log(terms);
             let (mut rig, _) = Rig::holding(&ours, commit);
-            let stream = rig.started(restore(PLACE_8), 20);
+            let stream = rig.started(restore(POSITION_8), 20);
             chunk(&mut rig, stream, 0, &STATE[..1]);
             rig.settle();
             assert_eq!(
@@ -184,7 +184,7 @@ fn restored_snapshot_replaces_the_log() {
             });
             let restored = |effect: &Effect| matches!(effect, Effect::Notice(notice) if *notice == told);
             assert!(rig.take_others().iter().any(restored));
-            let next = follows(PLACE_8, 4, "operation-9");
+            let next = follows(POSITION_8, 4, "operation-9");
             assert!(rig.core.takes_feed());
             rig.feed(stream, std::slice::from_ref(&next), 9);
             rig.settle();
@@ -220,7 +220,7 @@ fn restored_snapshot_replaces_the_log() {
 #[test]
 fn restored_snapshot_without_later_operations_survives_a_restart() {
     let (mut rig, _) = Rig::holding(&log(&[1, 1]), 2);
-    let stream = rig.started(restore(PLACE_8), 8);
+    let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 0, STATE);
     rig.settle();
     rig.restart(true);
@@ -232,7 +232,7 @@ fn restored_snapshot_without_later_operations_survives_a_restart() {
             position.commit,
             position.executed
         ),
-        (OperationIndex(0), PLACE_8, PLACE_8, PLACE_8)
+        (OperationIndex(0), POSITION_8, POSITION_8, POSITION_8)
     );
     assert_eq!(rig.core.status().compacted_through, OperationIndex(8));
     rig.started(StartAction::ResumeFrom(OperationIndex(9)), 8);
@@ -244,7 +244,7 @@ fn snapshot_that_waits_for_the_executor_does_not_affect_readiness() {
     let mut rig = Rig::new();
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 20);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
-    let stream = rig.started(restore(PLACE_8), 20);
+    let stream = rig.started(restore(POSITION_8), 20);
     chunk(&mut rig, stream, 0, &STATE[..1]);
     assert!(!rig.core.readiness().ready, "the node has not sent all of it");
     chunk(&mut rig, stream, 1, &STATE[1..]);
@@ -263,7 +263,7 @@ fn snapshot_waits_until_the_executor_has_finished() {
     let mut rig = Rig::new();
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &ours, 3);
-    let stream = rig.started(restore(PLACE_8), 8);
+    let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 0, STATE);
     while rig.disk_step() || rig.wake_step() {}
     assert_eq!(
@@ -282,27 +282,27 @@ fn snapshot_waits_until_the_executor_has_finished() {
 fn interrupted_restore_keeps_the_log_and_can_be_repeated() {
     let ours = log(&[1, 1, 1]);
     let (mut rig, _) = Rig::holding(&ours, 2);
-    let stream = rig.started(restore(PLACE_8), 8);
+    let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 0, &STATE[..1]);
     rig.handle(Event::NodeClosed { stream });
     rig.settle();
     assert_eq!(rig.core.position().last, ours[2].place());
-    let stream = rig.started(restore(PLACE_8), 8);
+    let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 1, &STATE[1..]);
     assert!(
         refused(&mut rig).is_some(),
         "it has to begin with the first chunk"
     );
-    let stream = rig.started(restore(PLACE_8), 8);
+    let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 0, STATE);
     rig.settle();
-    assert_eq!(rig.core.position().last, PLACE_8);
+    assert_eq!(rig.core.position().last, POSITION_8);
 }
 
 #[test]
 fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
     let (mut rig, _) = Rig::holding(&log(&[1]), 1);
-    let stream = rig.started(restore(PLACE_8), 8);
+    let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 0, STATE);
     rig.take_others();
     let stream = rig.opened();
@@ -318,22 +318,27 @@ fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
     assert_eq!(positions(&mut rig), [(stream, 8)]);
     // A shutdown also completes the write.
     let (mut rig, _) = Rig::holding(&log(&[1]), 1);
-    let stream = rig.started(restore(PLACE_8), 8);
+    let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 0, STATE);
     rig.handle(Event::Stop);
     rig.settle();
     assert!(matches!(rig.others.last(), Some(Effect::Stopped)));
     rig.restart(true);
-    assert_eq!(rig.core.position().executed, PLACE_8);
+    assert_eq!(rig.core.position().executed, POSITION_8);
 }
 
 #[test]
 fn invalid_snapshots_are_refused_and_change_nothing() {
     type Chunks = &'static [(u64, &'static [u8])];
-    let size = |size| StartAction::Restore(StateSnapshot { place: PLACE_8, size });
+    let size = |size| {
+        StartAction::Restore(StateSnapshot {
+            place: POSITION_8,
+            size,
+        })
+    };
     let at = |index| {
         StartAction::Restore(StateSnapshot {
-            place: OperationPosition { index, ..PLACE_8 },
+            place: OperationPosition { index, ..POSITION_8 },
             size: 2,
         })
     };
@@ -382,7 +387,7 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
 #[test]
 fn start_during_a_restore_is_refused() {
     let mut rig = Rig::new();
-    let stream = rig.started(restore(PLACE_8), 8);
+    let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 0, STATE);
     rig.handle(Event::Received {
         stream,
@@ -394,7 +399,7 @@ fn start_during_a_restore_is_refused() {
     });
     assert!(refused(&mut rig).is_some());
     rig.settle();
-    assert_eq!(rig.core.position().last, PLACE_8, "it was under way");
+    assert_eq!(rig.core.position().last, POSITION_8, "it was under way");
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn execute_through(rig: &mut Rig, through: u64) {
 
 fn snapshot(rig: &mut Rig) -> Option<OperationPosition> {
     rig.take_others().into_iter().find_map(|effect| match effect {
-        Effect::Snapshot(_, snapshot) => Some(snapshot.place),
+        Effect::Snapshot(_, snapshot) => Some(snapshot.position),
         _ => None,
     })
 }
@@ -115,7 +115,7 @@ fn a_mark_inside_a_submission_is_rounded_down() {
 }
 
 #[test]
-fn a_base_inside_a_submission_is_no_place_for_a_snapshot() {
+fn a_base_inside_a_submission_is_no_position_for_a_snapshot() {
     // A segment holds 34 of these operations.
     let ours = submissions(&[16, 16, 16, 2], 60_000);
     let (mut rig, stream) = fed(config(ExecutorKind::Log, 0), &ours);
@@ -184,7 +184,7 @@ fn a_state_machine_is_copied_at_the_end_of_a_submission() {
             rig.handle(Event::Executor(ExecutorEvent::CopyBegun));
             rig.handle(Event::Executor(ExecutorEvent::Copied { bytes: Some(1) }));
             rig.settle();
-            assert_eq!(snapshot(&mut rig).map(|place| place.index.0), Some(end));
+            assert_eq!(snapshot(&mut rig).map(|position| position.index.0), Some(end));
             assert_eq!(rig.core.status().executed, ours[29].place());
         }
     }

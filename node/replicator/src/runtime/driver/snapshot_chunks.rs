@@ -26,9 +26,9 @@ pub(in crate::runtime) fn send(
     directory: &Path,
     chunks: Chunks,
 ) -> Option<AbortHandle> {
-    let Snapshot { id, place, state } = snapshot;
+    let Snapshot { id, position, state } = snapshot;
     let (head, spool) = match (state, spool) {
-        (Snapshot(state, None), _) => State::Whole(state),
+        (SnapshotState::Whole(state), _) => (state, None),
         (SnapshotState::Copied { header, .. }, Some(spool)) => (Bytes::copy_from_slice(&header), Some(spool)),
         (SnapshotState::Parked { head, file, bytes }, _) => {
             let opened = File::open(directory.join(file.to_string()));
@@ -43,7 +43,7 @@ pub(in crate::runtime) fn send(
     };
     let sending = tokio::spawn(async move {
         // This fails only if the stream has ended.
-        let _ = send_all(id, place, head, spool, &chunks).await;
+        let _ = send_all(id, position, head, spool, &chunks).await;
     });
     Some(sending.abort_handle())
 }
@@ -51,7 +51,7 @@ pub(in crate::runtime) fn send(
 /// Sends the first bytes of a state, and then the file with the others.
 async fn send_all(
     id: u64,
-    place: OperationPosition,
+    position: OperationPosition,
     head: Bytes,
     spool: Option<Spool>,
     chunks: &Chunks,
@@ -63,7 +63,10 @@ async fn send_all(
         .saturating_add(offset);
     let first = SnapshotChunk {
         id,
-        snapshot: Some(StateSnapshot { place, size }),
+        snapshot: Some(StateSnapshot {
+            place: position,
+            size,
+        }),
         offset: 0,
         data: head,
     };

@@ -37,7 +37,7 @@ use crate::runtime::subjects::SubjectIndex;
 
 /// A silent connection is pinged at this interval, so that dead clients do not keep their slots.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_mins(1);
-/// A connection may have this many calls more than there are places for readers. A client waits for a stream beyond that, instead of
+/// A connection may have this many calls more than there are slots for readers. A client waits for a stream beyond that, instead of
 /// getting an answer.
 const OTHER_STREAMS_MAX: u32 = 128;
 

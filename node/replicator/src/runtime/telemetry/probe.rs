@@ -120,7 +120,7 @@ impl Probe for ReplicatorProbe {
         let status = self.handle.status();
         let (watches, slowest_watches) = self.watchers.slowest(status.commit.index);
         let (disconnected, space) = (self.handle.disconnected(), self.volume.space());
-        let hash = |place: OperationPosition| format!("{:016x}", place.running_hash);
+        let hash = |position: OperationPosition| format!("{:016x}", position.running_hash);
         let body = StatusBody {
             node: self.node,
             name: self.name.clone(),

@@ -8,15 +8,15 @@ use replicate_log::{Operation, OperationPosition};
 /// The operations that the executor was given and has not executed. In every state,
 /// `executed ≤ given ≤ commit`.
 #[derive(Debug)]
-pub(super) struct Window {
-    /// Everything up to here is executed. It goes back only by [`Window::continue_after`].
+pub(super) struct Outstanding {
+    /// Everything up to here is executed. It goes back only by [`Outstanding::continue_after`].
     executed: OperationPosition,
     /// Consecutive operations directly after `executed`, each with its weight.
     handed_out: VecDeque<(OperationPosition, usize)>,
     /// The sum of those weights.
     bytes: usize,
     next_run: NextRun,
-    /// Whether the last given operation ends its submission; `None` if only its place is known.
+    /// Whether the last given operation ends its submission; `None` if only its position is known.
     given_ends_submission: Option<bool>,
 }
 
@@ -29,7 +29,7 @@ enum NextRun {
     Outdated,
 }
 
-impl Window {
+impl Outstanding {
     pub(super) fn new(executed: OperationPosition) -> Self {
         Self {
             executed,
@@ -49,7 +49,7 @@ impl Window {
         assert_eq!(
             given - executed,
             self.operations() as u64,
-            "the window has no gaps"
+            "the outstanding operations have no gaps"
         );
         assert_eq!(self.bytes == 0, self.is_idle(), "only operations have weight");
     }
@@ -60,7 +60,9 @@ impl Window {
 
     /// The last operation that the executor was given.
     pub(super) fn given(&self) -> OperationPosition {
-        self.handed_out.back().map_or(self.executed, |(place, _)| *place)
+        self.handed_out
+            .back()
+            .map_or(self.executed, |(position, _)| *position)
     }
 
     pub(super) fn given_ends_submission(&self) -> Option<bool> {
@@ -107,8 +109,11 @@ impl Window {
     }
 
     pub(super) fn done(&mut self, through: OperationIndex) {
-        while let Some((place, weight)) = self.handed_out.pop_front_if(|(place, _)| place.index <= through) {
-            self.executed = place;
+        while let Some((position, weight)) = self
+            .handed_out
+            .pop_front_if(|(position, _)| position.index <= through)
+        {
+            self.executed = position;
             self.bytes -= weight;
         }
     }
@@ -123,10 +128,10 @@ impl Window {
         }
     }
 
-    /// Continues after this operation. It is before the executed place if the executor has lost state, or if a
+    /// Continues after this operation. It is before the executed position if the executor has lost state, or if a
     /// new leader's replicator goes back to the mark.
-    pub(super) fn continue_after(&mut self, place: OperationPosition) {
+    pub(super) fn continue_after(&mut self, position: OperationPosition) {
         self.revoke();
-        self.executed = place;
+        self.executed = position;
     }
 }
