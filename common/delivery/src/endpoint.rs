@@ -12,6 +12,7 @@ const LINE_CHARS_MAX: usize = 500;
 /// A URL or a command that executes operations. A value makes one attempt at a time.
 pub trait Endpoint: fmt::Display + Send + 'static {
     /// Another value for the same URL or command, for attempts at the same time.
+    #[must_use]
     fn another(&self) -> Self;
 
     /// Makes a single attempt. No part of it runs on after its end, except on the other side of a connection.

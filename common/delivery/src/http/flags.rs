@@ -12,7 +12,6 @@ const CONTENT_TYPE: &str = "application/octet-stream";
 
 /// The requests to a URL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-#[expect(clippy::struct_field_names, reason = "they are the names of the flags")]
 pub struct HttpFlags {
     /// URL that operations are posted to, with --executor http: http:// or https://
     #[arg(long, env = "REPLICATOR_HTTP_URL", value_name = "URL", hide_env_values = true)]

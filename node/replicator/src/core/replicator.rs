@@ -366,7 +366,7 @@ impl Replicator {
         match event {
             ExecutorEvent::Executed { through } => self.execution.done(through),
             ExecutorEvent::Report(report) => {
-                self.parking.take(report, &mut self.execution, &mut self.effects)
+                self.parking.take(report, &mut self.execution, &mut self.effects);
             }
             ExecutorEvent::LoadParked(indexes) => self.parking.load(indexes),
             ExecutorEvent::Command(id, command) => self.parking.command(id, command, &mut self.effects),
@@ -732,7 +732,7 @@ impl Replicator {
                 self.pairing.store(&mut self.effects);
             }
             WalEvent::Read { id, records } => {
-                self.read_back(Purpose::of(id), raftlog_replicator_log::operations(records))
+                self.read_back(Purpose::of(id), raftlog_replicator_log::operations(records));
             }
             WalEvent::Full(full) => self.log.disk_full_changed(full, &mut self.effects),
             // The repair was requested at the start, and nothing waits for it.

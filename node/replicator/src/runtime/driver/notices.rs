@@ -17,10 +17,10 @@ pub(super) fn log(notice: &Notice) {
             | LogNotice::Compacted { first: index, .. },
         )
         | Notice::Execution(ExecutionNotice::ExecutorGoesOn { after: index, .. }) => {
-            info!(index = index.0, "{notice}")
+            info!(index = index.0, "{notice}");
         }
         Notice::Execution(ExecutionNotice::ExecutesForAll { term, after, .. }) => {
-            info!(term = term.0, index = after.0, "{notice}")
+            info!(term = term.0, index = after.0, "{notice}");
         }
         Notice::Execution(ExecutionNotice::ParkedMissing { last, .. }) => warn!(index = last.0, "{notice}"),
         Notice::Refused(ref error) => warn!(%error, "{notice}"),
