@@ -14,7 +14,7 @@ use crate::runtime::grpc::encoded::{Buffers, Draft, LIVE_MAX, Lane, Selection, S
 use crate::runtime::grpc::operation_log::dropped_status;
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};
-use crate::runtime::subjects::{Direction, Filter, Found, News, SubjectIndex, Subscription, Window};
+use crate::runtime::subjects::{Direction, Filter, Found, News, SearchRange, SubjectIndex, Subscription};
 
 /// Maximum number of matches that a call asks the index for at a time.
 const SEARCHED_MAX: u64 = 512;
@@ -93,7 +93,7 @@ impl Search {
         // The operations from `end` on were counted. Only the log can tell about those from `unknown` to there.
         let (mut start, mut end, mut unknown) = (to + 1, to + 1, to + 1);
         while count > 0
-            && let Some(window) = Window::new(floor, end - 1, Direction::Backward)
+            && let Some(window) = SearchRange::new(floor, end - 1, Direction::Backward)
         {
             let descending = if unknown < end {
                 let last = end - 1;
@@ -150,7 +150,7 @@ impl Search {
         Ok(indexes)
     }
 
-    async fn search(&self, window: Window, count: u64) -> Result<Found, Status> {
+    async fn search(&self, window: SearchRange, count: u64) -> Result<Found, Status> {
         let count = usize::try_from(count.min(SEARCHED_MAX)).expect("a few hundred");
         let found = self.index.search(&self.filter, window, count).await;
         found.map_err(|Stopping| wire::stopping())
@@ -297,7 +297,7 @@ impl Matches {
 
     async fn make_plan(&mut self, to: OperationIndex) -> Result<(), Status> {
         self.next = self.search.held_from(self.next)?.min(to + 1);
-        if let Some(window) = Window::new(self.next, to, Direction::Forward) {
+        if let Some(window) = SearchRange::new(self.next, to, Direction::Forward) {
             let found = self.search.search(window, self.left).await?;
             self.plan = Some(Plan {
                 through: found.reached,

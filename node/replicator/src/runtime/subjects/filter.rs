@@ -19,12 +19,12 @@ pub(in crate::runtime) enum InvalidFilter {
 
 /// A subject, or a prefix of subjects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Term {
+pub(super) struct Pattern {
     pub(super) text: Arc<[u8]>,
     pub(super) is_prefix: bool,
 }
 
-impl Term {
+impl Pattern {
     pub(super) fn new(text: &str, is_prefix: bool) -> Self {
         let text = text.as_bytes().into();
         Self { text, is_prefix }
@@ -40,9 +40,9 @@ impl Term {
     }
 }
 
-/// At least one term. They ascend, and no subject matches two of them.
+/// At least one pattern. They ascend, and no subject matches two of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::runtime) struct Filter(Arc<[Term]>);
+pub(in crate::runtime) struct Filter(Arc<[Pattern]>);
 
 impl Filter {
     /// `None` if there are neither subjects nor prefixes.
@@ -55,28 +55,30 @@ impl Filter {
             1..=FILTERS_MAX => {}
             count => return Err(InvalidFilter::TooMany(count)),
         }
-        let mut terms = Vec::new();
+        let mut patterns = Vec::new();
         for (texts, is_prefix) in [(prefixes, true), (subjects, false)] {
             for text in texts {
                 if text.is_empty() {
                     return Err(InvalidFilter::Empty);
                 }
                 check_subject(text)?;
-                terms.push(Term::new(text, is_prefix));
+                patterns.push(Pattern::new(text, is_prefix));
             }
         }
         // A prefix stays before the subject with the same text.
-        terms.sort_by(|one, other| one.text.cmp(&other.text));
-        terms.dedup_by(|later, kept| kept.matches(&later.text));
-        Ok(Some(Self(terms.into())))
+        patterns.sort_by(|one, other| one.text.cmp(&other.text));
+        patterns.dedup_by(|later, kept| kept.matches(&later.text));
+        Ok(Some(Self(patterns.into())))
     }
 
     pub(in crate::runtime) fn matches(&self, subject: &[u8]) -> bool {
-        let after = self.0.partition_point(|term| *term.text <= *subject);
-        self.0[..after].last().is_some_and(|term| term.matches(subject))
+        let after = self.0.partition_point(|pattern| *pattern.text <= *subject);
+        self.0[..after]
+            .last()
+            .is_some_and(|pattern| pattern.matches(subject))
     }
 
-    pub(super) fn terms(&self) -> &[Term] {
+    pub(super) fn patterns(&self) -> &[Pattern] {
         &self.0
     }
 }

@@ -4,9 +4,9 @@ use std::io;
 
 use raftlog_raft::ids::OperationIndex;
 
-use super::filter::Term;
+use super::filter::Pattern;
 use super::format::{Coverage, Damaged, Reader, Source, Writer};
-use super::window::{Direction, Nearest, Window};
+use super::range::{Direction, Nearest, SearchRange};
 use crate::core::OperationPosition;
 
 /// A file whose checksums count as correct.
@@ -47,10 +47,10 @@ fn read(bytes: &[u8]) -> Result<usize, Damaged> {
     let reader = Reader::open(Unchecked(bytes), bytes.len() as u64)?;
     let Coverage { first, last } = reader.coverage();
     for direction in [Direction::Forward, Direction::Backward] {
-        let window = Window::new(first, last.index, direction).expect("a file covers an operation");
-        for term in [Term::new("orders/00001", false), Term::new("o", true)] {
-            let mut nearest = Nearest::new(window, 3);
-            reader.search(&term, &mut nearest)?;
+        let range = SearchRange::new(first, last.index, direction).expect("a file covers an operation");
+        for pattern in [Pattern::new("orders/00001", false), Pattern::new("o", true)] {
+            let mut nearest = Nearest::new(range, 3);
+            reader.search(&pattern, &mut nearest)?;
             let found = nearest.found().indexes.unwrap_or_default();
             assert!(found.iter().all(|index| (first..=last.index).contains(index)));
         }

@@ -16,12 +16,12 @@ mod format;
 #[cfg(feature = "fuzzing")]
 pub(super) mod fuzzing;
 mod parts;
+mod range;
 mod subscriptions;
 mod table;
 #[cfg(test)]
 mod tests;
 mod upkeep;
-mod window;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -38,16 +38,16 @@ use tracing::warn;
 
 use super::handle::{Handle, Stopping};
 use files::IndexFile;
-use filter::Term;
+use filter::Pattern;
 use format::Damaged;
 use parts::{Located, Part, Parts};
+use range::Nearest;
 use subscriptions::Subscriptions;
 use table::Limits;
-use window::Nearest;
 
 pub(super) use filter::Filter;
+pub(super) use range::{Direction, Found, SearchRange};
 pub(super) use subscriptions::{News, Subscription};
-pub(super) use window::{Direction, Found, Window};
 
 const LIMITS: Limits = Limits {
     bytes: 8 << 20,
@@ -156,17 +156,17 @@ impl SubjectIndex {
         self.0.metrics.register(registry);
     }
 
-    /// Finds up to `count` matches at the start of a window of committed operations. It may include dropped operations.
+    /// Finds up to `count` matches at the start of a range of committed operations. It may include dropped operations.
     pub(super) async fn search(
         &self,
         filter: &Filter,
-        window: Window,
+        range: SearchRange,
         count: usize,
     ) -> Result<Found, Stopping> {
         self.0.loaded().await?;
         let (shared, filter) = (Arc::clone(&self.0), filter.clone());
-        in_turn(&self.0.searches, move || {
-            shared.search(filter.terms(), window, count)
+        in_slot(&self.0.searches, move || {
+            shared.search(filter.patterns(), range, count)
         })
         .await
     }
@@ -177,11 +177,11 @@ impl SubjectIndex {
         subjects: &[(&str, OperationIndex)],
         through: OperationIndex,
     ) -> Result<LookedUp, NotLookedUp> {
-        let terms = subjects.iter();
-        let terms: Arc<[_]> = terms
-            .map(|(subject, since)| (Term::new(subject, false), *since))
+        let patterns = subjects.iter();
+        let patterns: Arc<[_]> = patterns
+            .map(|(subject, since)| (Pattern::new(subject, false), *since))
             .collect();
-        self.0.metrics.lookups.inc_by(terms.len() as u64);
+        self.0.metrics.lookups.inc_by(patterns.len() as u64);
         let answer = async {
             let mut changes = self.0.loaded().await?;
             let mut indexed = self.0.indexed.subscribe();
@@ -190,15 +190,15 @@ impl SubjectIndex {
                 .await
                 .map_err(|_| Stopping)?;
             loop {
-                let (shared, terms) = (Arc::clone(&self.0), Arc::clone(&terms));
-                if let Some(answer) = in_turn(&self.0.lookups, move || shared.look_up(&terms)).await? {
+                let (shared, patterns) = (Arc::clone(&self.0), Arc::clone(&patterns));
+                if let Some(answer) = in_slot(&self.0.lookups, move || shared.look_up(&patterns)).await? {
                     return Ok(answer);
                 }
                 changes.changed().await.map_err(|_| Stopping)?;
             }
         };
         let Ok(answer) = timeout(LOOKUP_MAX, answer).await else {
-            self.0.metrics.lookups_late.inc_by(terms.len() as u64);
+            self.0.metrics.lookups_late.inc_by(patterns.len() as u64);
             return Err(NotLookedUp::Late);
         };
         answer.map_err(|Stopping| NotLookedUp::Stopping)
@@ -221,34 +221,34 @@ impl Shared {
     }
 
     /// `None` if an answer depends on a gap.
-    fn look_up(&self, terms: &[(Term, OperationIndex)]) -> Option<LookedUp> {
+    fn look_up(&self, patterns: &[(Pattern, OperationIndex)]) -> Option<LookedUp> {
         let (through, dropped) = (*self.indexed.borrow(), self.dropped());
-        let last_of = |(term, since): &(Term, OperationIndex)| {
+        let last_of = |(pattern, since): &(Pattern, OperationIndex)| {
             let first = dropped.max(*since).checked_add(1);
-            let Some(window) = first.and_then(|first| Window::new(first, through, Direction::Backward))
+            let Some(range) = first.and_then(|first| SearchRange::new(first, through, Direction::Backward))
             else {
                 return Some(None);
             };
-            let found = self.search(std::slice::from_ref(term), window, 1);
+            let found = self.search(std::slice::from_ref(pattern), range, 1);
             let last = found.indexes?.pop();
-            (last.is_some() || found.reached == window.first).then_some(last)
+            (last.is_some() || found.reached == range.first).then_some(last)
         };
         Some(LookedUp {
-            last_indexes: terms.iter().map(last_of).collect::<Option<_>>()?,
+            last_indexes: patterns.iter().map(last_of).collect::<Option<_>>()?,
             first: dropped + 1,
             through: through.max(dropped),
         })
     }
 
     /// Goes from part to part, as long as they tell the matches.
-    fn search(&self, terms: &[Term], window: Window, count: usize) -> Found {
-        let mut all = self.search_part(terms, window, count);
+    fn search(&self, patterns: &[Pattern], range: SearchRange, count: usize) -> Found {
+        let mut all = self.search_part(patterns, range, count);
         while let Some(indexes) = all.indexes.as_mut().filter(|indexes| indexes.len() < count)
-            && let Some(rest) = window.beyond(all.reached)
+            && let Some(rest) = range.beyond(all.reached)
             && let Found {
                 reached,
                 indexes: Some(more),
-            } = self.search_part(terms, rest, count - indexes.len())
+            } = self.search_part(patterns, rest, count - indexes.len())
         {
             indexes.extend(more);
             all.reached = reached;
@@ -256,13 +256,13 @@ impl Shared {
         all
     }
 
-    /// Searches the part at the start of the window.
-    fn search_part(&self, terms: &[Term], window: Window, count: usize) -> Found {
-        let within = |first, last| window.within(first, last).expect("the part is in the window");
+    /// Searches the part at the start of the range.
+    fn search_part(&self, patterns: &[Pattern], range: SearchRange, count: usize) -> Found {
+        let within = |first, last| range.within(first, last).expect("the part is in the range");
         let in_table = |table: &table::Table| {
             let mut nearest = Nearest::new(within(table.first, table.last.index), count);
-            for term in terms {
-                table.search(term, &mut nearest);
+            for pattern in patterns {
+                table.search(pattern, &mut nearest);
             }
             nearest.found()
         };
@@ -270,7 +270,7 @@ impl Shared {
             reached: within(first, last).at(GAP_OPERATIONS_MAX - 1),
             indexes: None,
         };
-        let part = match self.parts().locate(window.at(0)) {
+        let part = match self.parts().locate(range.at(0)) {
             Located::Head(table) => return in_table(table),
             Located::Gap(first, last) => return unknown(first, last),
             Located::Sealed(part) => part,
@@ -280,9 +280,9 @@ impl Shared {
             Part::File(file) => file,
         };
         let mut nearest = Nearest::new(within(part.first(), part.last()), count);
-        match terms
+        match patterns
             .iter()
-            .try_for_each(|term| file.reader.search(term, &mut nearest))
+            .try_for_each(|pattern| file.reader.search(pattern, &mut nearest))
         {
             Ok(()) => nearest.found(),
             Err(damaged) => {
@@ -292,7 +292,7 @@ impl Shared {
         }
     }
 
-    /// Leaves a gap in the place of a file.
+    /// Leaves a gap in place of a file.
     fn damaged(&self, file: &Arc<IndexFile>, why: &Damaged) {
         // Before the gap is announced, because its new file may get the same name.
         if self.parts_mut().remove(&[Part::File(Arc::clone(file))]) {
@@ -339,14 +339,14 @@ impl Shared {
     }
 }
 
-/// Runs work on a thread, once it has a turn. It keeps the turn even if its caller gives up.
-async fn in_turn<T: Send + 'static>(
-    turns: &Arc<Semaphore>,
+/// Runs work on a thread, once it has a slot. It keeps the slot even if its caller gives up.
+async fn in_slot<T: Send + 'static>(
+    slots: &Arc<Semaphore>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Stopping> {
-    let turn = Arc::clone(turns).acquire_owned().await.map_err(|_| Stopping)?;
+    let slot = Arc::clone(slots).acquire_owned().await.map_err(|_| Stopping)?;
     blocking(move || {
-        let _turn = turn;
+        let _slot = slot;
         work()
     })
     .await

@@ -79,11 +79,11 @@ impl Subscriptions {
             wake: Arc::clone(&wake),
         };
         registry.subscribers.insert(id, subscriber);
-        for term in filter.terms() {
-            let ids = registry.by_text[usize::from(term.is_prefix)].entry(Arc::clone(&term.text));
+        for pattern in filter.patterns() {
+            let ids = registry.by_text[usize::from(pattern.is_prefix)].entry(Arc::clone(&pattern.text));
             ids.or_default().insert(id);
-            if term.is_prefix {
-                *registry.prefix_lengths.entry(term.text.len()).or_default() += 1;
+            if pattern.is_prefix {
+                *registry.prefix_lengths.entry(pattern.text.len()).or_default() += 1;
             }
         }
         Subscription {
@@ -101,7 +101,7 @@ impl Subscriptions {
         if registry.subscribers.is_empty() {
             return;
         }
-        // Each term once, however many operations match it. In the order of the log, so that the first watch reads it for all.
+        // Each pattern once, however many operations match it. In the order of the log, so that the first watch reads it for all.
         let (mut hits, mut places) = (Vec::new(), HashMap::new());
         for operation in operations {
             let (subject, index) = (operation.subject().as_bytes(), operation.index);
@@ -122,7 +122,7 @@ impl Subscriptions {
             for id in ids {
                 let subscriber = registry.subscribers.get_mut(id);
                 subscriber
-                    .expect("terms go with their subscriber")
+                    .expect("patterns go with their subscriber")
                     .tell(NewMatches { first, last, at });
             }
         }
@@ -177,20 +177,20 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         let mut registry = self.all.registry();
         registry.subscribers.remove(&self.id);
-        for term in self.filter.terms() {
-            let by_text = &mut registry.by_text[usize::from(term.is_prefix)];
+        for pattern in self.filter.patterns() {
+            let by_text = &mut registry.by_text[usize::from(pattern.is_prefix)];
             if by_text
-                .get_mut(&term.text)
+                .get_mut(&pattern.text)
                 .is_some_and(|ids| ids.remove(&self.id) && ids.is_empty())
             {
-                by_text.remove(&term.text);
+                by_text.remove(&pattern.text);
             }
-            if term.is_prefix
-                && let Some(count) = registry.prefix_lengths.get_mut(&term.text.len())
+            if pattern.is_prefix
+                && let Some(count) = registry.prefix_lengths.get_mut(&pattern.text.len())
             {
                 *count -= 1;
                 if *count == 0 {
-                    registry.prefix_lengths.remove(&term.text.len());
+                    registry.prefix_lengths.remove(&pattern.text.len());
                 }
             }
         }

@@ -6,8 +6,8 @@ use std::ops::Bound;
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::{Operation, OperationPosition};
 
-use super::filter::Term;
-use super::window::Nearest;
+use super::filter::Pattern;
+use super::range::Nearest;
 
 /// The memory for a subject, without its text.
 const SUBJECT_BYTES: usize = 128;
@@ -87,10 +87,10 @@ impl Table {
         subjects.map(|(subject, indexes)| (&**subject, &**indexes))
     }
 
-    pub(super) fn search(&self, term: &Term, nearest: &mut Nearest) {
-        let from = (Bound::Included(&*term.text), Bound::Unbounded);
+    pub(super) fn search(&self, pattern: &Pattern, nearest: &mut Nearest) {
+        let from = (Bound::Included(&*pattern.text), Bound::Unbounded);
         for (subject, indexes) in self.subjects.range::<[u8], _>(from) {
-            if !term.matches(subject) || !nearest.wants(self.first, self.last.index) {
+            if !pattern.matches(subject) || !nearest.wants(self.first, self.last.index) {
                 return;
             }
             nearest.offer_all(indexes);

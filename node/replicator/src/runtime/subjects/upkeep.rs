@@ -91,7 +91,7 @@ impl Shared {
                 .first()
                 .map(Operation::place)
             {
-                Some(place) if place == last => {
+                Some(position) if position == last => {
                     described_from = first;
                     self.parts_mut().insert(Part::File(Arc::new(file)));
                 }
@@ -249,7 +249,7 @@ impl Shared {
         }
     }
 
-    /// Writes a file in the place of parts. After a failure, it waits before it returns.
+    /// Writes a file in place of parts. After a failure, it waits before it returns.
     async fn replace(
         self: &Arc<Self>,
         old: Vec<Part>,
@@ -279,7 +279,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Puts a file in the place of parts, unless one of them has gone meanwhile. Removes the files that are left over.
+    /// Puts a file in place of parts, unless one of them has gone meanwhile. Removes the files that are left over.
     fn exchange(&self, old: &[Part], new: Option<IndexFile>) {
         let new = new.map(|file| Part::File(Arc::new(file)));
         let mut parts = self.parts_mut();

@@ -15,7 +15,7 @@ pub(super) fn blocks(subjects: u64) -> u64 {
     subjects.div_ceil(SUBJECTS_PER_BLOCK).clamp(1, BLOCKS_MAX)
 }
 
-/// The place of a subject in a filter.
+/// The block and the bits of a subject in a filter.
 pub(super) struct Probe {
     pub(super) block: u64,
     bits: u128,

@@ -2,7 +2,7 @@
 //! at a time.
 //!
 //! Each block ends with a checksum: XXH3-64 of its content, with a seed made of its offset and of the [`Coverage`] of the file, or 0 for
-//! the footer. So a block from another place or another file does not pass.
+//! the footer. So a block from another offset or another file does not pass.
 //!
 //! | blocks | content |
 //! | --- | --- |
@@ -54,7 +54,7 @@ pub(super) struct Coverage {
     pub(super) last: OperationPosition,
 }
 
-/// The place of a block's content in its file.
+/// Where the content of a block is in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Extent {
     offset: u64,

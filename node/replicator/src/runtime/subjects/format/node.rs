@@ -1,5 +1,7 @@
 //! The nodes of the tree.
 
+use std::ops::RangeInclusive;
+
 use prost::encoding::{decode_varint, encode_varint};
 use raftlog_raft::attributes::SUBJECT_BYTES_MAX;
 use raftlog_raft::ids::OperationIndex;
@@ -33,19 +35,19 @@ pub(super) struct Draft {
 
 impl Draft {
     pub(super) fn add_operation(&mut self, subject: &[u8], index: OperationIndex) {
-        self.add(subject, (index, index), &[index.0]);
+        self.add(subject, index..=index, &[index.0]);
     }
 
     pub(super) fn add_child(&mut self, subject: &[u8], Child { lowest, highest, at }: Child) {
         let numbers = [lowest.0, highest.0, at.offset, at.length];
-        self.add(subject, (lowest, highest), &numbers);
+        self.add(subject, lowest..=highest, &numbers);
     }
 
     pub(super) fn is_full(&self) -> bool {
         self.bytes.len() >= FULL_BYTES
     }
 
-    fn add(&mut self, subject: &[u8], (lowest, highest): (OperationIndex, OperationIndex), numbers: &[u64]) {
+    fn add(&mut self, subject: &[u8], indexes: RangeInclusive<OperationIndex>, numbers: &[u64]) {
         let pairs = self.subject.iter().zip(subject);
         let shared = pairs.take_while(|(before, now)| before == now).count();
         let rest = &subject[shared..];
@@ -57,6 +59,7 @@ impl Draft {
         }
         self.subject.truncate(shared);
         self.subject.extend_from_slice(rest);
+        let (lowest, highest) = indexes.into_inner();
         let before = self.indexes.unwrap_or((lowest, highest));
         self.indexes = Some((before.0.min(lowest), before.1.max(highest)));
     }

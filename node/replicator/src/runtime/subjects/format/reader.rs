@@ -7,8 +7,8 @@ use raftlog_raft::ids::OperationIndex;
 use super::bloom::Probe;
 use super::node::{NODE_BYTES_MAX, Node};
 use super::{CHECKSUM_BYTES, Coverage, Damaged, Extent, FOOTER_BYTES, Footer, checksum};
-use crate::runtime::subjects::filter::Term;
-use crate::runtime::subjects::window::{Direction, Nearest};
+use crate::runtime::subjects::filter::Pattern;
+use crate::runtime::subjects::range::{Direction, Nearest};
 
 /// The bytes of a file.
 pub(in crate::runtime::subjects) trait Source {
@@ -59,12 +59,12 @@ impl<S: Source> Reader<S> {
 
     pub(in crate::runtime::subjects) fn search(
         &self,
-        term: &Term,
+        pattern: &Pattern,
         nearest: &mut Nearest,
     ) -> Result<(), Damaged> {
-        if term.is_prefix || self.may_have(&term.text)? {
+        if pattern.is_prefix || self.may_have(&pattern.text)? {
             self.walk()
-                .search(self.footer.root, self.footer.height, term, nearest)?;
+                .search(self.footer.root, self.footer.height, pattern, nearest)?;
         }
         Ok(())
     }
@@ -128,14 +128,20 @@ impl<S: Source> Walk<'_, S> {
         Ok(Node::new(bytes))
     }
 
-    fn search(&mut self, at: Extent, height: u64, term: &Term, nearest: &mut Nearest) -> Result<(), Damaged> {
+    fn search(
+        &mut self,
+        at: Extent,
+        height: u64,
+        pattern: &Pattern,
+        nearest: &mut Nearest,
+    ) -> Result<(), Damaged> {
         let mut node = self.node(at)?;
         let Some(below) = height.checked_sub(1) else {
             while let Some(index) = node.next_operation()? {
-                if *node.subject < *term.text {
+                if *node.subject < *pattern.text {
                     continue;
                 }
-                if !term.matches(&node.subject) {
+                if !pattern.matches(&node.subject) {
                     break;
                 }
                 nearest.offer(index);
@@ -144,11 +150,11 @@ impl<S: Source> Walk<'_, S> {
         };
         let mut children = Vec::new();
         while let Some(child) = node.next_child()? {
-            if *node.subject < *term.text {
+            if *node.subject < *pattern.text {
                 continue;
             }
             children.push(child);
-            if !term.matches(&node.subject) {
+            if !pattern.matches(&node.subject) {
                 break;
             }
         }
@@ -158,7 +164,7 @@ impl<S: Source> Walk<'_, S> {
         }
         for child in children {
             if nearest.wants(child.lowest, child.highest) {
-                self.search(child.at, below, term, nearest)?;
+                self.search(child.at, below, pattern, nearest)?;
             }
         }
         Ok(())

@@ -10,9 +10,9 @@ use replicate_log::{Operation, OperationPosition};
 
 use super::{Question, any_subject, append, filter};
 use crate::runtime::subjects::format::{Coverage, Damaged, Reader, Source, Writer};
+use crate::runtime::subjects::range::Nearest;
 use crate::runtime::subjects::table::Table;
-use crate::runtime::subjects::window::Nearest;
-use crate::runtime::subjects::{Direction, Filter, Found, Window};
+use crate::runtime::subjects::{Direction, Filter, Found, SearchRange};
 
 /// A file, and the number of reads.
 struct Counted<'a>(&'a [u8], &'a Cell<usize>);
@@ -47,12 +47,12 @@ fn written(operations: usize, random: &mut ChaCha8Rng) -> (Vec<Operation>, Vec<u
 }
 
 /// Returns the result, and the number of blocks that were read after the footer.
-fn search(file: &[u8], filter: &Filter, window: Window, count: usize) -> Result<(Found, usize), Damaged> {
+fn search(file: &[u8], filter: &Filter, range: SearchRange, count: usize) -> Result<(Found, usize), Damaged> {
     let reads = Cell::new(0);
     let reader = Reader::open(Counted(file, &reads), file.len() as u64)?;
-    let mut nearest = Nearest::new(window, count);
-    for term in filter.terms() {
-        reader.search(term, &mut nearest)?;
+    let mut nearest = Nearest::new(range, count);
+    for pattern in filter.patterns() {
+        reader.search(pattern, &mut nearest)?;
     }
     Ok((nearest.found(), reads.get() - 1))
 }
@@ -65,21 +65,21 @@ fn a_file_has_the_matches_of_its_log_and_is_read_only_where_they_are() {
     let mut given_up = 0;
     for _ in 0..100 {
         let question = Question::any(1, OPERATIONS, random);
-        let (found, _) = search(&file, &question.filter(), question.window, question.count).unwrap();
+        let (found, _) = search(&file, &question.filter(), question.range, question.count).unwrap();
         given_up += usize::from(!question.check(&found, &log));
         let is_cut_short = found
             .indexes
             .is_some_and(|indexes| indexes.len() < question.count);
         assert!(
-            !is_cut_short || question.window.beyond(found.reached).is_none(),
+            !is_cut_short || question.range.beyond(found.reached).is_none(),
             "{question:?}"
         );
     }
     assert!((1..30).contains(&given_up), "{given_up}");
 
     let reads = |subjects: &[&str], prefixes: &[&str], first, direction| {
-        let window = Window::new(OperationIndex(first), OperationIndex(OPERATIONS), direction).unwrap();
-        search(&file, &filter(subjects, prefixes).unwrap().unwrap(), window, 10)
+        let range = SearchRange::new(OperationIndex(first), OperationIndex(OPERATIONS), direction).unwrap();
+        search(&file, &filter(subjects, prefixes).unwrap().unwrap(), range, 10)
             .unwrap()
             .1
     };
@@ -97,18 +97,18 @@ fn a_damaged_file_is_refused_or_gives_the_right_answer() {
     let random = &mut ChaCha8Rng::seed_from_u64(2);
     let (_, file) = written(250, random);
     let filter = filter(&["hot", "orders/5"], &["long/1"]).unwrap().unwrap();
-    let window = Window::new(OperationIndex(1), OperationIndex(250), Direction::Forward).unwrap();
-    let right = search(&file, &filter, window, 512).unwrap().0;
+    let range = SearchRange::new(OperationIndex(1), OperationIndex(250), Direction::Forward).unwrap();
+    let right = search(&file, &filter, range, 512).unwrap().0;
     let mut refused = 0;
     // All of the root, the filter and the footer, and samples of the leaves.
     for at in (0..file.len()).filter(|at| at.is_multiple_of(7) || at + 800 > file.len()) {
         let mut damaged = file.clone();
         damaged[at] ^= 1 << (at % 8);
-        match search(&damaged, &filter, window, 512) {
+        match search(&damaged, &filter, range, 512) {
             Ok((found, _)) => assert_eq!(found, right, "at {at}"),
             Err(_) => refused += 1,
         }
-        assert!(search(&file[..at], &filter, window, 512).is_err(), "cut at {at}");
+        assert!(search(&file[..at], &filter, range, 512).is_err(), "cut at {at}");
     }
     assert!(refused > 500, "{refused}");
 }

@@ -19,7 +19,7 @@ use super::{Question, any_subject, append, filter};
 use crate::core::{Config, Replicator};
 use crate::runtime::handle::{self, Inbox, Request};
 use crate::runtime::subjects::table::Limits;
-use crate::runtime::subjects::{Direction, NotLookedUp, SubjectIndex, Window, files};
+use crate::runtime::subjects::{Direction, NotLookedUp, SearchRange, SubjectIndex, files};
 
 const LIMITS: Limits = Limits {
     bytes: 16 << 10,
@@ -49,7 +49,7 @@ impl Log {
         Arc::new(Mutex::new(log))
     }
 
-    fn place(&self, count: usize) -> OperationPosition {
+    fn position(&self, count: usize) -> OperationPosition {
         self.operations[..count]
             .last()
             .map(Operation::place)
@@ -77,7 +77,8 @@ pub(super) fn live(directory: &Path, log: &Arc<Mutex<Log>>, test: impl AsyncFnOn
         let mut status = core.unwrap().status();
         {
             let log = log.lock().unwrap();
-            (status.last, status.before_first) = (log.place(log.operations.len()), log.place(log.dropped));
+            (status.last, status.before_first) =
+                (log.position(log.operations.len()), log.position(log.dropped));
             status.commit = status.last;
         }
         let (handle, mut inbox, _) = handle::channels(status, CancellationToken::new());
@@ -135,10 +136,10 @@ impl Process {
     }
 
     fn publish(&self, log: &Log) {
-        let commit = log.place(log.operations.len());
+        let commit = log.position(log.operations.len());
         self.inbox.status.lock().unwrap().commit = commit;
         self.inbox.commit.send_replace(commit.index);
-        self.inbox.dropped.send_replace(log.place(log.dropped));
+        self.inbox.dropped.send_replace(log.position(log.dropped));
     }
 
     /// The numbers of dropped and of all operations.
@@ -164,7 +165,7 @@ impl Process {
         if let Some(question) = question {
             let found = self
                 .index
-                .search(&question.filter(), question.window, question.count)
+                .search(&question.filter(), question.range, question.count)
                 .await;
             is_exact = question.check(&found.unwrap(), &self.log.lock().unwrap().operations);
         }
@@ -330,9 +331,9 @@ fn without_a_disk_memory_is_bounded_and_nothing_counts_as_absent() {
         let (index, last) = (&process.index, OperationIndex(3_000));
         let unused = [("unused", OperationIndex(0))];
         assert_eq!(index.look_up(&unused, last).await, Err(NotLookedUp::Late));
-        let window = Window::new(OperationIndex(2_000), last, Direction::Forward).unwrap();
+        let range = SearchRange::new(OperationIndex(2_000), last, Direction::Forward).unwrap();
         let found = index
-            .search(&filter(&["hot"], &[]).unwrap().unwrap(), window, 1)
+            .search(&filter(&["hot"], &[]).unwrap().unwrap(), range, 1)
             .await;
         assert_eq!(found.unwrap().indexes, None);
         assert!(index.0.metrics.unwritten.get() <= 4 && index.0.metrics.write_failures.get() > 0);

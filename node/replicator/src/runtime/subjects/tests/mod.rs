@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use replicate_log::Operation;
 
 use super::filter::InvalidFilter;
-use super::{Direction, Filter, Found, Window};
+use super::{Direction, Filter, Found, SearchRange};
 
 /// Appends an operation of level 3. Its hashes are random, so no two logs have the same.
 fn append(log: &mut Vec<Operation>, subject: &str, random: &mut ChaCha8Rng) {
@@ -48,7 +48,7 @@ fn filter(subjects: &[&str], prefixes: &[&str]) -> Result<Option<Filter>, Invali
 struct Question {
     subjects: Vec<String>,
     prefixes: Vec<String>,
-    window: Window,
+    range: SearchRange,
     count: usize,
 }
 
@@ -75,7 +75,7 @@ impl Question {
         Self {
             subjects,
             prefixes,
-            window: Window::new(ends[0], ends[1], direction).unwrap(),
+            range: SearchRange::new(ends[0], ends[1], direction).unwrap(),
             count: [1, 10, 512][random.random_range(0..3)],
         }
     }
@@ -86,9 +86,9 @@ impl Question {
 
     /// Checks an answer. Returns whether it names the matches.
     fn check(&self, found: &Found, log: &[Operation]) -> bool {
-        let (start, filter) = (self.window.at(0), self.filter());
+        let (start, filter) = (self.range.at(0), self.filter());
         assert!(
-            self.window.within(found.reached, found.reached).is_some(),
+            self.range.within(found.reached, found.reached).is_some(),
             "{self:?}: {found:?}"
         );
         let Some(indexes) = &found.indexes else {
@@ -102,7 +102,7 @@ impl Question {
             assert_eq!(filter.matches(subject.as_bytes()), matches, "{self:?}: {subject}");
             expected.extend(matches.then_some(index));
         }
-        if self.window.direction == Direction::Backward {
+        if self.range.direction == Direction::Backward {
             expected.reverse();
         }
         assert_eq!(*indexes, expected, "{self:?}");

@@ -16,24 +16,24 @@ pub(in crate::runtime) enum Direction {
     Backward,
 }
 
-/// The operations from `first` to `last`, at least one.
+/// The operations that a search goes through: from `first` to `last`, at least one. Its start is `last` if it goes backward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) struct Window {
+pub(in crate::runtime) struct SearchRange {
     pub(super) first: OperationIndex,
     pub(super) last: OperationIndex,
     pub(super) direction: Direction,
 }
 
-/// The result of a search, which may end before its window does.
+/// The result of a search, which may end before its range does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::runtime) struct Found {
-    /// The result describes the operations from the start of the window up to and including this.
+    /// The result describes the operations from the start of the range up to and including this.
     pub(in crate::runtime) reached: OperationIndex,
     /// All that match, in the direction of the search. `None`: only the log can tell, or it can tell sooner.
     pub(in crate::runtime) indexes: Option<Vec<OperationIndex>>,
 }
 
-impl Window {
+impl SearchRange {
     /// `None` if `first` is after `last`.
     pub(in crate::runtime) fn new(
         first: OperationIndex,
@@ -74,22 +74,22 @@ impl Window {
     }
 }
 
-/// Collects the matches that are nearest to the start of a window, whatever the order in which they come.
+/// Collects the matches that are nearest to the start of a range, whatever the order in which they come.
 #[derive(Debug)]
 pub(super) struct Nearest {
-    window: Window,
+    range: SearchRange,
     count: usize,
-    /// From the start of the window; at most `count`.
+    /// From the start of the range; at most `count`.
     distances: BinaryHeap<u64>,
     examined: u64,
     has_given_up: bool,
 }
 
 impl Nearest {
-    pub(super) fn new(window: Window, count: usize) -> Self {
+    pub(super) fn new(range: SearchRange, count: usize) -> Self {
         assert!(count > 0, "a search looks for something");
         Self {
-            window,
+            range,
             count,
             distances: BinaryHeap::new(),
             examined: 0,
@@ -98,15 +98,15 @@ impl Nearest {
     }
 
     pub(super) fn direction(&self) -> Direction {
-        self.window.direction
+        self.range.direction
     }
 
     /// Whether to look at matches between `first` and `last`. A prefix can have millions, in no order of their indexes. So the search
     /// gives up once it has taken as long as reading the operations that are still in question.
     pub(super) fn wants(&mut self, first: OperationIndex, last: OperationIndex) -> bool {
-        let (window, reach) = (self.window, self.reach());
-        let part = window.within(first, last);
-        if part.is_none_or(|part| window.distance(part.at(0)) > reach) {
+        let (range, reach) = (self.range, self.reach());
+        let part = range.within(first, last);
+        if part.is_none_or(|part| range.distance(part.at(0)) > reach) {
             return false;
         }
         self.has_given_up |= self.examined > EXAMINED_MIN && self.examined / MATCHES_PER_OPERATION > reach;
@@ -116,8 +116,8 @@ impl Nearest {
     /// Takes a match, which was not offered before.
     pub(super) fn offer(&mut self, index: OperationIndex) {
         self.examined += 1;
-        let distance = self.window.distance(index);
-        if (self.window.first..=self.window.last).contains(&index) && distance <= self.reach() {
+        let distance = self.range.distance(index);
+        if (self.range.first..=self.range.last).contains(&index) && distance <= self.reach() {
             self.distances.push(distance);
             if self.distances.len() > self.count {
                 self.distances.pop();
@@ -127,10 +127,10 @@ impl Nearest {
 
     /// Takes those of the ascending matches that may be among the nearest.
     pub(super) fn offer_all(&mut self, ascending: &[OperationIndex]) {
-        let from = ascending.partition_point(|index| *index < self.window.first);
-        let to = ascending.partition_point(|index| *index <= self.window.last);
+        let from = ascending.partition_point(|index| *index < self.range.first);
+        let to = ascending.partition_point(|index| *index <= self.range.last);
         let count = self.count.min(to - from);
-        let nearest = match self.window.direction {
+        let nearest = match self.range.direction {
             Direction::Forward => &ascending[from..from + count],
             Direction::Backward => &ascending[to - count..to],
         };
@@ -140,11 +140,11 @@ impl Nearest {
     }
 
     pub(super) fn found(self) -> Found {
-        let (window, reach) = (self.window, self.reach());
+        let (range, reach) = (self.range, self.reach());
         let distances = self.distances.into_sorted_vec().into_iter();
         Found {
-            reached: window.at(reach),
-            indexes: (!self.has_given_up).then(|| distances.map(|distance| window.at(distance)).collect()),
+            reached: range.at(reach),
+            indexes: (!self.has_given_up).then(|| distances.map(|distance| range.at(distance)).collect()),
         }
     }
 
@@ -152,7 +152,7 @@ impl Nearest {
     fn reach(&self) -> u64 {
         match self.distances.peek() {
             Some(furthest) if self.distances.len() == self.count => *furthest,
-            _ => self.window.last - self.window.first,
+            _ => self.range.last - self.range.first,
         }
     }
 }
