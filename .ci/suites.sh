@@ -13,12 +13,13 @@ suites=(
   'platform             5 - (charts|deploy|tests/platform)/'
   'macos                5 raftctl sdk/rust/'
   'guides               4 state-machine docs/guides/(rust|python)\.md|sdk/python/|tests/documentation/tests/manual/.*_guide'
-  'dragonboat           3 - tests/benchmark/(go|dragonboat)/'
+  'benchmark            6 raftlog-load tests/benchmark/|tests/processes/(src|tests/memory)/'
   'planted             12 simulation tests/simulation/'
   'fuzz                18 raft-node,raft-replicator,raftlog-archive tests/fuzz/'
   'docs                 4 raftctl,raft-operator,state-machine sdk/rust/'
   'instructions        12 raft-node node/server/benches/'
   'optimized           32 raftctl,raft-operator,key-value tests/processes/src/'
+  'throughput          45 raft-node,raft-replicator tests/benchmark/src/'
   'packages            35 - Cargo\.|deploy/package|cli/raftctl/'
   'release             75 - Cargo\.|charts/|deploy/|tests/release/'
 )
@@ -63,9 +64,12 @@ step_guides() {
   RAFT_TEST_REAL_BUILD=1 run_tests cargo test -p documentation --test manual -- rust_guide:: python_guide::
 }
 
-# Its dependencies would add minutes to the step lint.
-step_dragonboat() {
-  sdk/go/lint tests/benchmark/dragonboat
+# The benchmark and the tests with large data are outside the default build.
+step_benchmark() {
+  benchmark_peers
+  cargo clippy --locked --target-dir target/clippy -p benchmark --features harness --all-targets -- -D warnings
+  cargo clippy --locked --target-dir target/clippy -p processes --test memory -- -D warnings
+  run_tests cargo test -p benchmark --features harness
 }
 
 # Bugs planted on purpose, each of which the simulator has to find.
@@ -108,6 +112,23 @@ step_optimized() {
   # shellcheck disable=SC2154
   tests/released/check "$directory" "$releases"
   RAFT_TEST_PROGRAMS=$directory run_tests cargo test -p processes --tests
+}
+
+# The shipped binaries commit about as fast as those of the last release, in turns with them. The limit leaves room for the noise of a
+# shared host; the instruction counts find smaller regressions.
+step_throughput() {
+  local release=5ddadeb2 baseline=$PWD/target/ci/baseline optimized=$releases name
+  # Those next to the checkout are optimized, unlike those that the step released_binaries makes.
+  if [ ! -x "$optimized/check" ]; then
+    optimized=target/released-dist
+    tests/released/build $optimized $release
+  fi
+  mkdir -p "$baseline"
+  for name in raft-node raft-replicator; do xz --decompress --stdout "$optimized/$release/bin/$name.xz" >"$baseline/$name"; done
+  chmod +x "$baseline"/*
+  build_shipped
+  cargo run --profile dist -p benchmark --features harness -- \
+    speed --cases sdk --rounds 5 --duration 3s --programs target/dist --baseline "$baseline" --min-ratio 0.8
 }
 
 # The packages, and the binaries of cargo install, run without the source.

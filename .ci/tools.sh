@@ -152,6 +152,14 @@ prometheus_tools() {
   extract_package prometheus
 }
 
+# The systems that the benchmark compares with. Debian's nats-server is too old.
+benchmark_peers() {
+  conda_binary nats-server nats-server || go_binary nats-server github.com/nats-io/nats-server/v2@v2.15.3
+  if command -v etcd >/dev/null; then return; fi
+  extract_package etcd-server
+  ln -sf "$PWD/target/ci/etcd-server/usr/bin/etcd" target/ci/tools/bin
+}
+
 # Only releases and their tests need these.
 step_release_tools() {
   if ! type skopeo jq ip aarch64-linux-gnu-gcc qemu-aarch64-static &>/dev/null; then
