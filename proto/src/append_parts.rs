@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn totals_are_limited_and_leave_room_for_an_invalid_submission() {
+    fn totals_are_limited_and_leave_space_for_an_invalid_submission() {
         check(&[request(1_023, 1_024, 64, 0), request(1, 1_025, 65, 17)].concat()).unwrap();
         check(&request(8, 1_024, 0, 16)).unwrap();
         for (request, what) in [

@@ -38,14 +38,15 @@ pub fn no_longer_held(first: u64, message: impl Into<String>) -> Status {
     with_index(
         Code::OutOfRange,
         reason::OUT_OF_RANGE,
-        (FIRST_INDEX, first),
+        FIRST_INDEX,
+        first,
         message,
     )
 }
 
 /// `NOT_EXECUTED` for a submitted operation that is committed at `index`.
 pub fn committed_not_executed(code: Code, index: u64, message: impl Into<String>) -> Status {
-    with_index(code, reason::NOT_EXECUTED, (INDEX, index), message)
+    with_index(code, reason::NOT_EXECUTED, INDEX, index, message)
 }
 
 /// `SEQUENCE_REUSED`: the session has appended another operation under the sequence, at `index`.
@@ -53,12 +54,13 @@ pub fn sequence_reused(index: u64, message: impl Into<String>) -> Status {
     with_index(
         Code::FailedPrecondition,
         reason::SEQUENCE_REUSED,
-        (INDEX, index),
+        INDEX,
+        index,
         message,
     )
 }
 
-fn with_index(code: Code, reason: &str, (key, index): (&str, u64), message: impl Into<String>) -> Status {
+fn with_index(code: Code, reason: &str, key: &str, index: u64, message: impl Into<String>) -> Status {
     let metadata = HashMap::from([(key.to_owned(), index.to_string())]);
     Status::with_error_details(
         code,

@@ -125,29 +125,31 @@ impl Chain {
 
     /// The last operation that was taken from the log or found in the archive.
     pub fn last(&self) -> ArchivePosition {
-        self.waiting.last().map_or(self.end, |last| last.place)
+        self.waiting.last().map_or(self.end, |last| last.position)
     }
 
     /// Takes the next operation of the log at the time `now`, which may be that of any steady clock. Operations that the archive has
     /// already are ignored.
     pub fn take(&mut self, operation: Operation, now: Duration) -> Result<(), Mismatch> {
-        let (last, place) = (self.last(), operation.place);
-        if place.index < last.index {
+        let (last, position) = (self.last(), operation.position);
+        if position.index < last.index {
             return Ok(());
         }
-        if place.index == last.index {
-            return self.compare(place, last);
+        if position.index == last.index {
+            return self.compare(position, last);
         }
-        if place.index != last.index + 1 {
+        if position.index != last.index + 1 {
             return Err(Mismatch::Skipped {
                 last: last.index,
-                found: place.index,
+                found: position.index,
             });
         }
-        self.compare(place, operation.place_after(last))?;
+        self.compare(position, operation.position_after(last))?;
         // No submission is as long as a segment.
         if self.is_full() && self.writable().is_empty() {
-            return Err(Mismatch::Attributes { index: place.index });
+            return Err(Mismatch::Attributes {
+                index: position.index,
+            });
         }
         if self.waiting.is_empty() {
             self.waiting_since = now;
@@ -196,14 +198,13 @@ impl Chain {
     pub fn segment(&self) -> Option<Object> {
         let operations = self.writable();
         let bytes = segment::encode(self.cluster, self.end, operations)?;
-        Some(self.object(operations.last()?.place, bytes))
+        Some(self.object(operations.last()?.position, bytes))
     }
 
     /// The gap up to the operation `last`, after the log has lost operations that are not in the archive. `None` if that is not after the
     /// end of the archive.
     pub fn gap(&self, last: ArchivePosition, wall: i64) -> Option<Object> {
-        let places = (self.end, last);
-        let head = Head::new(Kind::Gap, self.cluster, places, Times::at(wall), &[]);
+        let head = Head::new(Kind::Gap, self.cluster, self.end, last, Times::at(wall), &[]);
         (last.index > self.end.index).then(|| self.object(last, head.encode(&[])))
     }
 
@@ -227,15 +228,15 @@ impl Chain {
         self.compare(head.before, self.end)?;
         let mut archived = self
             .waiting
-            .partition_point(|operation| operation.place.index <= head.after.index);
+            .partition_point(|operation| operation.position.index <= head.after.index);
         if let Some(operation) = self.waiting.get(archived.wrapping_sub(1))
-            && operation.place.index == head.after.index
+            && operation.position.index == head.after.index
         {
-            let mut place = operation.place;
+            let mut position = operation.position;
             if head.format == Format::Plain {
-                place.attributes_hash = 0;
+                position.attributes_hash = 0;
             }
-            self.compare(place, head.after)?;
+            self.compare(position, head.after)?;
         }
         let mut end = head.after;
         if head.format == Format::Plain && self.plain() < archived {
@@ -243,7 +244,7 @@ impl Chain {
             end = self
                 .waiting
                 .get(archived.wrapping_sub(1))
-                .map_or(self.end, |last| last.place);
+                .map_or(self.end, |last| last.position);
         }
         for operation in self.waiting.drain(..archived) {
             self.waiting_bytes -= operation.weight() + OPERATION_OVERHEAD;
@@ -293,7 +294,7 @@ mod tests {
         let start = ArchivePosition::default();
         let log = operations(start, 10, 0);
         let written = |count: usize| head(&chain(start, &log[..count]).segment().unwrap());
-        let gap = head(&chain(start, &[]).gap(log[6].place, 0).unwrap());
+        let gap = head(&chain(start, &[]).gap(log[6].position, 0).unwrap());
         for (name, found, end, waiting) in [
             ("its own segment, after a lost response", written(5), 5, 0),
             ("a shorter segment", written(3), 3, 2),
@@ -302,7 +303,7 @@ mod tests {
         ] {
             let mut chain = chain(start, &log[..5]);
             chain.advance(&found, 0).unwrap();
-            assert_eq!(chain.end(), log[end - 1].place, "{name}");
+            assert_eq!(chain.end(), log[end - 1].position, "{name}");
             assert_eq!(chain.waiting.len(), waiting, "{name}");
             // The log delivers the rest, and repeats operations.
             for operation in &log[3..] {
@@ -310,7 +311,7 @@ mod tests {
             }
             let next = chain.segment().unwrap();
             assert_eq!(next.name.first, end as u64 + 1, "{name}");
-            assert_eq!(head(&next).after, log[9].place, "{name}");
+            assert_eq!(head(&next).after, log[9].position, "{name}");
         }
     }
 
@@ -321,7 +322,7 @@ mod tests {
         let mut log = plain.clone();
         add_attributes(&mut log, 8);
         let own = head(&chain(start, &log[..14]).segment().unwrap());
-        assert_eq!((own.format, own.after), (Format::Plain, log[6].place));
+        assert_eq!((own.format, own.after), (Format::Plain, log[6].position));
         // An archiver of an earlier version may be faster, and write past the first operation with attributes.
         let released = |count: usize| head(&chain(start, &plain[..count]).segment().unwrap());
         for found in [own, released(10), released(20)] {
@@ -329,11 +330,11 @@ mod tests {
             chain.advance(&found, 0).unwrap();
             let next = chain.segment().unwrap();
             assert_eq!((next.name.format, next.name.first), (Format::Attributes, 8));
-            assert_eq!(head(&next).after, log[11].place);
+            assert_eq!(head(&next).after, log[11].position);
             chain.advance(&head(&next), 0).unwrap();
             assert_eq!((chain.due(), chain.segment()), (None, None));
             chain.take(log[14].clone(), Duration::ZERO).unwrap();
-            assert_eq!(head(&chain.segment().unwrap()).after, log[14].place);
+            assert_eq!(head(&chain.segment().unwrap()).after, log[14].position);
         }
     }
 
@@ -345,7 +346,7 @@ mod tests {
         let mut changed = log[1].clone();
         changed.attributes.as_mut().unwrap().time.0 += 1;
         for (end, next) in [(&log[0], &changed), (&log[0], &plain[1]), (&plain[0], &log[1])] {
-            let taken = chain(end.place, &[]).take(next.clone(), Duration::ZERO);
+            let taken = chain(end.position, &[]).take(next.clone(), Duration::ZERO);
             assert_eq!(taken, Err(Mismatch::Attributes { index: 2 }));
         }
     }
@@ -356,7 +357,7 @@ mod tests {
         let log = operations(start, 4, 0);
         let mut other = log.clone();
         other[1].data = Bytes::from_static(b"different");
-        other[1].place = segment::next(other[0].place, other[1].term, &other[1].data);
+        other[1].position = segment::next(other[0].position, other[1].term, &other[1].data);
         let mut archived = chain(start, &log[..2]);
         let ours = head(&archived.segment().unwrap());
         let theirs = head(&chain(start, &other[..2]).segment().unwrap());
@@ -380,7 +381,11 @@ mod tests {
         ] {
             assert_eq!(archived.advance(&head, 0), Err(Mismatch::Misplaced), "{head:?}");
         }
-        assert_eq!(archived.end(), log[1].place, "a refused object changes nothing");
+        assert_eq!(
+            archived.end(),
+            log[1].position,
+            "a refused object changes nothing"
+        );
     }
 
     #[test]
@@ -392,7 +397,7 @@ mod tests {
             let data = Bytes::from(vec![7; 1 << 20]);
             last = segment::next(last, 1, &data);
             let operation = Operation {
-                place: last,
+                position: last,
                 term: 1,
                 received: 0,
                 data,
@@ -429,9 +434,12 @@ mod tests {
     #[test]
     fn gap_ends_after_the_archive() {
         let log = operations(ArchivePosition::default(), 4, 0);
-        let chain = chain(log[2].place, &[]);
-        assert_eq!(chain.gap(log[2].place, 0), None);
-        let gap = head(&chain.gap(log[3].place, 0).unwrap());
-        assert_eq!((gap.kind, gap.first(), gap.after), (Kind::Gap, 4, log[3].place));
+        let chain = chain(log[2].position, &[]);
+        assert_eq!(chain.gap(log[2].position, 0), None);
+        let gap = head(&chain.gap(log[3].position, 0).unwrap());
+        assert_eq!(
+            (gap.kind, gap.first(), gap.after),
+            (Kind::Gap, 4, log[3].position)
+        );
     }
 }

@@ -7,10 +7,8 @@
 use std::ops::RangeInclusive;
 
 use crate::{
-    error::{Error, unless_temporary},
     names::{self, LogName, Named, SnapshotName},
     object::Format,
-    store::Store,
 };
 
 /// An object of the log, or the part of it that counts: a segment or a gap.
@@ -46,6 +44,8 @@ impl Listed {
 /// The names under the prefix of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contents {
+    /// The ID of the cluster.
+    pub cluster: u64,
     /// Segments and gaps, in the order of their operations.
     pub log: Vec<Listed>,
     /// The objects of the log in the format with attributes, in order, whether they count or not.
@@ -59,31 +59,12 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Sorts the names under the prefix of a cluster. If the log has both formats, it reads where their lists end.
-    pub async fn of(store: &Store, cluster: u64, names: &[(String, u64)]) -> Result<Self, Error> {
-        let mut contents = Self::unmerged(cluster, names);
-        let (Some(&plain), Some(&other)) = (contents.log.last(), contents.with_attributes.last()) else {
-            contents.log.extend(&contents.with_attributes);
-            return Ok(contents);
-        };
-        // Whoever needs an object that cannot be read reports it.
-        let end_of = async |listed| {
-            let head = unless_temporary(store.read_head(cluster, listed).await)?;
-            Ok::<_, Error>(head.ok().map(|head| head.after.index))
-        };
-        let plain_end = end_of(plain).await?.unwrap_or(plain.first);
-        let end = if plain_end < other.first {
-            None
-        } else {
-            end_of(other).await?
-        };
-        contents.log = merge((&contents.log, plain_end), (&contents.with_attributes, end));
-        Ok(contents)
-    }
-
     /// Its log has only the plain objects.
     pub(crate) fn unmerged(cluster: u64, names: &[(String, u64)]) -> Self {
-        let mut contents = Self::default();
+        let mut contents = Self {
+            cluster,
+            ..Self::default()
+        };
         for (name, bytes) in names {
             contents.bytes += bytes;
             match names::parse(cluster, name) {
@@ -129,12 +110,12 @@ fn covering<'a>(log: &'a [Listed], indexes: &RangeInclusive<u64>) -> &'a [Listed
         return &[];
     }
     let after = |index: u64| log.partition_point(|listed| listed.first <= index);
-    let places = after(*indexes.start()).saturating_sub(1)..after(*indexes.end());
-    log.get(places).unwrap_or_default()
+    let range = after(*indexes.start()).saturating_sub(1)..after(*indexes.end());
+    log.get(range).unwrap_or_default()
 }
 
 /// Takes each list with its last operation. Plain objects count before the objects with attributes, in their gaps, and after them.
-fn merge((plain, plain_end): (&[Listed], u64), (others, end): (&[Listed], Option<u64>)) -> Vec<Listed> {
+pub(crate) fn merge(plain: &[Listed], plain_end: u64, others: &[Listed], end: Option<u64>) -> Vec<Listed> {
     let plain_part = |first: u64, through: u64| {
         covering(plain, &(first..=through))
             .iter()
@@ -202,13 +183,13 @@ mod tests {
                 let from = (listed.first != listed.name.first).then(|| format!("@{}", listed.first));
                 format!("{format}{}{}", listed.name.first, from.unwrap_or_default())
             };
-            let log = merge((&plain, 30), (others, Some(end)));
+            let log = merge(&plain, 30, others, Some(end));
             assert_eq!(log.iter().map(show).collect::<Vec<_>>().join(" "), expected);
             for pair in log.windows(2).filter(|pair| pair[0].name == pair[1].name) {
                 assert_eq!(pair[0].through + 1, pair[1].first, "{expected}");
             }
         }
-        let after_retention = merge((&plain[1..], 30), (&[gap(5)], Some(30)));
+        let after_retention = merge(&plain[1..], 30, &[gap(5)], Some(30));
         let parts: Vec<_> = after_retention
             .iter()
             .map(|part| (part.first, part.through))

@@ -14,6 +14,7 @@ use tempfile::Builder;
 use crate::{
     error::Error,
     objects::{Answer, Created, Objects},
+    store::Store,
 };
 
 /// Names of files that are being written begin with this. After a crash such a file remains, and can be deleted.
@@ -167,10 +168,10 @@ fn create(root: &Path, name: &str, object: &[u8]) -> io::Result<Created> {
     file.write_all(object)?;
     file.as_file().sync_all()?;
     match file.persist_noclobber(&path) {
-        Ok(_) => sync(directory).map(|()| Created::Now),
+        Ok(_) => fsync(directory).map(|()| Created::Now),
         // The other writer may not have fsynced the directory yet.
         Err(error) if error.error.kind() == ErrorKind::AlreadyExists => {
-            sync(directory).map(|()| Created::Before)
+            fsync(directory).map(|()| Created::Before)
         }
         Err(error) => Err(error.error),
     }
@@ -186,14 +187,19 @@ fn create_directories(root: &Path, directory: &Path) -> io::Result<()> {
     while let Some(next) = missing.pop() {
         match fs::create_dir(&next) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-            _ => sync(next.parent().unwrap_or(root))?,
+            _ => fsync(next.parent().unwrap_or(root))?,
         }
     }
     Ok(())
 }
 
-fn sync(directory: &Path) -> io::Result<()> {
+fn fsync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
+}
+
+/// Opens the archive in a local directory. With `create`, a missing directory is created.
+pub fn open_directory(path: &Path, create: bool) -> Result<Store, Error> {
+    Ok(Store::new(Arc::new(Directory::open(path, create)?)))
 }
 
 #[cfg(test)]
@@ -202,8 +208,8 @@ mod tests {
 
     #[tokio::test]
     async fn objects_are_created_once_and_read_back() {
-        let place = tempfile::tempdir().unwrap();
-        let path = place.path().join("new/archive");
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("new/archive");
         assert!(
             Directory::open(&path, false)
                 .unwrap_err()

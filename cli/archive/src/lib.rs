@@ -40,7 +40,7 @@
 //! | the cluster has lost archived operations and kept its ID | its log is shorter or the running hashes differ, and the archiver ends with an error |
 //! | a replicator that may hold the next operation does not answer | the gap waits for it, for five minutes at most |
 //! | the archive is emptied | the archiver notices it within a minute, and begins again |
-//! | an archiver of an earlier version ran at feature level 3 | its operations lack their attributes, and are archived again as far as the cluster has them. Readers prefer those with attributes ([`store::Contents`]) |
+//! | an archiver of an earlier version ran at feature level 3 | its operations lack their attributes, and are archived again as far as the cluster has them. Readers prefer those with attributes ([`contents::Contents`]) |
 //! | objects are lost | the archiver notices it within a minute. It writes their operations again, or else a snapshot after them |
 //!
 //! [`retention`] deletes the oldest objects of the log, and the snapshots that end before the rest. An archiver that has not seen the end of
@@ -58,7 +58,7 @@ pub mod archiver;
 pub mod chain;
 mod client_source;
 mod cloud;
-mod contents;
+pub mod contents;
 mod directory;
 mod error;
 pub mod inventory;
@@ -80,7 +80,8 @@ pub mod verify;
 
 pub use archiver::{Archiver, Event, Settings};
 pub use client_source::{ClusterSource, Finder, Replicators};
-pub use cloud::BucketOptions;
+pub use cloud::{BucketOptions, open_bucket};
+pub use directory::open_directory;
 pub use error::Error;
-pub use location::{BucketLocation, Location, Provider, open_bucket, open_directory};
+pub use location::{BucketLocation, Location, Provider};
 pub use store::Store;

@@ -1,17 +1,8 @@
 //! The URL of an archive.
 
-use std::{
-    fmt,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fmt, path::PathBuf};
 
-use crate::{
-    cloud::{self, BucketOptions},
-    directory::Directory,
-    error::Error,
-    store::Store,
-};
+use crate::error::Error;
 
 /// The location of an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +60,7 @@ impl fmt::Display for BucketLocation {
 
 impl Location {
     /// Parses a URL.
-    pub fn parse(url: &str) -> Result<Self, String> {
+    pub fn parse(url: &str) -> Result<Self, Error> {
         if let Some(path) = url.strip_prefix("file://")
             && path.starts_with('/')
         {
@@ -80,30 +71,15 @@ impl Location {
                 return parse_bucket(provider, rest);
             }
         }
-        Err(
+        Err(Error::lasting(
             "must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or file:/// and the absolute path of a directory, such \
-             as file:///var/backups/raftlog"
-                .to_owned(),
-        )
+             as file:///var/backups/raftlog",
+        ))
     }
 }
 
-/// Opens the archive in a local directory. With `create`, a missing directory is created.
-pub fn open_directory(path: &Path, create: bool) -> Result<Store, Error> {
-    Ok(Store::new(Arc::new(Directory::open(path, create)?)))
-}
-
-/// Opens the archive in a bucket. Credentials come from the environment. `warn` gets a line for each setting that is ignored.
-pub fn open_bucket(
-    location: &BucketLocation,
-    options: &BucketOptions,
-    warn: &mut dyn FnMut(&str),
-) -> Result<Store, Error> {
-    Ok(Store::new(cloud::open(location, options, warn)?))
-}
-
 /// Accepts what the provider accepts as the name of a bucket, and prefixes that need no encoding.
-fn parse_bucket(provider: Provider, rest: &str) -> Result<Location, String> {
+fn parse_bucket(provider: Provider, rest: &str) -> Result<Location, Error> {
     let (variables, noun, length_max, signs, their_names) = match provider {
         Provider::S3 => (
             "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
@@ -128,25 +104,25 @@ fn parse_bucket(provider: Provider, rest: &str) -> Result<Location, String> {
         ),
     };
     if rest.contains(['@', '?']) {
-        return Err(format!(
+        return Err(Error::lasting(format!(
             "the URL must not contain credentials or a query: set {variables}"
-        ));
+        )));
     }
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     let in_bucket =
         |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || signs.contains(letter);
     if !(3..=length_max).contains(&bucket.len()) || !bucket.chars().all(in_bucket) {
-        return Err(format!(
+        return Err(Error::lasting(format!(
             "{bucket:?} is not the name of a {noun}: it has 3 to {length_max} lowercase letters{their_names}"
-        ));
+        )));
     }
     let prefix = prefix.trim_end_matches('/');
     let in_prefix = |byte: u8| byte.is_ascii_alphanumeric() || b"-._=/".contains(&byte);
     let is_part = |part: &str| !part.is_empty() && part != "." && part != "..";
     if !prefix.bytes().all(in_prefix) || !(prefix.is_empty() || prefix.split('/').all(is_part)) {
-        return Err(format!(
+        return Err(Error::lasting(format!(
             "the prefix {prefix:?} may only have letters, digits and - . _ = between single slashes"
-        ));
+        )));
     }
     Ok(Location::Bucket(BucketLocation {
         provider,

@@ -175,7 +175,8 @@ impl Head {
     pub fn new(
         kind: Kind,
         cluster: u64,
-        (before, after): (ArchivePosition, ArchivePosition),
+        before: ArchivePosition,
+        after: ArchivePosition,
         times: Times,
         body: &[u8],
     ) -> Self {
@@ -358,14 +359,14 @@ mod tests {
             latest: 7,
         };
         [0, 1].map(|factor| {
-            let place = |index, running_hash| ArchivePosition {
+            let position = |index, running_hash| ArchivePosition {
                 index,
                 running_hash,
                 attributes_hash: factor * (running_hash + 20),
             };
             Head {
                 own_times: (UnixMicros(factor * 40), UnixMicros(factor * 41)),
-                ..Head::new(Kind::Segment, 9, (place(3, 11), place(8, 12)), times, body)
+                ..Head::new(Kind::Segment, 9, position(3, 11), position(8, 12), times, body)
             }
         })
     }

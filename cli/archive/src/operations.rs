@@ -6,10 +6,11 @@ use futures::{Stream, StreamExt as _, stream};
 
 use crate::{
     ahead,
+    contents::{Contents, Listed},
     error::Error,
     object::{ArchivePosition, Head, Kind},
-    segment::Operation,
-    store::{Contents, Listed, Store},
+    segment::{Operation, has_position},
+    store::Store,
 };
 
 /// The next step after an operation could not be read.
@@ -32,25 +33,25 @@ pub(crate) fn segments(
 /// Reads the operations of the object that has this operation. There are none in a gap, and before all objects.
 pub(crate) async fn of_object(
     store: &Store,
-    (cluster, contents): (u64, &Contents),
+    contents: &Contents,
     index: u64,
 ) -> Result<Vec<Operation>, Error> {
     let Some(listed) = contents.containing(index) else {
         return Ok(Vec::new());
     };
-    let read = store.read_segment(cluster, listed).await;
+    let read = store.read_segment(contents.cluster, listed).await;
     Ok(read.map_err(|error| error.advising(REMEDY))?.1)
 }
 
 /// Passes the `wanted` operations to `take`, a segment at a time, with its head. They must continue `last`, if that is known.
 pub async fn read<E: From<Error>>(
     store: &Store,
-    (cluster, contents): (u64, &Contents),
+    contents: &Contents,
     wanted: RangeInclusive<u64>,
     mut last: Option<ArchivePosition>,
     take: &mut impl FnMut(&Head, Vec<Operation>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let mut next = *wanted.start();
+    let (cluster, mut next) = (contents.cluster, *wanted.start());
     let log = contents.covering(&wanted);
     let mut segments = segments(store, cluster, log).zip(stream::iter(log));
     while next <= *wanted.end() {
@@ -65,11 +66,11 @@ pub async fn read<E: From<Error>>(
         if head.kind == Kind::Gap {
             return Err(in_gap(store, &head).into());
         }
-        if last.is_some_and(|last| !has_place(&head, &operations, last)) {
+        if last.is_some_and(|last| !has_position(&head, &operations, last)) {
             let why = "it does not continue the operations before it: an object was exchanged";
             return Err(store.corrupt(&name.path(cluster), why).advising(REMEDY).into());
         }
-        operations.retain(|operation| (next..=*wanted.end()).contains(&operation.place.index));
+        operations.retain(|operation| (next..=*wanted.end()).contains(&operation.position.index));
         take(&head, operations)?;
         (next, last) = (head.after.index + 1, Some(head.after));
     }
@@ -84,18 +85,4 @@ fn in_gap(store: &Store, gap: &Head) -> Error {
         gap.after.index,
         gap.after.index + 1
     ))
-}
-
-/// Whether this object of the log has that position.
-pub(crate) fn has_place(head: &Head, operations: &[Operation], place: ArchivePosition) -> bool {
-    place_at(head, operations, place.index).is_some_and(|known| known.agrees_with(place))
-}
-
-/// The position after an operation, if this object of the log knows it.
-pub(crate) fn place_at(head: &Head, operations: &[Operation], index: u64) -> Option<ArchivePosition> {
-    let places = operations.iter().map(|operation| operation.place);
-    [head.before, head.after]
-        .into_iter()
-        .chain(places)
-        .find(|place| place.index == index)
 }

@@ -9,25 +9,26 @@
 use std::collections::BTreeSet;
 
 use crate::{
+    contents::Contents,
     error::Error,
     names::{self, LogName, Named, SnapshotName},
     object::Format,
-    operations::has_place,
+    segment::has_position,
     snapshot::{self, Manifest},
-    store::{Contents, Store},
+    store::Store,
 };
 
 /// Deletes everything before the newest snapshot that was complete at `time`, in milliseconds since 1970. Returns the number of objects.
 pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error> {
     let names = store.names(cluster).await?;
-    let contents = Contents::of(store, cluster, &names).await?;
-    let Some((base, manifest)) = base(store, cluster, &contents, time).await? else {
+    let contents = store.contents_of(cluster, &names).await?;
+    let Some((base, manifest)) = base(store, &contents, time).await? else {
         return Ok(0);
     };
-    let deletable = deletable(cluster, &names, &contents, base);
+    let deletable = deletable(&names, &contents, base);
     if !deletable.is_empty() {
         // Without an intact base, the older objects are the only way to the operations after it.
-        snapshot::check(store, (cluster, base), &manifest, &mut |_| {})
+        snapshot::check(store, cluster, base, &manifest, &mut |_| {})
             .await
             .map_err(|error| error.advising(snapshot::REMEDY))?;
     }
@@ -40,11 +41,10 @@ pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error>
 /// The newest snapshot that existed at `time`, and whose last operation was in the archive then.
 async fn base(
     store: &Store,
-    cluster: u64,
     contents: &Contents,
     time: i64,
 ) -> Result<Option<(SnapshotName, Manifest)>, Error> {
-    let (mut old, mut unavailable) = (Vec::new(), None);
+    let (cluster, mut old, mut unavailable) = (contents.cluster, Vec::new(), None);
     // Earlier runs have deleted most that is older, so few have to be read. After the first young snapshot, an old time is that of a clock
     // that was set back.
     for name in &contents.snapshots {
@@ -57,12 +57,12 @@ async fn base(
             None => {}
         }
     }
-    for (name, place, manifest) in old.into_iter().rev() {
+    for (name, position, manifest) in old.into_iter().rev() {
         if let Some(listed) = contents.containing(name.index)
             && let Some((head, operations)) =
                 intact(store.read_segment(cluster, listed).await, &mut unavailable)?
             && head.times.latest <= time
-            && has_place(&head, &operations, place)
+            && has_position(&head, &operations, position)
         {
             return Ok(Some((name, manifest)));
         }
@@ -83,14 +83,14 @@ fn intact<T>(read: Result<T, Error>, unavailable: &mut Option<Error>) -> Result<
     }
 }
 
-/// The names before `base`, in the order in which they are deleted: the plain log, so that it never takes the place of operations with
+/// The names before `base`, in the order in which they are deleted: the plain log, so that it never stands in for operations with
 /// attributes, then the rest of the log, manifests, and the data of snapshots.
-fn deletable(cluster: u64, names: &[(String, u64)], contents: &Contents, base: SnapshotName) -> Vec<String> {
+fn deletable(names: &[(String, u64)], contents: &Contents, base: SnapshotName) -> Vec<String> {
     let first = contents.containing(base.index).map_or(0, |listed| listed.first);
     let complete: BTreeSet<_> = contents.snapshots.iter().copied().collect();
     let later = contents.covering(&(first..=u64::MAX));
     let needed: BTreeSet<_> = later.iter().map(|listed| listed.name).collect();
-    // A gap stays with the plain objects that take its place: the archiver may have to continue after it.
+    // A gap stays with the plain objects that stand in for it: the archiver may have to continue after it.
     let mut others = contents.with_attributes.iter();
     let first_other = others
         .rfind(|listed| listed.first <= first)
@@ -104,7 +104,7 @@ fn deletable(cluster: u64, names: &[(String, u64)], contents: &Contents, base: S
     let mut deletable: Vec<_> = names
         .iter()
         .filter_map(|(name, _)| {
-            let named = names::parse(cluster, name)?;
+            let named = names::parse(contents.cluster, name)?;
             let (order, index) = match named {
                 Named::Log(name) if is_unneeded(name) => (name.format as u8, name.first),
                 Named::Manifest(snapshot) | Named::Data(snapshot) if kept.contains(&snapshot) => return None,
@@ -125,7 +125,7 @@ fn deletable(cluster: u64, names: &[(String, u64)], contents: &Contents, base: S
     deletable.into_iter().map(|(_, _, name)| name).collect()
 }
 
-/// For a cluster that retains all operations, the first snapshot after each place where operations are missing.
+/// For a cluster that retains all operations, the first snapshot after each run of missing operations.
 fn beginnings(contents: &Contents) -> BTreeSet<SnapshotName> {
     if !contents.retains_all {
         return BTreeSet::new();
@@ -161,7 +161,7 @@ mod tests {
         let data = [5, 8, 25, 26, 28, 35].map(|index| named(names::data(CLUSTER, snapshot(index), 0)));
         let all = [&log[..], &manifests, &data].concat();
         let contents = Contents::unmerged(CLUSTER, &all);
-        let found = deletable(CLUSTER, &all, &contents, snapshot(28));
+        let found = deletable(&all, &contents, snapshot(28));
         let expected = [
             names::log(CLUSTER, 1),
             names::log(CLUSTER, 11),

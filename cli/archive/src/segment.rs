@@ -28,21 +28,21 @@ const CONTINUES: u64 = 1;
 const HAS_SUBMITTER: u64 = 2;
 const HAS_ENVELOPE: u64 = 4;
 
-/// Room for the numbers of a usual operation.
+/// Space for the numbers of a usual operation.
 const NUMBERS_BYTES: usize = 12;
 
 /// A committed operation, and when the archiver received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     /// Its index, and the hashes up to it.
-    pub place: ArchivePosition,
+    pub position: ArchivePosition,
     /// The term in which it was appended.
     pub term: u64,
     /// Milliseconds since 1970.
     pub received: i64,
     /// Its data.
     pub data: Bytes,
-    /// `None` before feature level 3, and in plain segments. Their hash is that in `place`.
+    /// `None` before feature level 3, and in plain segments. Their hash is that in `position`.
     pub attributes: Option<Attributes>,
 }
 
@@ -71,7 +71,7 @@ impl Operation {
             });
         }
         Ok(Self {
-            place: ArchivePosition {
+            position: ArchivePosition {
                 index,
                 running_hash: logged.running_hash,
                 attributes_hash: logged.attributes_hash,
@@ -100,12 +100,12 @@ impl Operation {
     }
 
     /// The position that it must have if it follows `before`.
-    pub fn place_after(&self, before: ArchivePosition) -> ArchivePosition {
-        let mut place = next(before, self.term, &self.data);
+    pub fn position_after(&self, before: ArchivePosition) -> ArchivePosition {
+        let mut position = next(before, self.term, &self.data);
         if let Some(attributes) = &self.attributes {
-            place.attributes_hash = attributes.expected_hash(before.attributes_hash);
+            position.attributes_hash = attributes.expected_hash(before.attributes_hash);
         }
-        place
+        position
     }
 }
 
@@ -114,9 +114,9 @@ impl From<Operation> for LoggedOperation {
         let attributes = operation.attributes.unwrap_or_default();
         let headers = attributes.envelope.headers();
         Self {
-            index: operation.place.index,
+            index: operation.position.index,
             term: operation.term,
-            running_hash: operation.place.running_hash,
+            running_hash: operation.position.running_hash,
             data: operation.data,
             subject: attributes.envelope.subject().to_owned(),
             headers: headers
@@ -138,7 +138,7 @@ impl From<Operation> for LoggedOperation {
 pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -> Option<Vec<u8>> {
     let last = operations.last()?;
     assert!(last.ends_submission(), "a segment ends with a submission");
-    let head_bytes = Format::of(last.place).head_bytes();
+    let head_bytes = Format::of(last.position).head_bytes();
     let bytes: usize = operations
         .iter()
         .map(|operation| operation.weight() + NUMBERS_BYTES)
@@ -167,7 +167,8 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
         ..Head::new(
             Kind::Segment,
             cluster,
-            (before, last.place),
+            before,
+            last.position,
             times(operations)?,
             body,
         )
@@ -218,23 +219,23 @@ fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Reads a segment whose head was checked with its body, and checks that its operations lead from the hashes before it to those after it.
 pub fn decode(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, DecodeError> {
-    let mut place = head.before;
+    let mut position = head.before;
     let mut operations: Vec<Operation> = Vec::new();
-    while !body.is_empty() && place.index <= head.after.index {
+    while !body.is_empty() && position.index <= head.after.index {
         let mut operation = get_operation(&mut body, head.format, operations.last())
-            .map_err(|why| DecodeError::Corrupt(format!("operation {} {why}", place.index + 1)))?;
-        place = operation.place_after(place);
-        operation.place = place;
+            .map_err(|why| DecodeError::Corrupt(format!("operation {} {why}", position.index + 1)))?;
+        position = operation.position_after(position);
+        operation.position = position;
         if let Some(attributes) = &mut operation.attributes {
-            attributes.hash = place.attributes_hash;
+            attributes.hash = position.attributes_hash;
         }
         operations.push(operation);
     }
-    if place != head.after {
+    if position != head.after {
         return Err(DecodeError::Corrupt(format!(
             "its operations end with {} and {}, and its head has {} and {}",
-            place.index,
-            place.hashes(),
+            position.index,
+            position.hashes(),
             head.after.index,
             head.after.hashes()
         )));
@@ -265,7 +266,7 @@ fn get_operation(from: &mut Bytes, format: Format, previous: Option<&Operation>)
         Format::Attributes => Some(get_attributes(from, previous.unwrap_or(&Attributes::default()))?),
     };
     Ok(Operation {
-        place: ArchivePosition::default(),
+        position: ArchivePosition::default(),
         term,
         received,
         data: get_bytes(from)?,
@@ -341,16 +342,16 @@ pub(crate) mod tests {
 
     /// Consecutive operations after `before`, each received at `received` plus its index.
     pub(crate) fn operations(before: ArchivePosition, count: u64, received: i64) -> Vec<Operation> {
-        let mut place = before;
+        let mut position = before;
         (0..count)
             .map(|_| {
-                let data = Bytes::from(format!("operation {}", place.index + 1));
-                let term = 3 + place.index / 10;
-                place = next(place, term, &data);
+                let data = Bytes::from(format!("operation {}", position.index + 1));
+                let term = 3 + position.index / 10;
+                position = next(position, term, &data);
                 Operation {
-                    place,
+                    position,
                     term,
-                    received: received + place.index.cast_signed(),
+                    received: received + position.index.cast_signed(),
                     data,
                     attributes: None,
                 }
@@ -362,8 +363,11 @@ pub(crate) mod tests {
     /// third to the fifth are one submission. Its time in microseconds is a second more than its first index.
     pub(crate) fn add_attributes(log: &mut [Operation], from: u64) {
         let mut hash = 0;
-        for operation in log.iter_mut().filter(|operation| operation.place.index >= from) {
-            let index = operation.place.index;
+        for operation in log
+            .iter_mut()
+            .filter(|operation| operation.position.index >= from)
+        {
+            let index = operation.position.index;
             let first = if (3..=5).contains(&(index % 10)) {
                 index / 10 * 10 + 3
             } else {
@@ -381,7 +385,7 @@ pub(crate) mod tests {
                 hash: 0,
             };
             hash = attributes.expected_hash(hash);
-            (attributes.hash, operation.place.attributes_hash) = (hash, hash);
+            (attributes.hash, operation.position.attributes_hash) = (hash, hash);
             operation.attributes = Some(attributes);
         }
     }
@@ -395,7 +399,7 @@ pub(crate) mod tests {
             let again = Operation::from_logged(operation.clone().into(), operation.received);
             assert_eq!(again.as_ref(), Ok(operation));
         }
-        let segment = Bytes::from(encode(4, log[0].place, written).unwrap());
+        let segment = Bytes::from(encode(4, log[0].position, written).unwrap());
         let (head, body) = Head::split(&segment).unwrap();
         assert_eq!(head.own_times, (UnixMicros(1_000_002), UnixMicros(1_000_012)));
         assert_eq!(decode(&head, body.clone()).as_deref(), Ok(written));
@@ -454,7 +458,11 @@ pub(crate) mod tests {
         longer.extend([0, 0, 1, b'x']);
         for (name, head, body) in [
             ("another beginning", other(other_before, head.after), body.clone()),
-            ("fewer operations", other(before, written[1].place), body.clone()),
+            (
+                "fewer operations",
+                other(before, written[1].position),
+                body.clone(),
+            ),
             ("more operations", head, longer.into()),
             ("cut", head, body.slice(..body.len() - 1)),
             ("an endless number", head, Bytes::from_static(&[0xff; 20])),
@@ -462,4 +470,18 @@ pub(crate) mod tests {
             assert!(decode(&head, body).is_err(), "{name}");
         }
     }
+}
+
+/// Whether this object of the log has that position.
+pub(crate) fn has_position(head: &Head, operations: &[Operation], position: ArchivePosition) -> bool {
+    position_at(head, operations, position.index).is_some_and(|known| known.agrees_with(position))
+}
+
+/// The position after an operation, if this object of the log knows it.
+pub(crate) fn position_at(head: &Head, operations: &[Operation], index: u64) -> Option<ArchivePosition> {
+    let positions = operations.iter().map(|operation| operation.position);
+    [head.before, head.after]
+        .into_iter()
+        .chain(positions)
+        .find(|position| position.index == index)
 }

@@ -79,7 +79,7 @@ pub trait Data: Send {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Taken {
     /// The last operation in it.
-    pub place: ArchivePosition,
+    pub position: ArchivePosition,
     /// Its description.
     pub manifest: SnapshotManifest,
     /// The kind of the executor whose state it contains.

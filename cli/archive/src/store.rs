@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use crate::contents::{Contents, Listed};
 use crate::{
-    error::Error,
+    contents::{Contents, Listed, merge},
+    error::{Error, unless_temporary},
     names::{self, LogName, Named},
     object::{ArchivePosition, DecodeError, Format, HEAD_BYTES_MAX, Head, Kind, OBJECT_BYTES_MAX},
     objects::{Created, Objects},
-    operations::place_at,
-    segment::{self, Operation},
+    segment::{self, Operation, position_at},
 };
 
 /// The remedy for a corrupt object that the archiver has to continue.
@@ -72,11 +71,17 @@ impl Store {
         Ok(object)
     }
 
+    /// Reads an object that has to exist.
+    pub(crate) async fn read_existing(&self, name: &str) -> Result<Bytes, Error> {
+        self.read(name)
+            .await?
+            .ok_or_else(|| self.corrupt(name, "it is missing"))
+    }
+
     /// Reads an object of the log, and checks that it is what its name says.
     pub async fn read_log(&self, cluster: u64, name: LogName) -> Result<(Head, Bytes), Error> {
         let path = name.path(cluster);
-        let object = self.read(&path).await?;
-        let object = object.ok_or_else(|| self.corrupt(&path, "it is missing"))?;
+        let object = self.read_existing(&path).await?;
         let (head, body) = Head::split(&object).map_err(|error| self.undecodable(&path, &error))?;
         self.check_head(&head, cluster, name)?;
         Ok((head, body))
@@ -94,9 +99,9 @@ impl Store {
         if first > last {
             return Err(self.missing(cluster, LogName { first, ..listed.name }));
         }
-        let place = |index| place_at(&whole, &operations, index).unwrap_or(ArchivePosition::at(index));
-        let (before, after) = (place(first - 1), place(last));
-        operations.retain(|operation| (first..=last).contains(&operation.place.index));
+        let position = |index| position_at(&whole, &operations, index).unwrap_or(ArchivePosition::at(index));
+        let (before, after) = (position(first - 1), position(last));
+        operations.retain(|operation| (first..=last).contains(&operation.position.index));
         let times = segment::times(&operations).unwrap_or(whole.times);
         Ok((
             Head {
@@ -188,22 +193,44 @@ impl Store {
 
     /// Lists the objects of a cluster.
     pub async fn contents(&self, cluster: u64) -> Result<Contents, Error> {
-        Contents::of(self, cluster, &self.names(cluster).await?).await
+        self.contents_of(cluster, &self.names(cluster).await?).await
+    }
+
+    /// Sorts the names under the prefix of a cluster. If the log has both formats, it reads where their lists end.
+    pub(crate) async fn contents_of(&self, cluster: u64, names: &[(String, u64)]) -> Result<Contents, Error> {
+        let mut contents = Contents::unmerged(cluster, names);
+        let (Some(&plain), Some(&other)) = (contents.log.last(), contents.with_attributes.last()) else {
+            contents.log.extend(&contents.with_attributes);
+            return Ok(contents);
+        };
+        // Whoever needs an object that cannot be read reports it.
+        let end_of = async |listed| {
+            let head = unless_temporary(self.read_head(cluster, listed).await)?;
+            Ok::<_, Error>(head.ok().map(|head| head.after.index))
+        };
+        let plain_end = end_of(plain).await?.unwrap_or(plain.first);
+        let end = if plain_end < other.first {
+            None
+        } else {
+            end_of(other).await?
+        };
+        contents.log = merge(&contents.log, plain_end, &contents.with_attributes, end);
+        Ok(contents)
     }
 
     /// Whether retention has deleted objects since `contents` was listed.
-    pub async fn is_shortened(&self, cluster: u64, contents: &Contents) -> Result<bool, Error> {
+    pub async fn is_shortened(&self, contents: &Contents) -> Result<bool, Error> {
         let first = |contents: &Contents| {
             let log = contents.log.first().map(|listed| listed.first);
             (log, contents.snapshots.first().copied())
         };
-        Ok(first(&self.contents(cluster).await?) != first(contents))
+        Ok(first(&self.contents(contents.cluster).await?) != first(contents))
     }
 
     /// The end of a cluster's archive.
-    pub async fn end(&self, cluster: u64, contents: &Contents) -> Result<ArchivePosition, Error> {
+    pub async fn end(&self, contents: &Contents) -> Result<ArchivePosition, Error> {
         match contents.log.last() {
-            Some(last) => self.end_of(cluster, *last).await,
+            Some(last) => self.end_of(contents.cluster, *last).await,
             None => Ok(ArchivePosition::default()),
         }
     }

@@ -4,14 +4,14 @@ use futures::{StreamExt as _, stream};
 use serde::Serialize;
 
 use crate::{
-    error::Error,
-    inventory::chains_of,
+    contents::Contents,
+    error::{Error, unless_temporary},
     names::{self, LogName, SnapshotName},
     object::{ArchivePosition, Head},
-    operations::{place_at, segments},
-    segment::Operation,
+    operations::segments,
+    segment::{Operation, position_at},
     snapshot,
-    store::{Contents, Store},
+    store::Store,
     survey::Survey,
 };
 
@@ -42,9 +42,9 @@ pub struct Verified {
 pub async fn verify(store: &Store, cluster: u64, seen: &mut dyn FnMut(u64)) -> Result<Verified, Error> {
     for _ in 0..ATTEMPTS_MAX {
         let contents = store.contents(cluster).await?;
-        let verified = verify_contents(store, cluster, &contents, seen).await?;
+        let verified = verify_contents(store, &contents, seen).await?;
         // Objects may be missing because retention has deleted them meanwhile.
-        if verified.problems.is_empty() || !store.is_shortened(cluster, &contents).await? {
+        if verified.problems.is_empty() || !store.is_shortened(&contents).await? {
             return Ok(verified);
         }
     }
@@ -56,23 +56,23 @@ pub async fn verify(store: &Store, cluster: u64, seen: &mut dyn FnMut(u64)) -> R
 
 async fn verify_contents(
     store: &Store,
-    cluster: u64,
     contents: &Contents,
     seen: &mut dyn FnMut(u64),
 ) -> Result<Verified, Error> {
+    let cluster = contents.cluster;
     let mut walk = Walk::new(store, cluster);
     for name in &contents.snapshots {
-        match check_snapshot(store, cluster, *name, seen).await {
-            Ok(place) => walk.snapshots.push((*name, place)),
-            Err(error) if error.is_temporary() => return Err(error),
+        match unless_temporary(check_snapshot(store, cluster, *name, seen).await)? {
+            Ok(position) => walk.snapshots.push((*name, position)),
+
             Err(error) => walk.unread(&error),
         }
     }
     let mut reads = segments(store, cluster, &contents.log).zip(stream::iter(&contents.log));
     while let Some((read, listed)) = reads.next().await {
-        match read {
+        match unless_temporary(read)? {
             Ok((head, operations)) => walk.object(listed.name, &head, &operations),
-            Err(error) if error.is_temporary() => return Err(error),
+
             Err(error) => walk.unread(&error),
         }
         seen(listed.bytes);
@@ -88,7 +88,7 @@ async fn check_snapshot(
     seen: &mut dyn FnMut(u64),
 ) -> Result<ArchivePosition, Error> {
     let (head, manifest) = snapshot::read_manifest(store, cluster, name).await?;
-    snapshot::check(store, (cluster, name), &manifest, seen).await?;
+    snapshot::check(store, cluster, name, &manifest, seen).await?;
     Ok(head.after)
 }
 
@@ -134,7 +134,7 @@ impl<'a> Walk<'a> {
 
     /// Checks the archive as a whole.
     fn finish(&mut self, survey: &Survey) {
-        let (chains, snapshots) = (chains_of(survey), &survey.contents.snapshots);
+        let (chains, snapshots) = (survey.chains(), &survey.contents.snapshots);
         self.verified.snapshots += self.snapshots.len() as u64;
         let plain = survey.plain_from(survey.attributes_from().unwrap_or(u64::MAX));
         self.verified.without_attributes = plain.map(|range| range.end() - range.start() + 1).sum();
@@ -173,21 +173,21 @@ impl<'a> Walk<'a> {
         self.compare_snapshots(head, operations);
     }
 
-    /// Compares the snapshots up to the end of an object with the places of operations. A snapshot between them belongs to no chain: another archiver
+    /// Compares the snapshots up to the end of an object with the positions of operations. A snapshot between them belongs to no chain: another archiver
     /// took it while a gap was written.
     fn compare_snapshots(&mut self, head: &Head, operations: &[Operation]) {
         let count = self
             .snapshots
             .partition_point(|(name, _)| name.index <= head.after.index);
-        for (name, place) in self.snapshots.drain(..count) {
-            match place_at(head, operations, place.index) {
-                Some(known) if known.agrees_with(place) => self.verified.snapshots += 1,
+        for (name, position) in self.snapshots.drain(..count) {
+            match position_at(head, operations, position.index) {
+                Some(known) if known.agrees_with(position) => self.verified.snapshots += 1,
                 Some(known) => {
                     let manifest = names::manifest(self.cluster, name);
                     let why = format!(
                         "it has {}, and operation {} has {}",
-                        place.hashes(),
-                        place.index,
+                        position.hashes(),
+                        position.index,
                         known.hashes()
                     );
                     let problem = self.store.corrupt(&manifest, &why).to_string();

@@ -27,7 +27,7 @@ pub trait Source: Send + Sync + 'static {
 
     /// Returns the latest operations whose subject begins with `prefix`, the newest first, or why they cannot be read. Must have a time
     /// limit.
-    fn matching(&self, prefix: &str) -> impl Future<Output = Result<Vec<Operation>, String>> + Send;
+    fn matching(&self, prefix: &str) -> impl Future<Output = anyhow::Result<Vec<Operation>>> + Send;
 }
 
 /// The answer to the page.
@@ -59,13 +59,13 @@ impl<S: Source> Sampler<S> {
 
     /// Returns what is known about an operation; `None` while too many others are looked up.
     pub(crate) async fn operation(&self, index: u64) -> Option<Details> {
-        let _turn = self.lookups.try_acquire().ok()?;
+        let _permit = self.lookups.try_acquire().ok()?;
         Some(self.source.operation(index).await)
     }
 
     /// Searches operations by subject; `None` while too many others are looked up.
-    pub(crate) async fn matching(&self, prefix: &str) -> Option<Result<Vec<Operation>, String>> {
-        let _turn = self.lookups.try_acquire().ok()?;
+    pub(crate) async fn matching(&self, prefix: &str) -> Option<anyhow::Result<Vec<Operation>>> {
+        let _permit = self.lookups.try_acquire().ok()?;
         Some(self.source.matching(prefix).await)
     }
 
@@ -102,7 +102,7 @@ mod tests {
     struct Counting(Arc<AtomicU64>);
 
     impl Source for Counting {
-        async fn matching(&self, _: &str) -> Result<Vec<Operation>, String> {
+        async fn matching(&self, _: &str) -> anyhow::Result<Vec<Operation>> {
             Ok(Vec::new())
         }
 

@@ -94,7 +94,7 @@ async fn operation<S: Source>(sampler: &Sampler<S>, index: u64) -> Response {
 async fn matching<S: Source>(sampler: &Sampler<S>, prefix: &str) -> Response {
     match sampler.matching(prefix).await {
         Some(Ok(operations)) => Json(operations).into_response(),
-        Some(Err(reason)) => (StatusCode::BAD_GATEWAY, format!("{reason}\n")).into_response(),
+        Some(Err(reason)) => (StatusCode::BAD_GATEWAY, format!("{reason:#}\n")).into_response(),
         None => BUSY.into_response(),
     }
 }
@@ -102,7 +102,7 @@ async fn matching<S: Source>(sampler: &Sampler<S>, prefix: &str) -> Response {
 async fn protect(State(names): State<Arc<[String]>>, request: Request, next: Next) -> Response {
     let mut response = match guard::refusal(request.headers(), &names) {
         None => next.run(request).await,
-        Some(reason) => (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response(),
+        Some(reason) => (StatusCode::FORBIDDEN, format!("{reason:#}\n")).into_response(),
     };
     for (name, value) in HEADERS {
         response
@@ -125,7 +125,7 @@ mod tests {
     struct Fixed;
 
     impl Source for Fixed {
-        async fn matching(&self, prefix: &str) -> Result<Vec<Operation>, String> {
+        async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
             Ok(vec![Operation {
                 subject: prefix.to_owned(),
                 ..Operation::default()

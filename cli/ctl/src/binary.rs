@@ -2,6 +2,8 @@
 
 use std::{ffi::OsStr, path::Path};
 
+use anyhow::{anyhow, bail};
+
 /// The process ID of the demo, set for its child processes. Linux kills them when the demo ends, even if it is killed.
 pub(crate) const PARENT_VARIABLE: &str = "RAFTCTL_DEMO_PARENT";
 
@@ -44,7 +46,7 @@ impl Binary {
 }
 
 /// Asks Linux to kill this process when its parent ends, if the parent is a demo.
-pub(crate) fn end_with_parent() -> Result<(), String> {
+pub(crate) fn end_with_parent() -> anyhow::Result<()> {
     let Some(parent) = std::env::var_os(PARENT_VARIABLE) else {
         return Ok(());
     };
@@ -52,7 +54,7 @@ pub(crate) fn end_with_parent() -> Result<(), String> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL)).map_err(
         |error| {
-            format!("cannot bind this process to its demo: {error}; unset {PARENT_VARIABLE} to run it alone")
+            anyhow!("cannot bind this process to its demo: {error}; unset {PARENT_VARIABLE} to run it alone")
         },
     )?;
     // The parent may have ended before that call.
@@ -60,9 +62,7 @@ pub(crate) fn end_with_parent() -> Result<(), String> {
         .map(rustix::process::Pid::as_raw_nonzero)
         .map(std::num::NonZeroI32::get);
     if parent.is_none() || actual != parent {
-        return Err(format!(
-            "the demo that started this process has ended; unset {PARENT_VARIABLE} to run it alone"
-        ));
+        bail!("the demo that started this process has ended; unset {PARENT_VARIABLE} to run it alone");
     }
     Ok(())
 }

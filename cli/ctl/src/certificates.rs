@@ -8,6 +8,7 @@ use std::{
     time::SystemTime,
 };
 
+use anyhow::{anyhow, bail};
 use raftlog_tls::ca::{Authority, Pair, Purpose};
 
 /// The CA of members, and of servers for clients.
@@ -44,63 +45,63 @@ impl Directory<'_> {
     }
 
     /// Creates a CA. The name in its certificate is unique, so that a certificate of another CA is recognised as such.
-    pub(crate) fn create_authority(&self, name: &str) -> Result<Authority, String> {
+    pub(crate) fn create_ca(&self, name: &str) -> anyhow::Result<Authority> {
         self.check(name)?;
         let unique = format!("{name} {:08x}", rand::random::<u32>());
-        let authority = Authority::create(&unique, SystemTime::now())?;
-        self.write(name, authority.pair())?;
-        Ok(authority)
+        let ca = Authority::create(&unique, SystemTime::now())?;
+        self.write(name, ca.pair())?;
+        Ok(ca)
     }
 
     /// The CA that was created under this name.
-    pub(crate) fn authority(&self, name: &str) -> Result<Authority, String> {
+    pub(crate) fn open_ca(&self, name: &str) -> anyhow::Result<Authority> {
         let read = |file: PathBuf| {
             let text = fs::read(&file).map(|contents| String::from_utf8_lossy(&contents).into_owned());
             text.map_err(|error| {
-                format!(
+                anyhow!(
                     "cannot read {}: {error}; create the CA with `raftctl cert ca`, or choose another with --ca",
                     file.display()
                 )
             })
         };
-        Authority::open(Pair {
+        Ok(Authority::open(Pair {
             certificate: read(self.certificate(name))?,
             key: read(self.key(name))?,
-        })
+        })?)
     }
 
     /// Creates a certificate for these hosts or URIs.
     pub(crate) fn issue(
         &self,
-        authority: &Authority,
+        ca: &Authority,
         name: &str,
         hosts: &[String],
         purpose: Purpose,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         self.check(name)?;
-        self.write(name, &authority.issue(name, hosts, purpose, SystemTime::now())?)
+        self.write(name, &ca.issue(name, hosts, purpose, SystemTime::now())?)
     }
 
     /// Fails before anything is created if a file exists.
-    fn check(&self, name: &str) -> Result<(), String> {
+    fn check(&self, name: &str) -> anyhow::Result<()> {
         let mut files = [self.certificate(name), self.key(name)].into_iter();
         match files.find(|file| !self.replaces && file.symlink_metadata().is_ok()) {
-            Some(file) => Err(format!(
+            Some(file) => bail!(
                 "{} exists: choose another name or --folder, or replace it with --force",
                 file.display()
-            )),
+            ),
             None => Ok(()),
         }
     }
 
-    fn write(&self, name: &str, pair: &Pair) -> Result<(), String> {
+    fn write(&self, name: &str, pair: &Pair) -> anyhow::Result<()> {
         let (certificate, key) = (self.certificate(name), self.key(name));
         for (file, text, mode) in [
             (key, &pair.key, PRIVATE),
             (certificate, &pair.certificate, PUBLIC),
         ] {
             self.write_file(&file, text, mode)
-                .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+                .map_err(|error| anyhow!("cannot write {}: {error}", file.display()))?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! What every command that uses a cluster gets: its addresses, the credentials, and the format of the output.
 
-use std::{net::SocketAddr, ops::Deref};
+use std::{net::SocketAddr, ops::Deref, time::Duration};
 
 use raftlog_client::{Client, Credentials, Endpoint, OperationLog, Options};
 use raftlog_net::address;
@@ -51,6 +51,14 @@ impl Common {
         self.client_of(self.endpoints.to_vec(), options)
     }
 
+    /// A client with the default options, but for their time limit.
+    pub(crate) fn client_within(&self, timeout: Duration) -> Result<Client, Failure> {
+        self.client(Options {
+            timeout,
+            ..Options::default()
+        })
+    }
+
     /// A client of these nodes.
     pub(crate) fn client_of(&self, nodes: Vec<Endpoint>, options: Options) -> Result<Client, Failure> {
         let options = Options {
@@ -91,15 +99,19 @@ pub(crate) struct Endpoints(pub(crate) Vec<Endpoint>);
 
 impl Endpoints {
     /// Parses a comma-separated list; `PORT` is the default port.
-    pub(crate) fn parse<const PORT: u16>(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse<const PORT: u16>(text: &str) -> anyhow::Result<Self> {
         let items: Vec<String> = text.split(',').map(|item| with_port(item, PORT)).collect();
-        Endpoint::parse_list(&items.join(",")).map(Self)
+        Endpoint::parse_list(&items.join(","))
+            .map(Self)
+            .map_err(anyhow::Error::msg)
     }
 
     /// The nodes or replicators of a cluster on this host, as `raftctl demo` starts them: five ports from `first` on.
-    pub(crate) fn on_localhost(first: u16) -> Result<Self, String> {
+    pub(crate) fn on_localhost(first: u16) -> anyhow::Result<Self> {
         let address = SocketAddr::new(address::loopback(), first);
-        Endpoint::parse_list(&format!("{address}..{}", first.saturating_add(4))).map(Self)
+        Endpoint::parse_list(&format!("{address}..{}", first.saturating_add(4)))
+            .map(Self)
+            .map_err(anyhow::Error::msg)
     }
 }
 
@@ -112,8 +124,8 @@ impl Deref for Endpoints {
 }
 
 /// Parses the client address of a node.
-pub(crate) fn node_address(text: &str) -> Result<Endpoint, String> {
-    Endpoint::parse(&with_port(text, 5001))
+pub(crate) fn node_address(text: &str) -> anyhow::Result<Endpoint> {
+    Endpoint::parse(&with_port(text, 5001)).map_err(anyhow::Error::msg)
 }
 
 /// Appends the port to a host that has no port. A lone number is a port without a host, and stays invalid.

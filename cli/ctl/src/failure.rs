@@ -1,6 +1,6 @@
 //! Errors of commands: an exit code for scripts, and a message of one line.
 
-use std::{io, process::ExitCode};
+use std::{fmt::Display, io, process::ExitCode};
 
 use raftlog_client::Error;
 use raftlog_proto::reason;
@@ -27,17 +27,24 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    pub(crate) fn failed(message: impl Into<String>) -> Self {
+    pub(crate) fn failed(message: impl Display) -> Self {
         Self::Exit {
             code: FAILED,
-            message: message.into(),
+            message: format!("{message:#}"),
         }
     }
 
-    pub(crate) fn usage(message: impl Into<String>) -> Self {
+    pub(crate) fn usage(message: impl Display) -> Self {
         Self::Exit {
             code: USAGE,
-            message: message.into(),
+            message: format!("{message:#}"),
+        }
+    }
+
+    pub(crate) fn refused(message: String) -> Self {
+        Self::Exit {
+            code: REFUSED,
+            message,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::bail;
 use clap::Args;
 
 use crate::{common::Endpoints, credentials::CredentialFlags, output::Format};
@@ -37,31 +38,36 @@ pub(crate) struct CommonFlags {
     pub(crate) credentials: CredentialFlags,
 }
 
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    match humantime::parse_duration(text) {
-        Ok(duration) if duration > DURATION_MAX => Err("must be at most 24h".to_owned()),
-        Ok(duration) if duration.is_zero() => Err("must be more than 0".to_owned()),
-        Ok(duration) => Ok(duration),
-        Err(error) => Err(format!("{error}; for example 1500ms or 10s")),
+pub(crate) fn duration(text: &str) -> anyhow::Result<Duration> {
+    match positive_duration(text, "1500ms or 10s")? {
+        duration if duration > DURATION_MAX => bail!("must be at most 24h"),
+        duration => Ok(duration),
     }
 }
 
-pub(crate) fn file_name(text: &str) -> Result<String, String> {
+pub(crate) fn positive_duration(text: &str, examples: &str) -> anyhow::Result<Duration> {
+    match humantime::parse_duration(text) {
+        Ok(duration) if duration.is_zero() => bail!("must be more than 0"),
+        Ok(duration) => Ok(duration),
+        Err(error) => bail!("{error}; for example {examples}"),
+    }
+}
+
+pub(crate) fn file_name(text: &str) -> anyhow::Result<String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     match text.len() {
         1..=64 if text.bytes().all(is_allowed) && !text.starts_with('-') => Ok(text.to_owned()),
-        _ => Err(
+        _ => bail!(
             "must be 1 to 64 letters, digits, dots, hyphens or underscores, and not begin with a hyphen"
-                .to_owned(),
         ),
     }
 }
 
 /// Parses a subject, or a prefix of subjects.
-pub(crate) fn subject(text: &str) -> Result<String, String> {
+pub(crate) fn subject(text: &str) -> anyhow::Result<String> {
     if text.is_empty() {
-        return Err("it is empty".to_owned());
+        bail!("it is empty");
     }
-    raftlog_raft::attributes::check_subject(text).map_err(|error| error.to_string())?;
+    raftlog_raft::attributes::check_subject(text)?;
     Ok(text.to_owned())
 }

@@ -47,7 +47,7 @@ pub fn main() -> ExitCode {
     let called_as = arguments.next().unwrap_or_default();
     let binary = Binary::called_as(&called_as);
     if let Err(message) = binary::end_with_parent() {
-        return raftlog_process::exit::failed(binary.name(), &message);
+        return raftlog_process::exit::failed(binary.name(), &format!("{message:#}"));
     }
     let first = std::iter::once(called_as);
     match binary {

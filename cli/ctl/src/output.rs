@@ -6,6 +6,7 @@ use std::os::fd::AsFd as _;
 
 use clap::ValueEnum;
 use comfy_table::Table;
+use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -53,7 +54,7 @@ impl Output {
     }
 
     /// Flushes the output, and fsyncs it if it is a file.
-    pub(crate) fn sync(&mut self) -> Result<(), Failure> {
+    pub(crate) fn fsync(&mut self) -> Result<(), Failure> {
         self.flush()?;
         let synced = Self::file()?.map_or(Ok(()), |file| file.sync_data());
         synced.map_err(|error| Failure::output(&error))
@@ -206,6 +207,21 @@ fn json(value: &impl Serialize) -> Result<String, Failure> {
 fn yaml(value: &impl Serialize) -> Result<String, Failure> {
     serde_saphyr::to_string(value)
         .map_err(|error| Failure::failed(format!("cannot write the result as YAML: {error}; use -o json")))
+}
+
+/// A bar for a transfer of bytes.
+pub(crate) fn transfer_bar(doing: &str, bytes: u64) -> ProgressBar {
+    const DETAILS: &str = "{bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}";
+    progress_bar(&format!("{doing} {DETAILS}"), bytes)
+}
+
+/// Shown on stderr if that is a terminal.
+pub(crate) fn progress_bar(template: &str, length: u64) -> ProgressBar {
+    let bar = ProgressBar::new(length);
+    match ProgressStyle::with_template(template) {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
 }
 
 #[cfg(test)]

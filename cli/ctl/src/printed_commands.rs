@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use anyhow::bail;
 use clap::{Command, error::ErrorKind};
 
 use crate::kubectl;
@@ -209,7 +210,7 @@ fn commands(text: &str) -> Vec<String> {
 }
 
 /// Parses a command with each choice of values, and returns an error if none is valid.
-fn check(command: &str) -> Result<(), String> {
+fn check(command: &str) -> anyhow::Result<()> {
     let mut choices = vec![Vec::new()];
     for word in command.split(' ') {
         let is_placeholder = word.starts_with(|first: char| first == '{' || first.is_ascii_uppercase());
@@ -231,7 +232,7 @@ fn check(command: &str) -> Result<(), String> {
     results.find(Result::is_ok).unwrap_or(first)
 }
 
-fn parse(words: &[&str]) -> Result<(), String> {
+fn parse(words: &[&str]) -> anyhow::Result<()> {
     let command = match words {
         ["kubectl", "raft", rest @ ..] => {
             let Some(passed) = kubectl::passed_on(rest.iter().map(OsString::from))? else {
@@ -247,10 +248,10 @@ fn parse(words: &[&str]) -> Result<(), String> {
     match command.try_get_matches_from(words) {
         // The parser cannot require a flag that may also follow a subcommand.
         Ok(matches) => match matches.subcommand() {
-            Some(("archive", archive)) if !archive.contains_id("url") => Err("it lacks the URL".to_owned()),
+            Some(("archive", archive)) if !archive.contains_id("url") => bail!("it lacks the URL"),
             _ => Ok(()),
         },
         Err(error) if error.kind() == ErrorKind::DisplayHelp => Ok(()),
-        Err(error) => Err(error.to_string().lines().next().unwrap().to_owned()),
+        Err(error) => bail!("{}", error.to_string().lines().next().unwrap()),
     }
 }

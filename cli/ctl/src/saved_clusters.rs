@@ -44,19 +44,6 @@ pub(crate) struct Context {
     other: Map<String, Value>,
 }
 
-impl Context {
-    fn endpoints(&self) -> Result<Endpoints, String> {
-        Endpoint::parse_list(&self.endpoints.join(",")).map(Endpoints)
-    }
-
-    fn replicators(&self) -> Result<Option<Endpoints>, String> {
-        if self.replicators.is_empty() {
-            return Ok(None);
-        }
-        Endpoint::parse_list(&self.replicators.join(",")).map(|replicators| Some(Endpoints(replicators)))
-    }
-}
-
 /// The flags that the command line itself contains. The others may have their values from variables.
 #[derive(Clone, Debug)]
 pub(crate) struct Chosen {
@@ -92,9 +79,9 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
             name: None,
         });
     }
-    let place = ContextFile::find();
-    let saved = match &place {
-        Some(place) => place.read()?,
+    let file = ContextFile::find();
+    let saved = match &file {
+        Some(file) => file.read()?,
         None => Saved::default(),
     };
     let Some(name) = context.or(saved.current) else {
@@ -117,12 +104,18 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
     } else {
         credentials
     };
+    let parse = |list: &[String]| {
+        Endpoint::parse_list(&list.join(","))
+            .map(Endpoints)
+            .map_err(invalid)
+    };
     Ok(Common {
-        endpoints: context.endpoints().map_err(invalid)?,
+        endpoints: parse(&context.endpoints)?,
         origin: Origin::Chosen,
         replicators: match replicators {
             Some(replicators) if !chosen.context || chosen.replicators => Some(replicators),
-            _ => context.replicators().map_err(invalid)?,
+            _ if context.replicators.is_empty() => None,
+            _ => Some(parse(&context.replicators)?),
         },
         credentials: given.or(context.tls.clone()).credentials()?,
         output,

@@ -7,7 +7,7 @@ use raftlog_net::listener::{Caller, Channel};
 use raftlog_tls::{Modes, Presented};
 
 use crate::forwarded::{self, FORWARDED_BY};
-use crate::identity::Identity;
+use crate::identity::{Identity, Unidentified};
 use crate::method::name;
 
 /// A call, as far as its permission depends on it.
@@ -91,36 +91,32 @@ impl Call {
     }
 
     /// Checks that a member has made the call.
-    pub(crate) fn member(&self, modes: Modes) -> Result<Identity, String> {
-        let method = self.method();
+    pub(crate) fn member(&self, modes: Modes) -> Result<Identity, Unidentified> {
+        let method = || self.method().to_owned();
         match self.channel() {
             // The permissions of a unix socket protect it.
             None => Ok(Identity::Member),
             Some(Channel::Plaintext) if modes.peers.accepts_plaintext() => Ok(Identity::Member),
-            Some(Channel::Plaintext) => Err(format!(
-                "{method} is for members of the cluster, which have to use TLS here: start the caller with --tls-peers require"
-            )),
+            Some(Channel::Plaintext) => Err(Unidentified::MemberWithoutTls { method: method() }),
             Some(Channel::Tls(presented)) => match &*presented {
                 Presented::Member => Ok(Identity::Member),
-                Presented::Rejected(why) => Err(format!("{method} is for members of the cluster: {why}")),
-                _ => Err(format!(
-                    "{method} is for members of the cluster, and this caller has shown no certificate of the peer CA"
-                )),
+                Presented::Rejected(why) => Err(Unidentified::MemberRejected {
+                    method: method(),
+                    why: why.clone(),
+                }),
+                _ => Err(Unidentified::NoMember { method: method() }),
             },
         }
     }
 
     /// The identity of the client that has made the call.
-    pub(crate) fn client(&self, modes: Modes) -> Result<Identity, String> {
+    pub(crate) fn client(&self, modes: Modes) -> Result<Identity, Unidentified> {
         let Some(channel) = self.channel() else {
             return Ok(Identity::Member);
         };
         let is_member = matches!(&channel, Channel::Tls(presented) if **presented == Presented::Member);
         if self.forwarded.is_some() && !is_member {
-            return Err(
-                "the request gives the identity of another client, which only members of the cluster may do"
-                    .to_owned(),
-            );
+            return Err(Unidentified::Impersonation);
         }
         let presented = match channel {
             // Members of the first released version forward requests without TLS.
@@ -130,9 +126,7 @@ impl Call {
             {
                 return Ok(Identity::Anonymous);
             }
-            Channel::Plaintext => {
-                return Err("this port requires TLS: connect with TLS (raftctl: --cacert)".to_owned());
-            }
+            Channel::Plaintext => return Err(Unidentified::ClientWithoutTls),
             Channel::Tls(presented) => presented,
         };
         match (&*presented, &self.by_token) {
@@ -141,7 +135,7 @@ impl Call {
                 None if self.is_forwarded => Identity::Anonymous,
                 None => Identity::Member,
             }),
-            (Presented::Rejected(why), _) => Err(why.clone()),
+            (Presented::Rejected(why), _) => Err(Unidentified::ClientRejected(why.clone())),
             (_, Some((identity, _))) => Ok(identity.clone()),
             (Presented::Client(names), None) => Identity::of_certificate(names),
             (Presented::Nothing, None) => Ok(Identity::Anonymous),

@@ -11,7 +11,8 @@ use http::HeaderMap;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use raftlog_proto::{error, reason};
-use raftlog_tls::{Changes, Mode, Security, Settings, saved};
+use raftlog_tls::secrets::shown_path;
+use raftlog_tls::{Changes, Mode, Security, Settings, TlsError, saved};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -21,7 +22,7 @@ use crate::audit::Audit;
 use crate::call::{Call, bearer_token};
 use crate::identity::Identity;
 use crate::method::{Needs, needs};
-use crate::rules::{AccessFile, Denied, Permission, Rules, TokenSettings};
+use crate::rules::{AccessFile, Denied, InvalidRules, Permission, Rules, TokenSettings};
 use crate::session_owners::SessionOwners;
 use crate::token::{KeySource, Refusal};
 
@@ -40,6 +41,20 @@ pub struct AccessFiles {
     /// Whether the process is a member of the cluster. The field `peers` of the access file is for members only: a replicator has a mode of
     /// its own for its node.
     pub for_member: bool,
+}
+
+/// Why the files cannot be put in force, in one line for the user.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// The access file cannot be read.
+    #[error("cannot read the access rules in {path}: {1}", path = shown_path(.0))]
+    Unreadable(PathBuf, io::Error),
+    /// The access file has a mistake.
+    #[error("the access rules in {0} are invalid: {1}")]
+    Invalid(PathBuf, InvalidRules),
+    /// Certificates or keys cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
 }
 
 /// The rules that are in force.
@@ -100,8 +115,8 @@ pub(crate) struct Changed {
 }
 
 impl Guard {
-    /// Reads all files. The error is one line for the user.
-    pub fn open(security: Security, files: AccessFiles) -> Result<Self, String> {
+    /// Reads all files.
+    pub fn open(security: Security, files: AccessFiles) -> Result<Self, LoadError> {
         // A change during the first read is noticed later.
         let changes = Changes::new(security.paths().into_iter().chain(files.rules.clone()));
         let guard = Self {
@@ -187,13 +202,13 @@ impl Guard {
     }
 
     /// Reads the access file.
-    fn load_rules(&self) -> Result<(), String> {
+    fn load_rules(&self) -> Result<(), LoadError> {
         let Shared { files, access, .. } = &*self.shared;
         let mut sha256 = None;
         let (file, rules) = match &files.rules {
             None => (AccessFile::default(), None),
             Some(path) => {
-                let wrong = |why| format!("the access rules in {} are invalid: {why}", path.display());
+                let wrong = |why| LoadError::Invalid(path.clone(), why);
                 let text = read(path)?;
                 sha256 = Some(raftlog_tls::sha256(text.as_bytes()));
                 let file = AccessFile::parse(&text).map_err(wrong)?;
@@ -215,9 +230,9 @@ impl Guard {
     }
 
     /// Reads certificates, keys and CAs, for the modes in the access file.
-    fn load_certificates(&self) -> Result<(), String> {
+    fn load_certificates(&self) -> Result<(), LoadError> {
         let [peers, clients] = self.shared.access.borrow().modes;
-        self.shared.security.load(peers, clients)
+        Ok(self.shared.security.load(peers, clients)?)
     }
 
     /// Follows the files until it is dropped. It is boxed, so that a binary has the code of its HTTP client once.
@@ -247,7 +262,9 @@ impl Guard {
                 if loaded.is_ok() {
                     tracing::info!("Changed certificates and access rules are in force");
                 }
-                self.shared.security.report(loaded);
+                self.shared
+                    .security
+                    .report(loaded.err().map(|error| error.to_string()));
             } else {
                 self.shared.security.review();
             }
@@ -255,7 +272,7 @@ impl Guard {
     }
 
     /// Reads the files that are due. A mistake in the rules does not keep certificates from being replaced, nor the other way round.
-    fn load(&self, due: &mut Due) -> Result<(), String> {
+    fn load(&self, due: &mut Due) -> Result<(), LoadError> {
         let mut loaded = Ok(());
         if due.rules {
             loaded = self.load_rules();
@@ -337,8 +354,14 @@ impl Guard {
                 "tokens with the audience {audience} are not accepted any more"
             )));
         }
-        let as_member = || call.member(modes).map_err(|why| unauthenticated(&why));
-        let as_client = || call.client(modes).map_err(|why| unauthenticated(&why));
+        let as_member = || {
+            call.member(modes)
+                .map_err(|why| unauthenticated(&why.to_string()))
+        };
+        let as_client = || {
+            call.client(modes)
+                .map_err(|why| unauthenticated(&why.to_string()))
+        };
         let needed = match needs(&call.path) {
             Needs::Membership => return as_member(),
             Needs::MembershipOr(needed) => match as_member() {
@@ -397,7 +420,7 @@ fn is_administration(needs: Needs, identity: &Identity) -> bool {
 }
 
 /// Reads the access file.
-fn read(path: &Path) -> Result<String, String> {
+fn read(path: &Path) -> Result<String, LoadError> {
     let read = fs::metadata(path).and_then(|data| match data.len() {
         0..=FILE_BYTES_MAX => fs::read(path),
         _ => Err(io::Error::other("it is larger than 1 MiB")),
@@ -406,12 +429,7 @@ fn read(path: &Path) -> Result<String, String> {
         let text = String::from_utf8(saved::decode(&contents).into_owned());
         text.map_err(|_| io::Error::other("it is not UTF-8: save it in that encoding"))
     });
-    read.map_err(|error| {
-        format!(
-            "cannot read the access rules in {}: {error}",
-            raftlog_tls::secrets::shown_path(path)
-        )
-    })
+    read.map_err(|error| LoadError::Unreadable(path.into(), error))
 }
 
 fn unauthenticated(why: &str) -> Status {

@@ -87,8 +87,8 @@ impl Identity {
         }
     }
 
-    /// The identity of a client with these names in its certificate. The error is for the client.
-    pub(crate) fn of_certificate(names: &Arc<Names>) -> Result<Self, String> {
+    /// The identity of a client with these names in its certificate.
+    pub(crate) fn of_certificate(names: &Arc<Names>) -> Result<Self, Unidentified> {
         let Names {
             common_name,
             dns,
@@ -97,9 +97,7 @@ impl Identity {
         let all = common_name.iter().chain(dns).chain(uris);
         let bytes: usize = all.map(String::len).sum();
         if bytes > NAMES_BYTES_MAX {
-            return Err(format!(
-                "the names in the client's certificate have {bytes} bytes; the maximum is {NAMES_BYTES_MAX}: use a certificate with fewer"
-            ));
+            return Err(Unidentified::LongNames(bytes));
         }
         Ok(Self::Certificate {
             common_name: common_name.clone(),
@@ -107,6 +105,31 @@ impl Identity {
             uris: uris.clone(),
         })
     }
+}
+
+/// Why a call has no identity that is accepted. The text is for the caller.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unidentified {
+    #[error(
+        "{method} is for members of the cluster, which have to use TLS here: start the caller with --tls-peers require"
+    )]
+    MemberWithoutTls { method: String },
+    #[error("{method} is for members of the cluster: {why}")]
+    MemberRejected { method: String, why: String },
+    #[error(
+        "{method} is for members of the cluster, and this caller has shown no certificate of the peer CA"
+    )]
+    NoMember { method: String },
+    #[error("the request gives the identity of another client, which only members of the cluster may do")]
+    Impersonation,
+    #[error("this port requires TLS: connect with TLS (raftctl: --cacert)")]
+    ClientWithoutTls,
+    #[error("{0}")]
+    ClientRejected(String),
+    #[error(
+        "the names in the client's certificate have {0} bytes; the maximum is {NAMES_BYTES_MAX}: use a certificate with fewer"
+    )]
+    LongNames(usize),
 }
 
 /// For log lines and messages. Names from certificates are escaped, because they may contain any characters.

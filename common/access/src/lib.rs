@@ -17,10 +17,10 @@ mod session_owners;
 mod token;
 
 pub use forwarded::add_identity;
-pub use guard::{AccessFiles, Guard};
+pub use guard::{AccessFiles, Guard, LoadError};
 pub use identity::Identity;
 pub use layer::{GuardLayer, Guarded};
 pub use method::{Needs, needs};
 pub use pass::Pass;
-pub use rules::{Permission, Rules};
+pub use rules::{InvalidRules, Permission, Rules};
 pub use session_owners::SessionOwners;

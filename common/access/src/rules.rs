@@ -90,7 +90,7 @@ pub(crate) struct TokenSettings {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Rule {
-    who: SubjectFields,
+    who: PrincipalFields,
     may: Vec<Permission>,
     #[serde(default)]
     keys: Option<Vec<String>>,
@@ -98,7 +98,7 @@ struct Rule {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct SubjectFields {
+struct PrincipalFields {
     #[serde(default)]
     service_account: Option<String>,
     #[serde(default)]
@@ -111,16 +111,16 @@ struct SubjectFields {
 
 /// A name by which a rule selects identities.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Subject {
+enum Principal {
     ServiceAccount(String),
     CommonName(String),
     DnsName(String),
     Uri(String),
 }
 
-impl Subject {
-    fn of(fields: SubjectFields) -> Option<Self> {
-        let SubjectFields {
+impl Principal {
+    fn of(fields: PrincipalFields) -> Option<Self> {
+        let PrincipalFields {
             service_account,
             common_name,
             dns_name,
@@ -158,7 +158,7 @@ impl Subject {
 }
 
 /// As in the file.
-impl fmt::Display for Subject {
+impl fmt::Display for Principal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (field, value) = match self {
             Self::ServiceAccount(value) => ("serviceAccount", value),
@@ -179,7 +179,7 @@ impl fmt::Display for Subject {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
     anonymous: Permissions,
-    subjects: HashMap<Subject, Permissions>,
+    principals: HashMap<Principal, Permissions>,
 }
 
 /// A call that the rules do not allow. The text says which rule would allow it.
@@ -191,54 +191,73 @@ pub(crate) enum Denied {
     Forbidden(String),
 }
 
+/// What to correct in an access file. Rules are numbered from 1.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidRules {
+    /// It cannot be parsed, and may be a secret that was given by mistake.
+    #[error("it contains a key or token: give the file with the rules")]
+    Secret,
+    /// It cannot be parsed: the first line of the parser's error.
+    #[error("{0}")]
+    Syntax(String),
+    /// It is empty, perhaps because it is being written.
+    #[error("it is empty: write {{}} to allow everything to everyone")]
+    Empty,
+    /// It has this many rules.
+    #[error("it has {0} rules; the maximum is {RULES_MAX}")]
+    TooMany(usize),
+    /// A rule is limited in a way that only a later version knows.
+    #[error(
+        "rule {0} has keys, which this version does not support, and without them it would permit more: remove the rule"
+    )]
+    Keys(usize),
+    /// A rule has no name, or several.
+    #[error("rule {0}: who has to contain exactly one of serviceAccount, commonName, dnsName and uri")]
+    Who(usize),
+    /// A rule has this invalid name of a ServiceAccount.
+    #[error("rule {0}: serviceAccount {1:?} is not NAMESPACE/NAME")]
+    ServiceAccount(usize, String),
+}
+
 impl AccessFile {
     /// Parses the file. The error says what to correct.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, InvalidRules> {
         let file: Option<Self> = serde_saphyr::from_str(text).map_err(|error| {
             // The parser quotes what it does not understand.
             if raftlog_tls::secrets::contains_secret(text) {
-                return "it contains a key or token: give the file with the rules".to_owned();
+                return InvalidRules::Secret;
             }
-            error.to_string().lines().next().unwrap_or_default().to_owned()
+            InvalidRules::Syntax(error.to_string().lines().next().unwrap_or_default().to_owned())
         })?;
         // The file may just be being written.
-        file.ok_or_else(|| "it is empty: write {} to allow everything to everyone".to_owned())
+        file.ok_or(InvalidRules::Empty)
     }
 
     /// The rules; `None` if the file has none, so that every client may do everything.
-    pub(crate) fn rules(&self) -> Result<Option<Rules>, String> {
+    pub(crate) fn rules(&self) -> Result<Option<Rules>, InvalidRules> {
         if self.anonymous.is_none() && self.rules.is_none() {
             return Ok(None);
         }
         let given = self.rules.as_deref().unwrap_or_default();
         if given.len() > RULES_MAX {
-            return Err(format!(
-                "it has {} rules; the maximum is {RULES_MAX}",
-                given.len()
-            ));
+            return Err(InvalidRules::TooMany(given.len()));
         }
-        let mut subjects: HashMap<Subject, Permissions> = HashMap::new();
+        let mut principals: HashMap<Principal, Permissions> = HashMap::new();
         for (number, rule) in (1..).zip(given) {
             if rule.keys.is_some() {
-                return Err(format!(
-                    "rule {number} has keys, which this version does not support, and without them it would permit more: remove the rule"
-                ));
+                return Err(InvalidRules::Keys(number));
             }
-            let subject = Subject::of(rule.who.clone()).ok_or_else(|| {
-                format!("rule {number}: who has to contain exactly one of serviceAccount, commonName, dnsName and uri")
-            })?;
-            if let Subject::ServiceAccount(name) = &subject
+            let principal = Principal::of(rule.who.clone()).ok_or(InvalidRules::Who(number))?;
+            if let Principal::ServiceAccount(name) = &principal
                 && !is_service_account(name)
             {
-                return Err(format!(
-                    "rule {number}: serviceAccount {name:?} is not NAMESPACE/NAME"
-                ));
+                return Err(InvalidRules::ServiceAccount(number, name.clone()));
             }
-            subjects.entry(subject).or_default().0 |= Permissions::of(&rule.may).0;
+            principals.entry(principal).or_default().0 |= Permissions::of(&rule.may).0;
         }
         Ok(Some(Rules {
             anonymous: Permissions::of(self.anonymous.as_deref().unwrap_or_default()),
-            subjects,
+            principals,
         }))
     }
 }
@@ -259,9 +278,9 @@ impl Rules {
         if *identity == Identity::Member || self.allow_anonymous(needed) {
             return Ok(());
         }
-        let names = Subject::names(identity);
-        let granted = |name: &Subject| {
-            self.subjects
+        let names = Principal::names(identity);
+        let granted = |name: &Principal| {
+            self.principals
                 .get(name)
                 .is_some_and(|permissions| permissions.include(needed))
         };
@@ -382,7 +401,10 @@ rules:
             ("rules: [{who: {uri: a}, may: [read], keys: [orders/]}]", "keys"),
             ("peers: sometimes", "sometimes"),
         ] {
-            let error = AccessFile::parse(text).and_then(|file| file.rules()).unwrap_err();
+            let error = AccessFile::parse(text)
+                .and_then(|file| file.rules())
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(why) && !error.contains('\n'), "{text}: {error}");
         }
     }

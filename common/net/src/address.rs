@@ -15,30 +15,25 @@ const BACKLOG: u16 = 8_192;
 const _: () = assert!(BACKLOG as usize >= CONNECTIONS_MAX);
 
 /// Listens at an address. `[::]` stands for all addresses of the host, of both versions of IP, or of IPv4 where IPv6 is missing.
-pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    if address.ip() != Ipv6Addr::UNSPECIFIED {
-        return listen_at_one(address).await;
-    }
-    match listen_at_all(address) {
-        Err(error) if lacks_version(&error) => {
-            listen_at_one((Ipv4Addr::UNSPECIFIED, address.port()).into()).await
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    match listen_at(address) {
+        Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && lacks_version(&error) => {
+            listen_at((Ipv4Addr::UNSPECIFIED, address.port()).into())
         }
         result => result,
     }
 }
 
-async fn listen_at_one(address: SocketAddr) -> io::Result<TcpListener> {
-    let listener = TcpListener::bind(address).await?;
-    // `bind` has listened with a backlog of 128. Listening again changes only that.
-    SockRef::from(&listener).listen(BACKLOG.into())?;
-    Ok(listener)
-}
-
-fn listen_at_all(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = TcpSocket::new_v6()?;
+fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
     // As `TcpListener::bind` does, so that a restarted process can listen at once.
     socket.set_reuseaddr(true)?;
-    SockRef::from(&socket).set_only_v6(false)?;
+    if address.ip() == Ipv6Addr::UNSPECIFIED {
+        SockRef::from(&socket).set_only_v6(false)?;
+    }
     socket.bind(address)?;
     socket.listen(BACKLOG.into())
 }
@@ -80,7 +75,7 @@ mod tests {
 
     #[tokio::test]
     async fn all_addresses_include_those_of_ipv4() {
-        let listener = listen("[::]:0".parse().unwrap()).await.unwrap();
+        let listener = listen("[::]:0".parse().unwrap()).unwrap();
         let port = listener.local_addr().unwrap().port();
         for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
             // A host may lack one of them.
@@ -88,7 +83,7 @@ mod tests {
                 TcpStream::connect((address, port)).await.unwrap();
             }
         }
-        let taken = listen(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port)).await;
+        let taken = listen(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port));
         assert_eq!(taken.unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }
 
@@ -98,10 +93,10 @@ mod tests {
         let system_max = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
         let burst = CONNECTIONS_MAX.min(system_max.trim().parse().unwrap());
         for address in [loopback(), Ipv6Addr::UNSPECIFIED.into()] {
-            let listener = listen(SocketAddr::new(address, 0)).await.unwrap();
+            let listener = listen(SocketAddr::new(address, 0)).unwrap();
             let port = listener.local_addr().unwrap().port();
             for waiting in 0..burst {
-                // A closed connection keeps its place in the queue. Nothing accepts, so one without a place never connects.
+                // A closed connection keeps its slot in the queue. Nothing accepts, so one without a slot never connects.
                 let connect = TcpStream::connect((loopback(), port));
                 let connected = tokio::time::timeout(std::time::Duration::from_secs(20), connect).await;
                 assert!(

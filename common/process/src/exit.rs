@@ -11,22 +11,22 @@ pub const FAILED: u8 = 1;
 /// The command line is invalid.
 pub const USAGE: u8 = 2;
 
-/// `PROGRAM: MESSAGE` as one line on stderr, then [`FAILED`].
-pub fn failed(program: &str, message: &str) -> ExitCode {
-    say(program, message);
+/// `BINARY: MESSAGE` as one line on stderr, then [`FAILED`].
+pub fn failed(binary: &str, message: &str) -> ExitCode {
+    say(binary, message);
     ExitCode::from(FAILED)
 }
 
-/// `PROGRAM: MESSAGE` as one line on stderr, then [`USAGE`].
-pub fn usage(program: &str, message: &str) -> ExitCode {
-    say(program, message);
+/// `BINARY: MESSAGE` as one line on stderr, then [`USAGE`].
+pub fn usage(binary: &str, message: &str) -> ExitCode {
+    say(binary, message);
     ExitCode::from(USAGE)
 }
 
-fn say(program: &str, message: &str) {
+fn say(binary: &str, message: &str) {
     let line = message.replace('\n', " ");
     // A closed stderr does not change the exit code.
-    let _ = writeln!(std::io::stderr(), "{program}: {line}");
+    let _ = writeln!(std::io::stderr(), "{binary}: {line}");
 }
 
 /// Ends a process whose command line clap did not accept: help and version go to stdout with success, errors to stderr as one line with

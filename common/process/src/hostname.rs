@@ -1,15 +1,18 @@
 //! `--id-from-hostname`: a StatefulSet's ordinal, plus 1.
 
+/// A host name that does not end in an ordinal.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("--id-from-hostname needs a host name that ends in -ORDINAL, but it is '{0}'; give --id N instead")]
+pub struct NoOrdinal(String);
+
 /// The node number in a host name such as `demo-0` or `demo-0.demo-peers.default.svc`: the ordinal plus 1.
-pub fn node_number(hostname: &str) -> Result<u32, String> {
+pub fn node_number(hostname: &str) -> Result<u32, NoOrdinal> {
     let label = hostname.split('.').next().unwrap_or_default();
     label
         .rsplit_once('-')
         .filter(|(name, ordinal)| !name.is_empty() && ordinal.bytes().all(|byte| byte.is_ascii_digit()))
         .and_then(|(_, ordinal)| ordinal.parse::<u32>().ok()?.checked_add(1))
-        .ok_or_else(|| {
-            format!("--id-from-hostname needs a host name that ends in -ORDINAL, but it is '{hostname}'; give --id N instead")
-        })
+        .ok_or_else(|| NoOrdinal(hostname.to_owned()))
 }
 
 /// The name of this host.

@@ -1,13 +1,29 @@
 //! Parses quantities with units in flags.
 
+use std::num::ParseIntError;
 use std::time::Duration;
 
+const BYTES_EXAMPLES: &str = "a number of bytes is for example 268435456, 256MiB or 1GiB";
+
+/// Why a text is not a quantity, in one line with examples.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidQuantity {
+    /// The unit of bytes is unknown.
+    #[error("{BYTES_EXAMPLES}")]
+    Unit,
+    /// There is no whole number before the unit.
+    #[error("{0}; {BYTES_EXAMPLES}")]
+    Number(ParseIntError),
+    /// The bytes do not fit into 64 bits.
+    #[error("the number of bytes is too large: give less than 16777216TiB")]
+    TooLarge,
+    /// It is not a duration.
+    #[error("{0}; a duration is for example 1500ms, 2s or 7days")]
+    Duration(humantime::DurationError),
+}
+
 /// Parses a number of bytes, with or without a binary unit: `268435456`, `256MiB`, `1GiB`.
-///
-/// # Errors
-/// One line with examples.
-pub fn bytes(text: &str) -> Result<u64, String> {
-    const EXAMPLES: &str = "a number of bytes is for example 268435456, 256MiB or 1GiB";
+pub fn bytes(text: &str) -> Result<u64, InvalidQuantity> {
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let shift = match text.get(digits.len()..).unwrap_or_default() {
         "" => 0,
@@ -15,21 +31,15 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "MiB" => 20,
         "GiB" => 30,
         "TiB" => 40,
-        _ => return Err(EXAMPLES.into()),
+        _ => return Err(InvalidQuantity::Unit),
     };
-    let number: u64 = digits.parse().map_err(|error| format!("{error}; {EXAMPLES}"))?;
-    number
-        .checked_mul(1 << shift)
-        .ok_or_else(|| "the number of bytes is too large: give less than 16777216TiB".into())
+    let number: u64 = digits.parse().map_err(InvalidQuantity::Number)?;
+    number.checked_mul(1 << shift).ok_or(InvalidQuantity::TooLarge)
 }
 
 /// Parses a duration: `1500ms`, `2s`, `1day 12h`.
-///
-/// # Errors
-/// One line with examples.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
-        .map_err(|error| format!("{error}; a duration is for example 1500ms, 2s or 7days"))
+pub fn duration(text: &str) -> Result<Duration, InvalidQuantity> {
+    humantime::parse_duration(text).map_err(InvalidQuantity::Duration)
 }
 
 #[cfg(test)]

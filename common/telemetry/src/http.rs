@@ -59,16 +59,27 @@ pub trait Probe: Send + Sync + 'static {
     fn refresh_metrics(&self) {}
 }
 
-/// Binds `address`; the error mentions the flag that gave the address, and says what to do.
-pub async fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, String> {
-    address::listen(address).await.map_err(|error| {
-        let hint = match error.kind() {
-            io::ErrorKind::AddrInUse => "stop the process that listens there, or give another address",
-            io::ErrorKind::PermissionDenied => "give a port above 1023",
-            _ => "give an address of this host",
-        };
-        format!("cannot listen on {address} ({flag}): {error}; {hint}")
-    })
+/// A port that cannot be bound. It mentions the flag that gave the address, and says what to do.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {address} ({flag}): {error}; {hint}", hint = remedy(.error))]
+pub struct BindError {
+    flag: String,
+    address: SocketAddr,
+    error: io::Error,
+}
+
+fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => "stop the process that listens there, or give another address",
+        io::ErrorKind::PermissionDenied => "give a port above 1023",
+        _ => "give an address of this host",
+    }
+}
+
+/// Binds `address`, which is the value of `flag`.
+pub fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, BindError> {
+    let flag = flag.to_owned();
+    address::listen(address).map_err(|error| BindError { flag, address, error })
 }
 
 /// Serves until the future is dropped.
@@ -199,9 +210,7 @@ mod tests {
     async fn health_status_and_metrics_are_served() {
         let mut registry = Registry::default();
         registry.register("turns", "Turns", Counter::<u64>::default());
-        let listener = bind("--http-listen", "127.0.0.1:0".parse().unwrap())
-            .await
-            .unwrap();
+        let listener = bind("--http-listen", "127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         let listener = Connections::new(8).bound("http", listener);
         tokio::spawn(serve(listener, Arc::new(Fixed { registry })));
@@ -371,9 +380,9 @@ mod tests {
 
     #[tokio::test]
     async fn error_names_the_port_in_use() {
-        let listener = bind("--listen", "127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let listener = bind("--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        let error = bind("--listen", address).await.unwrap_err();
+        let error = bind("--listen", address).unwrap_err().to_string();
         assert!(
             error.contains(&address.to_string()) && error.contains("--listen"),
             "{error}"

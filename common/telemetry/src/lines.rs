@@ -117,7 +117,7 @@ impl Lines {
         }
     }
 
-    /// Queues a line (without its newline) as soon as there is room, and never drops it.
+    /// Queues a line (without its newline) as soon as there is space, and never drops it.
     pub async fn line(&self, line: String) {
         // Sending cannot fail: the thread runs as long as this queue exists.
         if self.queue.send(Item::Line(line)).await.is_ok() {
@@ -351,7 +351,7 @@ mod tests {
     /// A disk that is full most of the time, and otherwise takes a few bytes per write.
     struct Full {
         calls: u32,
-        room: Receiver<()>,
+        space: Receiver<()>,
         seen: Arc<Mutex<Vec<u8>>>,
     }
 
@@ -359,7 +359,7 @@ mod tests {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.calls += 1;
             if self.calls > 3 {
-                let _ = self.room.recv();
+                let _ = self.space.recv();
             } else if self.calls > 1 {
                 return Err(ErrorKind::StorageFull.into());
             }
@@ -375,11 +375,11 @@ mod tests {
 
     #[tokio::test]
     async fn lines_wait_for_a_full_disk_and_are_written_once() {
-        let (makes_room, room) = channel();
+        let (frees_space, space) = channel();
         let seen = Arc::<Mutex<Vec<u8>>>::default();
         let full = Full {
             calls: 0,
-            room,
+            space,
             seen: Arc::clone(&seen),
         };
         let lines = Lines::to(full).unwrap();
@@ -395,7 +395,7 @@ mod tests {
         };
         problem.wait_for(is_full).await.unwrap();
         assert_eq!(*seen.lock().unwrap(), b"the fir", "the line is written in part");
-        drop(makes_room);
+        drop(frees_space);
         written.await.unwrap();
         assert_eq!(*seen.lock().unwrap(), b"the first line\nthe second line\n");
         problem.wait_for(Option::is_none).await.unwrap();
@@ -414,7 +414,7 @@ mod tests {
         let (notify, mut notified) = mpsc::channel(1);
         lines.line("first".into()).await;
         lines
-            .once_written(move || notify.try_send(()).expect("there is room"))
+            .once_written(move || notify.try_send(()).expect("there is space"))
             .await;
         lines.line("second".into()).await;
         assert!(

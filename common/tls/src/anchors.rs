@@ -9,7 +9,8 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DistinguishedName, Error, OtherError, RootCertStore};
 
-use crate::certificate::{self, Names, Usage, VERSION_1, public_key};
+use crate::certificate::{self, Names, Usage, public_key};
+use crate::error::{TlsError, VERSION_1};
 use crate::files::provider;
 
 /// More CAs than a process sees replaced.
@@ -29,11 +30,14 @@ pub(crate) struct Anchors {
 
 impl Anchors {
     /// Trusts these certificates, which may be none. `name` is for errors.
-    pub(crate) fn new(name: &str, certificates: &[CertificateDer<'static>]) -> Result<Self, String> {
+    pub(crate) fn new(
+        name: &'static str,
+        certificates: &[CertificateDer<'static>],
+    ) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         for certificate in certificates {
             let added = roots.add(certificate.clone());
-            added.map_err(|error| format!("a certificate of the {name} cannot be used: {error}"))?;
+            added.map_err(|error| TlsError::UnusableCa(name, error))?;
         }
         let (roots, provider) = (Arc::new(roots), provider());
         let algorithms = provider.signature_verification_algorithms;
@@ -48,7 +52,7 @@ impl Anchors {
     }
 
     /// Refuses chains that lead through one of these CAs. They are known by their keys, because a CA can have several certificates.
-    pub(crate) fn barring(mut self, authorities: &[CertificateDer<'static>]) -> Result<Self, String> {
+    pub(crate) fn barring(mut self, authorities: &[CertificateDer<'static>]) -> Result<Self, TlsError> {
         self.barred = authorities.iter().map(public_key).collect::<Result<_, _>>()?;
         Ok(self)
     }
@@ -148,7 +152,7 @@ fn with_cause(certificate: &CertificateDer<'_>, error: Error) -> Error {
     }
     let why = if certificate::is_version_1(certificate) {
         VERSION_1
-    } else if !certificate::is_authority(certificate) {
+    } else if !certificate::is_ca(certificate) {
         return error;
     } else if certificate::is_self_issued(certificate) {
         return CertificateError::UnknownIssuer.into();

@@ -9,7 +9,7 @@
 //! let names = ["node1".to_owned(), "127.0.0.1".to_owned()];
 //! let pair = authority.issue("node1", &names, Purpose::Member, SystemTime::now())?;
 //! assert!(pair.certificate.starts_with("-----BEGIN CERTIFICATE-----"));
-//! # Ok::<(), String>(())
+//! # Ok::<(), raftlog_tls::ca::CaError>(())
 //! ```
 
 use std::net::IpAddr;
@@ -27,6 +27,27 @@ use crate::saved;
 const BACKDATED: Duration = Duration::from_hours(24);
 /// Certificates are valid this long after their creation. Members exchange them earlier.
 pub const VALIDITY: Duration = Duration::from_hours(24 * 3_652);
+
+/// Why a CA cannot be used, or a certificate cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub enum CaError {
+    /// The key of a stored CA cannot be parsed.
+    #[error(
+        "the key of the CA is invalid: give an unencrypted PEM file with BEGIN PRIVATE KEY and its line breaks"
+    )]
+    InvalidKey,
+    /// The certificate of a stored CA cannot be parsed.
+    #[error(
+        "the certificate of the CA is invalid: give a PEM file with BEGIN CERTIFICATE and its line breaks"
+    )]
+    InvalidCertificate,
+    /// No certificate can have this name.
+    #[error("{0:?} is neither a DNS name, an IP address nor a URI")]
+    InvalidName(String),
+    /// The library cannot generate a key, or sign.
+    #[error("cannot create a certificate: {0}")]
+    Creation(rcgen::Error),
+}
 
 /// A certificate and its private key, as PEM.
 #[derive(Clone, PartialEq, Eq)]
@@ -56,13 +77,13 @@ pub struct Authority {
 
 impl Authority {
     /// Creates a CA with that name, which may sign certificates but no other CAs.
-    pub fn create(name: &str, now: SystemTime) -> Result<Self, String> {
+    pub fn create(name: &str, now: SystemTime) -> Result<Self, CaError> {
         let mut params = params(name, &[], now)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(|error| failed(&error))?;
+        let key = KeyPair::generate().map_err(CaError::Creation)?;
         let pair = Pair {
-            certificate: params.self_signed(&key).map_err(|error| failed(&error))?.pem(),
+            certificate: params.self_signed(&key).map_err(CaError::Creation)?.pem(),
             key: key.serialize_pem(),
         };
         Ok(Self {
@@ -72,12 +93,11 @@ impl Authority {
     }
 
     /// The CA whose certificate and key are stored.
-    pub fn open(pair: Pair) -> Result<Self, String> {
+    pub fn open(pair: Pair) -> Result<Self, CaError> {
         // The errors of the parser can quote the key.
-        let key = KeyPair::from_pem(&saved::pem(pair.key.as_bytes()))
-            .map_err(|_| "the key of the CA is invalid: give an unencrypted PEM file with BEGIN PRIVATE KEY and its line breaks")?;
+        let key = KeyPair::from_pem(&saved::pem(pair.key.as_bytes())).map_err(|_| CaError::InvalidKey)?;
         let issuer = Issuer::from_ca_cert_pem(&saved::pem(pair.certificate.as_bytes()), key)
-            .map_err(|_| "the certificate of the CA is invalid: give a PEM file with BEGIN CERTIFICATE and its line breaks")?;
+            .map_err(|_| CaError::InvalidCertificate)?;
         Ok(Self { pair, issuer })
     }
 
@@ -93,7 +113,7 @@ impl Authority {
         names: &[String],
         purpose: Purpose,
         now: SystemTime,
-    ) -> Result<Pair, String> {
+    ) -> Result<Pair, CaError> {
         let mut params = params(common_name, names, now)?;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -106,10 +126,8 @@ impl Authority {
             Purpose::Server => vec![server],
             Purpose::Client => vec![client],
         };
-        let key = KeyPair::generate().map_err(|error| failed(&error))?;
-        let certificate = params
-            .signed_by(&key, &self.issuer)
-            .map_err(|error| failed(&error))?;
+        let key = KeyPair::generate().map_err(CaError::Creation)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(CaError::Creation)?;
         Ok(Pair {
             certificate: certificate.pem(),
             key: key.serialize_pem(),
@@ -117,7 +135,7 @@ impl Authority {
     }
 }
 
-fn params(common_name: &str, names: &[String], now: SystemTime) -> Result<CertificateParams, String> {
+fn params(common_name: &str, names: &[String], now: SystemTime) -> Result<CertificateParams, CaError> {
     let mut params = CertificateParams::default();
     let mut subject = DistinguishedName::new();
     subject.push(DnType::CommonName, common_name);
@@ -131,11 +149,11 @@ fn params(common_name: &str, names: &[String], now: SystemTime) -> Result<Certif
     Ok(params)
 }
 
-fn alternative(name: &str) -> Result<SanType, String> {
+fn alternative(name: &str) -> Result<SanType, CaError> {
     if let Ok(address) = name.parse::<IpAddr>() {
         return Ok(SanType::IpAddress(address));
     }
-    let invalid = |_| format!("{name:?} is neither a DNS name, an IP address nor a URI");
+    let invalid = |_| CaError::InvalidName(name.to_owned());
     if name.contains("://") {
         return name.try_into().map(SanType::URI).map_err(invalid);
     }
@@ -146,13 +164,9 @@ fn alternative(name: &str) -> Result<SanType, String> {
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-._*".contains(&byte))
     };
     if !is_name(name) {
-        return Err(format!("{name:?} is neither a DNS name, an IP address nor a URI"));
+        return Err(CaError::InvalidName(name.to_owned()));
     }
     name.try_into().map(SanType::DnsName).map_err(invalid)
-}
-
-fn failed(error: &rcgen::Error) -> String {
-    format!("cannot create a certificate: {error}")
 }
 
 #[cfg(test)]
@@ -180,7 +194,7 @@ mod tests {
         let authority = Authority::create("demo", SystemTime::now()).unwrap();
         for name in ["", "a b", "é.example", "a\nb"] {
             let issued = authority.issue("x", &[name.to_owned()], Purpose::Server, SystemTime::now());
-            assert!(issued.err().unwrap().contains("neither"), "{name:?}");
+            assert!(issued.err().unwrap().to_string().contains("neither"), "{name:?}");
         }
     }
 }

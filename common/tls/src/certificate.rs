@@ -10,14 +10,12 @@ use x509_parser::der_parser::{Oid, oid};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
+use crate::error::TlsError;
+
 /// The curve P-521, also called secp521r1.
 const P521: Oid<'_> = oid!(1.3.132.0.35);
 /// Maximum length of a name in messages.
 const LABEL_CHARS_MAX: usize = 100;
-
-/// Why a certificate of version 1 is refused. It continues "the certificate".
-pub(crate) const VERSION_1: &str = "has X.509 version 1 (v1), and version 3 is needed: issue it with an extension, such as subjectAltName or \
-    extendedKeyUsage (openssl x509 -extfile)";
 
 /// The side of a connection on which a certificate is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +37,7 @@ pub struct Names {
 
 impl Names {
     /// The names in a certificate. The error says what is wrong with it.
-    pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
+    pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, TlsError> {
         let certificate = parse(certificate)?;
         let common_names = certificate.subject().iter_common_name();
         // The last common name is the most specific.
@@ -49,8 +47,7 @@ impl Names {
             ..Self::default()
         };
         let alternatives = certificate.subject_alternative_name();
-        let alternatives =
-            alternatives.map_err(|error| format!("its alternative names are invalid: {error}"))?;
+        let alternatives = alternatives.map_err(TlsError::AlternativeNames)?;
         for name in alternatives
             .iter()
             .flat_map(|extension| &extension.value.general_names)
@@ -79,7 +76,7 @@ impl Names {
 }
 
 /// The time in which a certificate is valid, in seconds since 1970.
-pub(crate) fn validity(certificate: &CertificateDer<'_>) -> Result<RangeInclusive<i64>, String> {
+pub(crate) fn validity(certificate: &CertificateDer<'_>) -> Result<RangeInclusive<i64>, TlsError> {
     let certificate = parse(certificate)?;
     let validity = certificate.validity();
     Ok(validity.not_before.timestamp()..=validity.not_after.timestamp())
@@ -120,9 +117,9 @@ pub(crate) fn hosts(certificate: &CertificateDer<'_>) -> Vec<String> {
 }
 
 /// The name that the certificate of the server at `host` needs. An IPv6 address may be in brackets.
-pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, String> {
+pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
     let bare = host.trim_start_matches('[').trim_end_matches(']');
-    ServerName::try_from(bare.to_owned()).map_err(|_| format!("{host:?} is not a host name or an address"))
+    ServerName::try_from(bare.to_owned()).map_err(|_| TlsError::InvalidHost(host.to_owned()))
 }
 
 /// Whether a client that connects to `host` accepts the names in the certificate.
@@ -134,7 +131,7 @@ pub(crate) fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
 }
 
 /// The public key of a certificate, without its algorithm, which has several encodings.
-pub(crate) fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, String> {
+pub(crate) fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, TlsError> {
     Ok(parse(certificate)?.public_key().subject_public_key.data.to_vec())
 }
 
@@ -142,7 +139,7 @@ pub(crate) fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
     parse(certificate).is_ok_and(|certificate| certificate.version() == X509Version::V1)
 }
 
-pub(crate) fn is_authority(certificate: &CertificateDer<'_>) -> bool {
+pub(crate) fn is_ca(certificate: &CertificateDer<'_>) -> bool {
     parse(certificate).is_ok_and(|certificate| certificate.is_ca())
 }
 
@@ -158,13 +155,13 @@ pub(crate) fn has_key(certificate: &CertificateDer<'_>, key: &[u8]) -> bool {
 }
 
 /// The distinguished name of a certificate's issuer, in DER.
-pub(crate) fn issuer(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, String> {
+pub(crate) fn issuer(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, TlsError> {
     Ok(parse(certificate)?.issuer().as_raw().to_vec())
 }
 
 /// Whether both certificates have the same public key, or the first has signed the second. Then trust in the first implies trust in the
 /// certificates of the second.
-pub(crate) fn vouches_for(first: &CertificateDer<'_>, second: &CertificateDer<'_>) -> Result<bool, String> {
+pub(crate) fn vouches_for(first: &CertificateDer<'_>, second: &CertificateDer<'_>) -> Result<bool, TlsError> {
     let (first, second) = (parse(first)?, parse(second)?);
     let has_same_key = first.public_key().raw == second.public_key().raw;
     let has_signed = first.subject().as_raw() == second.issuer().as_raw()
@@ -192,8 +189,7 @@ pub fn sha256(bytes: &[u8]) -> String {
     hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes))
 }
 
-fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
-    let (_, parsed) = X509Certificate::from_der(certificate)
-        .map_err(|error| format!("it is not an X.509 certificate: {error}"))?;
+fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, TlsError> {
+    let (_, parsed) = X509Certificate::from_der(certificate).map_err(TlsError::NotX509)?;
     Ok(parsed)
 }

@@ -19,6 +19,7 @@ use tower::Service;
 
 use crate::anchors::Anchors;
 use crate::certificate::{Usage, issuer, server_name};
+use crate::error::TlsError;
 use crate::flaws::{self, Needs};
 use crate::server::PROTOCOL;
 use crate::verifier::Verifier;
@@ -42,11 +43,11 @@ impl Client {
     pub fn new(
         authorities: &[CertificateDer<'static>],
         own: Option<Arc<CertifiedKey>>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         Self::trusting(Anchors::new("server's CA", authorities)?, own)
     }
 
-    pub(crate) fn trusting(anchors: Anchors, own: Option<Arc<CertifiedKey>>) -> Result<Self, String> {
+    pub(crate) fn trusting(anchors: Anchors, own: Option<Arc<CertifiedKey>>) -> Result<Self, TlsError> {
         let hints = hints(anchors.subjects(), own.as_deref());
         let mut config = Verifier { anchors, hints }.into_config(Version::Tls13, own.clone())?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
@@ -73,7 +74,7 @@ impl Client {
     }
 
     /// Expects this name in certificates of servers, whatever their addresses are.
-    pub fn with_server_name(mut self, name: &str) -> Result<Self, String> {
+    pub fn with_server_name(mut self, name: &str) -> Result<Self, TlsError> {
         self.server_name = Some(server_name(name)?);
         Ok(self)
     }

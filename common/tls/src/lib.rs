@@ -16,6 +16,7 @@ mod anchors;
 pub mod ca;
 mod certificate;
 mod client;
+mod error;
 mod files;
 mod flaws;
 mod mode;
@@ -33,6 +34,7 @@ pub mod web;
 
 pub use certificate::{Names, fingerprint, sha256};
 pub use client::{Client, Connector, Stream};
+pub use error::{PemError, TlsError};
 pub use files::{authorities, key_pair};
 pub use mode::{Audience, Mode, Modes};
 pub use reload::Changes;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-const MARK: char = '\u{feff}';
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The contents of a text file as UTF-8 without byte-order marks, of which joined files have several. Windows PowerShell saves UTF-16.
 /// Contents in any other encoding stay as they are.
@@ -18,7 +18,9 @@ pub fn decode(contents: &[u8]) -> Cow<'_, [u8]> {
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
         _ => str::from_utf8(contents).ok().map(Cow::Borrowed),
     };
-    text.map_or(contents.into(), |text| text.replace(MARK, "").into_bytes().into())
+    text.map_or(contents.into(), |text| {
+        text.replace(BYTE_ORDER_MARK, "").into_bytes().into()
+    })
 }
 
 /// The contents of a PEM file with each marker at the start of a line, where parsers look for it. They skip a section whose marker is

@@ -11,7 +11,7 @@ use rustls::pki_types::pem;
 /// Stands in a message for a text that may be secret.
 pub const HIDDEN: &str = "[hidden]";
 /// Parts of a private key as PEM, and of any PEM file in Base64, as `kubectl get secret` prints it.
-const KEY_MARKS: [&str; 2] = ["PRIVATE KEY-----", "LS0tLS1CRUdJT"];
+const KEY_MARKERS: [&str; 2] = ["PRIVATE KEY-----", "LS0tLS1CRUdJT"];
 
 /// Whether a text contains a private key or a JSON Web Token. Other tokens cannot be told from file names.
 pub fn contains_secret(text: &str) -> bool {
@@ -21,7 +21,7 @@ pub fn contains_secret(text: &str) -> bool {
     let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte);
     let is_bare_key = |word: &str| word.starts_with('M') && word.len() >= 64 && word.bytes().all(is_base64);
     text.split_whitespace().any(is_bare_key)
-        || KEY_MARKS.iter().any(|mark| text.contains(mark))
+        || KEY_MARKERS.iter().any(|marker| text.contains(marker))
         || text.split(is_separator).any(is_token)
 }
 

@@ -10,6 +10,7 @@ use prometheus_client::registry::Registry;
 use rustls::pki_types::UnixTime;
 
 use crate::certificate::seconds;
+use crate::error::TlsError;
 use crate::mode::{Mode, Modes};
 use crate::settings::{Files, Material, Settings};
 
@@ -98,9 +99,8 @@ impl Security {
         state.problem.clone().or_else(partly)
     }
 
-    /// Takes the result of an attempt to read changed files. Counts and logs a problem, unless it is the same as before.
-    pub fn report(&self, result: Result<(), String>) {
-        let problem = result.err();
+    /// Takes the problem of an attempt to read changed files, if it had any. Counts and logs it, unless it is the same as before.
+    pub fn report(&self, problem: Option<String>) {
         self.shared.metrics.failures.inc_by(problem.is_some().into());
         let mut state = self.lock();
         if let Some(problem) = &problem
@@ -115,7 +115,7 @@ impl Security {
 
     /// Reads the files. `peers` and `clients` replace the modes of the flags. If the files cannot be read, or their certificates are
     /// worse than those in force, the latter stay in force, if possible in the new modes.
-    pub fn load(&self, peers: Option<Mode>, clients: Option<Mode>) -> Result<(), String> {
+    pub fn load(&self, peers: Option<Mode>, clients: Option<Mode>) -> Result<(), TlsError> {
         let Shared { files, given, .. } = &*self.shared;
         let modes = Modes {
             peers: peers.unwrap_or(given.peers),

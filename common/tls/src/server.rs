@@ -11,6 +11,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
 
 use crate::certificate::issuer;
+use crate::error::TlsError;
 use crate::files::provider;
 use crate::trust::Trust;
 use crate::version::Version;
@@ -34,17 +35,17 @@ impl Certificates {
     pub(crate) fn new<'a>(
         peer: Option<Arc<CertifiedKey>>,
         mut serving: impl Iterator<Item = &'a Arc<CertifiedKey>>,
-    ) -> Result<Option<Self>, String> {
+    ) -> Result<Option<Self>, TlsError> {
         let first = serving.next().cloned();
         let Some(default) = first.clone().or_else(|| peer.clone()) else {
             return Ok(None);
         };
-        let with_issuers = |pair: Arc<CertifiedKey>| -> Result<Issued, String> {
-            let issuers: Result<Vec<_>, String> = pair.cert.iter().map(issuer).collect();
+        let with_issuers = |pair: Arc<CertifiedKey>| -> Result<Issued, TlsError> {
+            let issuers: Result<Vec<_>, TlsError> = pair.cert.iter().map(issuer).collect();
             Ok((issuers?, pair))
         };
         let all = peer.into_iter().chain(first).chain(serving.cloned());
-        let all: Result<Vec<Issued>, String> = all.map(with_issuers).collect();
+        let all: Result<Vec<Issued>, TlsError> = all.map(with_issuers).collect();
         Ok(Some(Self { all: all?, default }))
     }
 }
@@ -66,7 +67,7 @@ pub(crate) fn config(
     certificates: Arc<Certificates>,
     trust: &Trust,
     oldest: Version,
-) -> Result<ServerConfig, String> {
+) -> Result<ServerConfig, TlsError> {
     let provider = provider();
     let verifier = AnyCertificate {
         algorithms: provider.signature_verification_algorithms,
@@ -74,7 +75,7 @@ pub(crate) fn config(
     };
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(oldest.and_later());
     let mut config = builder
-        .map_err(|error| format!("TLS is not available: {error}"))?
+        .map_err(TlsError::Unavailable)?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(certificates);
     config.alpn_protocols = vec![PROTOCOL.to_vec()];

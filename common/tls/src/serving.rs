@@ -7,14 +7,15 @@ use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
 
 use crate::certificate::Usage;
+use crate::error::TlsError;
 use crate::files::key_pair;
 use crate::flaws::{self, Flaw, Needs};
 
 /// The certificates for clients, in the order of preference.
 #[derive(Debug, Default)]
 pub(crate) struct Serving {
-    /// A place for each pair of files; empty if the pair was never usable.
-    places: Vec<Option<Arc<CertifiedKey>>>,
+    /// A slot for each pair of files; empty if the pair was never usable.
+    slots: Vec<Option<Arc<CertifiedKey>>>,
     /// Why a preferred pair is not in use.
     pub(crate) problem: Option<String>,
 }
@@ -27,61 +28,63 @@ impl Serving {
         pairs: &[(&PathBuf, &PathBuf)],
         may_lack: bool,
         previous: &Self,
-        (hosts, now): (&[String], UnixTime),
-    ) -> Result<Self, String> {
-        let previous = |place: usize| previous.places.get(place).cloned().flatten();
-        let verified = |place, certificate: &PathBuf, key: &PathBuf| {
+        hosts: &[String],
+        now: UnixTime,
+    ) -> Result<Self, TlsError> {
+        let previous = |slot: usize| previous.slots.get(slot).cloned().flatten();
+        let verified = |slot, certificate: &PathBuf, key: &PathBuf| {
             let pair = key_pair(certificate, key)?;
-            let before = previous(place).map(|before| flaws(&before, hosts, now));
+            let before = previous(slot).map(|before| flaws(&before, hosts, now));
             match before.and_then(|before| flaws::added(flaws(&pair, hosts, now), &before)) {
-                Some(flaw) => Err(flaw.in_file(certificate)),
+                Some(flaw) => Err(TlsError::Worse(flaw.in_file(certificate))),
                 None => Ok(Arc::new(pair)),
             }
         };
-        let read = |(place, (certificate, key)): (usize, &(&PathBuf, &PathBuf))| {
+        let read = |(slot, (certificate, key)): (usize, &(&PathBuf, &PathBuf))| {
             let is_given = !may_lack || (certificate.exists() && key.exists());
-            is_given.then(|| verified(place, certificate, key))
+            is_given.then(|| verified(slot, certificate, key))
         };
-        let read: Vec<Option<Result<_, String>>> = pairs.iter().enumerate().map(read).collect();
+        let read: Vec<Option<Result<_, TlsError>>> = pairs.iter().enumerate().map(read).collect();
         let usable = read.iter().position(|pair| matches!(pair, Some(Ok(_))));
-        // A pair after the first usable pair may be missing on purpose.
-        let mut all = read.iter().zip(pairs).enumerate();
-        let wrong = all.find_map(|(place, (pair, (certificate, _)))| {
-            let why = pair.as_ref()?.as_ref().err()?;
-            let is_needed = usable.is_none_or(|usable| place < usable);
-            let is_reported = is_needed || previous(place).is_some() || certificate.exists();
-            is_reported.then(|| (place, why.clone()))
-        });
-        if let (None, Some((_, why))) = (usable, &wrong) {
-            return Err(why.clone());
+        let (mut slots, mut wrong) = (Vec::new(), None);
+        for (slot, (pair, (certificate, _))) in read.into_iter().zip(pairs).enumerate() {
+            slots.push(match pair.transpose() {
+                Ok(pair) => pair,
+                Err(why) => {
+                    // A pair after the first usable pair may be missing on purpose.
+                    let is_needed = usable.is_none_or(|usable| slot < usable);
+                    if is_needed || previous(slot).is_some() || certificate.exists() {
+                        wrong.get_or_insert((slot, why));
+                    }
+                    previous(slot)
+                }
+            });
         }
-        let places = read.into_iter().enumerate().map(|(place, pair)| match pair? {
-            Ok(pair) => Some(pair),
-            Err(_) => previous(place),
-        });
-        let places: Vec<_> = places.collect();
-        let problem = wrong.map(|(place, why)| {
+        if let Some((_, why)) = wrong.take_if(|_| usable.is_none()) {
+            return Err(why);
+        }
+        let problem = wrong.map(|(slot, why)| {
             let substitute = match usable.and_then(|usable| pairs.get(usable)) {
-                Some((certificate, _)) if previous(place).is_none() => {
+                Some((certificate, _)) if previous(slot).is_none() => {
                     format!("clients get that in {}", certificate.display())
                 }
                 _ => "its previous version stays in use".to_owned(),
             };
             format!("a certificate for clients cannot be used, and {substitute}: {why}")
         });
-        Ok(Self { places, problem })
+        Ok(Self { slots, problem })
     }
 
     /// The certificates in use.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = &Arc<CertifiedKey>> {
-        self.places.iter().flatten()
+        self.slots.iter().flatten()
     }
 
     /// Why clients refuse a certificate in use. `files` has the file of each.
     pub(crate) fn flaw(&self, files: &[PathBuf], now: UnixTime) -> Option<String> {
-        let mut places = self.places.iter().zip(files);
+        let mut slots = self.slots.iter().zip(files);
         // Clients may use any name, such as that of a load balancer.
-        places.find_map(|(pair, file)| Some(flaws(pair.as_ref()?, &[], now).first()?.in_file(file)))
+        slots.find_map(|(pair, file)| Some(flaws(pair.as_ref()?, &[], now).first()?.in_file(file)))
     }
 }
 
@@ -104,8 +107,8 @@ mod tests {
 
     use super::*;
 
-    fn read(pairs: &[(&PathBuf, &PathBuf)], may_lack: bool, previous: &Serving) -> Result<Serving, String> {
-        Serving::read(pairs, may_lack, previous, (&[], UnixTime::now()))
+    fn read(pairs: &[(&PathBuf, &PathBuf)], may_lack: bool, previous: &Serving) -> Result<Serving, TlsError> {
+        Serving::read(pairs, may_lack, previous, &[], UnixTime::now())
     }
 
     /// Writes a new certificate with its key.

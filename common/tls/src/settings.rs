@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::certificate::{Usage, validity};
 use crate::client::Client;
+use crate::error::TlsError;
 use crate::files::{authorities, key_pair};
 use crate::flaws::{self, Needs};
 use crate::mode::{Audience, Mode, Modes};
@@ -62,7 +63,7 @@ impl Files {
     }
 
     /// Checks that certificates and keys are given in pairs.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), TlsError> {
         let count = |file: &Option<PathBuf>| usize::from(file.is_some());
         for (certs, keys, flags) in [
             (
@@ -81,9 +82,7 @@ impl Files {
                 Ordering::Less => [flags[1], flags[0]],
                 Ordering::Equal => continue,
             };
-            return Err(format!(
-                "{given} is given without {missing}: give both, a certificate and its key"
-            ));
+            return Err(TlsError::Unpaired(given, missing));
         }
         Ok(())
     }
@@ -113,7 +112,7 @@ impl Material {
         may_lack: bool,
         previous: &Self,
         now: UnixTime,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         let exists = |path: &&PathBuf| !may_lack || path.exists();
         let pair = |cert: &Option<PathBuf>, key: &Option<PathBuf>| {
             let (cert, key) = (cert.as_ref().filter(exists), key.as_ref().filter(exists));
@@ -126,7 +125,7 @@ impl Material {
         };
         let peer = pair(&files.peer_cert, &files.peer_key)?;
         let serving: Vec<_> = files.serving_cert.iter().zip(&files.serving_key).collect();
-        let serving = Serving::read(&serving, may_lack, &previous.serving, (&files.client_hosts, now))?;
+        let serving = Serving::read(&serving, may_lack, &previous.serving, &files.client_hosts, now)?;
         let (peer_ca, client_ca) = (roots(&files.peer_ca)?, roots(&files.client_ca)?);
         let trust = Trust::new(peer_ca.as_deref(), client_ca.as_deref())?.after(&previous.trust);
         let chains = || peer.iter().chain(serving.pairs()).map(|pair| &pair.cert);
@@ -153,7 +152,8 @@ impl Material {
             serving,
             trust,
         };
-        material.worsening(files, previous, now).map_or(Ok(material), Err)
+        let worsening = material.worsening(files, previous, now);
+        worsening.map(TlsError::Worse).map_or(Ok(material), Err)
     }
 
     /// What the certificate of a member is needed for. Without a peer CA, it only serves clients.
@@ -200,20 +200,14 @@ impl Material {
     }
 
     /// Checks that the material suffices for the modes.
-    fn check(&self, modes: Modes, for_dialing: bool) -> Result<(), String> {
+    fn check(&self, modes: Modes, for_dialing: bool) -> Result<(), TlsError> {
         let Modes { peers, clients } = modes;
         let is_complete = self.server.is_some() && !self.trust.peer_authorities().is_empty();
         if peers != Mode::Off && !(is_complete && (self.client.is_some() || !for_dialing)) {
-            return Err(format!(
-                "TLS for members of the cluster is set to {peers}, which needs a certificate, its key and the peer CA: give --tls-cert, \
-                 --tls-key and --tls-ca"
-            ));
+            return Err(TlsError::IncompleteForMembers(peers));
         }
         if clients != Mode::Off && self.server.is_none() {
-            return Err(format!(
-                "TLS for clients is set to {clients}, which needs a certificate and its key: give --serving-cert and --serving-key, or \
-                 --tls-cert and --tls-key"
-            ));
+            return Err(TlsError::IncompleteForClients(clients));
         }
         Ok(())
     }
@@ -243,7 +237,7 @@ impl Settings {
         material: Arc<Material>,
         files: &Files,
         now: UnixTime,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         material.check(modes, files.for_dialing)?;
         let flaw = material.flaw(files, modes, now);
         let flaw = flaw.map(|flaw| format!("connections with TLS may fail, as {flaw}"));

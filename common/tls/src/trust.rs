@@ -7,7 +7,7 @@ use rustls::{CertificateError, DistinguishedName, Error};
 
 use crate::anchors::Anchors;
 use crate::certificate::{Names, Usage, fingerprint, vouches_for};
-use crate::files::USABLE_KEYS;
+use crate::error::{TlsError, USABLE_KEYS};
 
 /// The identity that a client has shown by a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,15 +37,11 @@ impl Trust {
     pub fn new(
         peers: Option<&[CertificateDer<'static>]>,
         clients: Option<&[CertificateDer<'static>]>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         for client in clients.unwrap_or_default() {
             for peer in peers.unwrap_or_default() {
                 if vouches_for(peer, client)? {
-                    return Err(
-                        "the client CA (--client-ca) is the peer CA (--tls-ca) or signed by it: give a CA that signs only members as \
-                         --tls-ca, and a CA of its own for clients"
-                            .to_owned(),
-                    );
+                    return Err(TlsError::SharedCa);
                 }
             }
         }
@@ -247,7 +243,7 @@ mod tests {
         let derived = chain(&peers, Purpose::Client, now);
         for clients in [&roots[..], &derived] {
             let error = Trust::new(Some(&roots), Some(clients)).unwrap_err();
-            assert!(error.contains("--client-ca"), "{error}");
+            assert!(error.to_string().contains("--client-ca"), "{error}");
         }
     }
 }

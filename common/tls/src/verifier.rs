@@ -10,6 +10,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, Error, Sign
 
 use crate::anchors::Anchors;
 use crate::certificate::Usage;
+use crate::error::TlsError;
 use crate::files::provider;
 use crate::version::Version;
 
@@ -26,10 +27,10 @@ impl Verifier {
         self,
         oldest: Version,
         own: Option<Arc<CertifiedKey>>,
-    ) -> Result<ClientConfig, String> {
+    ) -> Result<ClientConfig, TlsError> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(oldest.and_later())
-            .map_err(|error| format!("TLS is not available: {error}"))?
+            .map_err(TlsError::Unavailable)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(self));
         Ok(match own {

@@ -7,6 +7,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::anchors::Anchors;
+use crate::error::TlsError;
 use crate::files::certificates_in;
 use crate::verifier::Verifier;
 use crate::version::Version;
@@ -17,8 +18,8 @@ pub fn system_authorities() -> Vec<CertificateDer<'static>> {
 }
 
 /// The CAs in the contents of a PEM file; at least one. The error is a phrase about the file.
-pub fn authorities_in(contents: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    certificates_in(contents).map_err(|why| format!("it {why}"))
+pub fn authorities_in(contents: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    certificates_in(contents).map_err(TlsError::Contents)
 }
 
 /// The settings of a client with TLS 1.2 and 1.3 that trusts these CAs, and shows this certificate. Without CAs it trusts no server, and
@@ -26,11 +27,11 @@ pub fn authorities_in(contents: &[u8]) -> Result<Vec<CertificateDer<'static>>, S
 pub fn config(
     authorities: Vec<CertificateDer<'static>>,
     own: Option<CertifiedKey>,
-) -> Result<ClientConfig, String> {
+) -> Result<ClientConfig, TlsError> {
     let is_given = !authorities.is_empty();
     let authorities = usable(authorities);
     if is_given && authorities.is_empty() {
-        return Err("no certificate of the server's CA is valid X.509: save it again".to_owned());
+        return Err(TlsError::NoValidCa);
     }
     let verifier = Verifier {
         anchors: Anchors::new("server's CA", &authorities)?,

@@ -226,7 +226,7 @@ fn renewal_that_others_would_refuse_leaves_the_previous_certificate_in_force() {
         );
         let before = member.current();
         let files = directory.member(&wrong, &peers, None);
-        let error = member.load(None, None).unwrap_err();
+        let error = member.load(None, None).unwrap_err().to_string();
         assert!(
             error.contains(words) && error.contains("member.crt"),
             "{words}: {error}"
@@ -247,7 +247,13 @@ fn renewal_that_others_would_refuse_leaves_the_previous_certificate_in_force() {
 
     let member = start(directory.member(&good, &peers, None));
     directory.write("peers.crt", &other.certificate);
-    assert!(member.load(None, None).unwrap_err().contains("--tls-ca"));
+    assert!(
+        member
+            .load(None, None)
+            .unwrap_err()
+            .to_string()
+            .contains("--tls-ca")
+    );
     directory.pair("member", &leaf("node", &other));
     member
         .load(None, None)
@@ -270,6 +276,7 @@ fn replicator_keeps_a_name_as_it_does_not_know_which_its_node_uses() {
         security
             .load(None, None)
             .unwrap_err()
+            .to_string()
             .contains("no name of its previous version")
     );
 }
@@ -360,7 +367,7 @@ fn bundles_and_pairs_are_read_however_they_were_saved() {
     let reversed = directory.write("reversed.crt", [&root.certificate, second, first].concat());
     assert_eq!(key_pair(&reversed, &key).unwrap().cert[..2], expected);
     let error = authorities(&directory.write("der.crt", &expected[0])).unwrap_err();
-    assert!(error.contains("DER"), "{error}");
+    assert!(error.to_string().contains("DER"), "{error}");
 }
 
 #[tokio::test]

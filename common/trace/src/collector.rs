@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
@@ -31,7 +32,7 @@ use tower::ServiceExt as _;
 
 use crate::settings::Destination;
 
-/// No retry of a batch begins later. This leaves room for the longest `Retry-After` that the library waits for, 30 seconds.
+/// No retry of a batch begins later. This leaves time for the longest `Retry-After` that the library waits for, 30 seconds.
 const RETRY_PERIOD: Duration = Duration::from_mins(1);
 
 pub(crate) struct Collector {
@@ -41,7 +42,7 @@ pub(crate) struct Collector {
 }
 
 impl Collector {
-    pub(crate) fn new(to: Destination, failures: Counter) -> Result<Self, String> {
+    pub(crate) fn new(to: Destination, failures: Counter) -> anyhow::Result<Self> {
         Ok(Self {
             tls: tls(&to)?,
             attempts: Arc::new(Attempts {
@@ -61,7 +62,7 @@ impl Collector {
     }
 
     /// An exporter with a connection of its own, which opens at the first request.
-    pub(crate) fn exporter(&self, resource: &Resource, retries: RetryPolicy) -> Result<SpanExporter, String> {
+    pub(crate) fn exporter(&self, resource: &Resource, retries: RetryPolicy) -> anyhow::Result<SpanExporter> {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
@@ -72,7 +73,10 @@ impl Collector {
         let built = if self.to.protocol == Protocol::Grpc {
             SpanExporter::builder()
                 .with_tonic()
-                .with_channel(self.channel(connector).map_err(|error| root_cause(&error))?)
+                .with_channel(
+                    self.channel(connector)
+                        .map_err(|error| anyhow!(root_cause(&error)))?,
+                )
                 .with_metadata(MetadataMap::from_headers(self.to.headers.clone()))
                 .with_interceptor(move |request| {
                     attempts.begin();
@@ -95,7 +99,7 @@ impl Collector {
                 .with_timeout(RETRY_PERIOD)
                 .build()
         };
-        let mut exporter = built.map_err(|error| error.to_string())?;
+        let mut exporter = built.map_err(|error| anyhow!("{error}"))?;
         exporter.set_resource(resource);
         Ok(exporter)
     }
@@ -116,12 +120,12 @@ impl Collector {
     }
 
     /// Counts the last attempt of an export, and explains its failure.
-    pub(crate) fn conclude(&self, result: OTelSdkResult) -> Result<(), String> {
+    pub(crate) fn conclude(&self, result: OTelSdkResult) -> anyhow::Result<()> {
         let was_sent = self.attempts.is_exporting.swap(false, Ordering::Relaxed);
         let cause = self.attempts.cause().take();
         let Err(error) = result else { return Ok(()) };
         self.attempts.failures.inc_by(was_sent.into());
-        Err(cause.unwrap_or_else(|| match error {
+        bail!(cause.unwrap_or_else(|| match error {
             OTelSdkError::InternalFailure(why) => why,
             other => other.to_string(),
         }))
@@ -198,7 +202,7 @@ impl HttpClient for Http {
 }
 
 /// For `http://`, no file is read, and nothing is trusted.
-fn tls(to: &Destination) -> Result<Arc<ClientConfig>, String> {
+fn tls(to: &Destination) -> anyhow::Result<Arc<ClientConfig>> {
     let has_tls = to.url.scheme_str() == Some("https");
     let authorities = match &to.ca_file {
         _ if !has_tls => Vec::new(),
@@ -206,9 +210,7 @@ fn tls(to: &Destination) -> Result<Arc<ClientConfig>, String> {
         None => web::system_authorities(),
     };
     if has_tls && authorities.is_empty() {
-        return Err(
-            "there is no usable CA; give the collector's CA in OTEL_EXPORTER_OTLP_CERTIFICATE".into(),
-        );
+        bail!("there is no usable CA; give the collector's CA in OTEL_EXPORTER_OTLP_CERTIFICATE");
     }
     let identity = to.identity.as_ref().filter(|_| has_tls);
     let identity = identity.map(|(certificate, key)| raftlog_tls::key_pair(certificate, key));

@@ -36,7 +36,7 @@ pub(crate) struct Exporter {
 }
 
 impl Exporter {
-    pub(crate) fn new(export: Export, queue: Arc<SpanQueue>, warn: fn(&str)) -> Result<Self, String> {
+    pub(crate) fn new(export: Export, queue: Arc<SpanQueue>, warn: fn(&str)) -> anyhow::Result<Self> {
         Ok(Self {
             collector: Collector::new(export.destination, queue.metrics.failures.clone())?,
             queue,
@@ -81,7 +81,10 @@ impl Exporter {
             Ok(()) => rejections.take(),
             Err(why) => {
                 self.collector.reload_certificates();
-                Rejection { spans: count, why }
+                Rejection {
+                    spans: count,
+                    why: format!("{why:#}"),
+                }
             }
         };
         if lost.spans > 0 {
@@ -95,7 +98,7 @@ impl Exporter {
         true
     }
 
-    async fn send(&mut self, spans: Vec<SpanData>, retries: &RetryPolicy) -> Result<(), String> {
+    async fn send(&mut self, spans: Vec<SpanData>, retries: &RetryPolicy) -> anyhow::Result<()> {
         let otlp = match self.otlp.take() {
             Some(otlp) => otlp,
             None => self.collector.exporter(&self.resource, retries.clone())?,

@@ -13,6 +13,7 @@
 
 mod collector;
 mod context;
+mod contexts;
 mod exporter;
 pub mod operations;
 #[doc(hidden)]
@@ -26,6 +27,6 @@ mod tests;
 mod tracer;
 
 pub use context::{TraceContext, scope};
-pub use settings::OtlpEndpoint;
+pub use settings::{OtlpEndpoint, Service};
 pub use span::{Kind, Span};
-pub use tracer::{Service, Tracing, is_on, register, start};
+pub use tracer::{Tracing, is_on, register, start};

@@ -6,14 +6,13 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use opentelemetry::KeyValue;
 use opentelemetry_otlp::Protocol;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::Sampler;
 use percent_encoding::percent_decode_str;
-
-use crate::tracer::Service;
 
 /// The usual port and path of OTLP over HTTP.
 const HTTP_PORT: u16 = 4318;
@@ -40,6 +39,17 @@ impl FromStr for OtlpEndpoint {
         url.map(Self)
             .ok_or_else(|| "give a URL such as http://collector:4317, without user or query".into())
     }
+}
+
+/// The application that records spans.
+#[derive(Debug, Clone, Copy)]
+pub struct Service {
+    /// Its name, unless `OTEL_SERVICE_NAME` is set.
+    pub name: &'static str,
+    /// The number of its node.
+    pub node: Option<u32>,
+    /// Reports a problem in one line.
+    pub warn: fn(&str),
 }
 
 pub(crate) struct Settings {
@@ -72,7 +82,7 @@ impl Settings {
         service: Service,
         flag: Option<&OtlpEndpoint>,
         variable: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<Option<Self>, String> {
+    ) -> anyhow::Result<Option<Self>> {
         let variables = Variables(variable);
         let lower = |name| variables.get(name).map(|value| value.to_ascii_lowercase());
         if lower("OTEL_SDK_DISABLED").is_some_and(|value| value == "true")
@@ -114,29 +124,29 @@ impl Variables<'_> {
         }
     }
 
-    fn number(&self, name: &str, default: u32) -> Result<u32, String> {
+    fn number(&self, name: &str, default: u32) -> anyhow::Result<u32> {
         match self.get(name).map(|text| text.parse()) {
             None => Ok(default),
             Some(Ok(number @ 1..)) => Ok(number),
-            Some(_) => Err(format!("{name} is invalid: give a whole number above 0")),
+            Some(_) => bail!("{name} is invalid: give a whole number above 0"),
         }
     }
 
-    fn pairs(&self, name: &str) -> Result<Vec<(String, String)>, String> {
+    fn pairs(&self, name: &str) -> anyhow::Result<Vec<(String, String)>> {
         let mut pairs = Vec::new();
         for pair in self.get(name).unwrap_or_default().split_terminator(',') {
             let (key, value) = pair
                 .split_once('=')
-                .ok_or_else(|| format!("{name} is invalid: give KEY=VALUE,KEY=VALUE"))?;
+                .ok_or_else(|| anyhow!("{name} is invalid: give KEY=VALUE,KEY=VALUE"))?;
             let value = percent_decode_str(value.trim()).decode_utf8_lossy();
             pairs.push((key.trim().to_owned(), value.into_owned()));
         }
         Ok(pairs)
     }
 
-    fn destination(&self, flag: Option<&OtlpEndpoint>) -> Result<Option<Destination>, String> {
+    fn destination(&self, flag: Option<&OtlpEndpoint>) -> anyhow::Result<Option<Destination>> {
         let name = self.name_of("ENDPOINT");
-        let parse = |text: String| text.parse().map_err(|why| format!("{name} is invalid: {why}"));
+        let parse = |text: String| text.parse().map_err(|why| anyhow!("{name} is invalid: {why}"));
         let OtlpEndpoint(mut url) = match (flag, self.get(&name)) {
             (Some(flag), _) => flag.clone(),
             (None, Some(text)) => parse(text)?,
@@ -149,9 +159,7 @@ impl Variables<'_> {
             None | Some("http/protobuf") => Protocol::HttpBinary,
             Some("http/json") => Protocol::HttpJson,
             Some(_) => {
-                return Err(format!(
-                    "{choice} is not supported: give grpc, http/protobuf or http/json"
-                ));
+                bail!("{choice} is not supported: give grpc, http/protobuf or http/json");
             }
         };
         let is_complete = flag.is_none() && name.contains("TRACES") || url.path().ends_with(HTTP_PATH);
@@ -169,9 +177,9 @@ impl Variables<'_> {
         }))
     }
 
-    fn headers(&self) -> Result<HeaderMap, String> {
+    fn headers(&self) -> anyhow::Result<HeaderMap> {
         let (name, mut headers) = (self.name_of("HEADERS"), HeaderMap::new());
-        let invalid = || format!("{name} is invalid: give names and values that HTTP allows");
+        let invalid = || anyhow!("{name} is invalid: give names and values that HTTP allows");
         for (key, value) in self.pairs(&name)? {
             let key = HeaderName::from_str(&key).map_err(|_| invalid())?;
             let mut value = HeaderValue::from_str(&value).map_err(|_| invalid())?;
@@ -181,14 +189,14 @@ impl Variables<'_> {
         Ok(headers)
     }
 
-    fn sampler(&self, warn: fn(&str)) -> Result<Sampler, String> {
+    fn sampler(&self, warn: fn(&str)) -> anyhow::Result<Sampler> {
         let parent_based = |for_roots| Sampler::ParentBased(Box::new(for_roots));
         let ratio = || match self
             .get("OTEL_TRACES_SAMPLER_ARG")
             .map_or(Ok(1.0), |text| text.parse())
         {
             Ok(ratio @ 0.0..=1.0) => Ok(Sampler::TraceIdRatioBased(ratio)),
-            _ => Err("OTEL_TRACES_SAMPLER_ARG is invalid: give a number from 0 to 1"),
+            _ => bail!("OTEL_TRACES_SAMPLER_ARG is invalid: give a number from 0 to 1"),
         };
         let name = self
             .get("OTEL_TRACES_SAMPLER")
@@ -211,7 +219,7 @@ impl Variables<'_> {
     }
 
     /// Later attributes replace earlier ones.
-    fn resource(&self, service: Service) -> Result<Resource, String> {
+    fn resource(&self, service: Service) -> anyhow::Result<Resource> {
         let node = service
             .node
             .map(|node| KeyValue::new("raftlog.node", i64::from(node)));
@@ -291,7 +299,8 @@ mod tests {
         ] {
             let why = read("", &format!("{variable} ENDPOINT=http://a"))
                 .err()
-                .expect(variable);
+                .expect(variable)
+                .to_string();
             assert!(
                 why.contains(variable.split('=').next().unwrap()) && !why.contains("secret"),
                 "{why}"

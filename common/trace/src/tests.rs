@@ -43,7 +43,7 @@ fn warn(line: &str) {
 }
 
 /// `variables` are separated by spaces, and have no prefix.
-pub(crate) fn read(flag: &str, variables: &str) -> Result<Option<Settings>, String> {
+pub(crate) fn read(flag: &str, variables: &str) -> anyhow::Result<Option<Settings>> {
     let service = Service {
         name: "test",
         node: None,

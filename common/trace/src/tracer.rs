@@ -3,14 +3,15 @@
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider};
 use prometheus_client::registry::Registry;
 
+use crate::contexts::Contexts;
 use crate::exporter::Exporter;
-use crate::operations::Contexts;
 use crate::queue::{Enqueue, SpanQueue};
-use crate::settings::{OtlpEndpoint, Settings};
+use crate::settings::{OtlpEndpoint, Service, Settings};
 
 /// Maximum time that an exiting process waits for the export of its last spans.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
@@ -41,17 +42,6 @@ impl Tracer {
     }
 }
 
-/// The application that records spans.
-#[derive(Debug, Clone, Copy)]
-pub struct Service {
-    /// Its name, unless `OTEL_SERVICE_NAME` is set.
-    pub name: &'static str,
-    /// The number of its node.
-    pub node: Option<u32>,
-    /// Reports a problem in one line.
-    pub warn: fn(&str),
-}
-
 /// Keeps the export running. Dropping it exports the remaining spans, and blocks for a second at most.
 #[derive(Debug)]
 pub struct Tracing {
@@ -64,23 +54,25 @@ pub struct Tracing {
 #[must_use]
 pub fn start(service: Service, endpoint: Option<&OtlpEndpoint>) -> Option<Tracing> {
     try_start(service, endpoint).unwrap_or_else(|why| {
-        (service.warn)(&format!("tracing is off: {why}"));
+        (service.warn)(&format!("tracing is off: {why:#}"));
         None
     })
 }
 
-fn try_start(service: Service, endpoint: Option<&OtlpEndpoint>) -> Result<Option<Tracing>, String> {
+fn try_start(service: Service, endpoint: Option<&OtlpEndpoint>) -> anyhow::Result<Option<Tracing>> {
     let Some(settings) = Settings::read(service, endpoint, &|name| std::env::var(name).ok())? else {
         return Ok(None);
     };
     let tracer = Tracer::new(settings.sampler, settings.queued_spans_max);
     let exporter = Exporter::new(settings.export, Arc::clone(&tracer.queue), service.warn)?;
-    let no_thread = |error| format!("cannot start a thread: {error}; see ulimit -u");
+    let no_thread = |error| anyhow!("cannot start a thread: {error}; see ulimit -u");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(no_thread)?;
-    TRACER.set(tracer).map_err(|_| "it can be started only once")?;
+    TRACER
+        .set(tracer)
+        .map_err(|_| anyhow!("it can be started only once"))?;
     let (running, ended) = mpsc::channel();
     // On a thread of its own, encoding does not delay operations.
     let export = move || {

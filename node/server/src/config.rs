@@ -84,7 +84,7 @@ impl Config {
     pub(crate) fn from_flags(flags: Flags, hostname: &str) -> Result<Self, String> {
         let node = match (flags.id, flags.id_from_hostname) {
             (Some(node), _) => node,
-            (None, true) => hostname::node_number(hostname)?,
+            (None, true) => hostname::node_number(hostname).map_err(|error| error.to_string())?,
             (None, false) => {
                 return Err("the node number is missing: give --id N or --id-from-hostname".into());
             }
@@ -126,7 +126,7 @@ impl Config {
             client_hosts: vec![host(&client_address).to_owned()],
             min_version: flags.tls_min_version,
         };
-        tls_files.check()?;
+        tls_files.check().map_err(|error| error.to_string())?;
         let mut http_api = raftlog_http_api::Settings {
             cors_origins: parse_list("--cors-origin", &flags.cors_origins)?,
             hosts: parse_list("--http-api-host", &flags.http_api_hosts)?,

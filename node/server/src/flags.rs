@@ -248,7 +248,7 @@ const SNAPSHOT_EVERY_BYTES_MIN: u64 = 4 << 20;
 
 /// Parses the value of `--snapshot-every-bytes`.
 fn bytes(text: &str) -> Result<u64, String> {
-    let bytes = quantity::bytes(text)?;
+    let bytes = quantity::bytes(text).map_err(|error| error.to_string())?;
     if bytes < SNAPSHOT_EVERY_BYTES_MIN {
         return Err("give at least 4MiB".into());
     }

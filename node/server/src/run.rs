@@ -87,7 +87,7 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         token_keys: config.data_dir.join(TOKEN_KEYS),
         for_member: true,
     };
-    let guard = Guard::open(security.clone(), access)?;
+    let guard = Guard::open(security.clone(), access).map_err(|error| error.to_string())?;
     let (node, disk) = tokio::select! {
         opened = open(Arc::clone(&config)) => opened?,
         // Recovery only reads, and makes only repairs that the next start would repeat.
@@ -119,7 +119,10 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> Result<(), String>
 
 async fn bind(config: &Config, security: &Security) -> Result<Listeners, String> {
     let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));
-    let clients = connections.bound_with_reserve("clients", http::bind("--listen", config.listen).await?);
+    let clients = connections.bound_with_reserve(
+        "clients",
+        http::bind("--listen", config.listen).map_err(|error| error.to_string())?,
+    );
     let audience = if config.peer_listen.is_some() {
         Audience::Clients
     } else {
@@ -129,12 +132,15 @@ async fn bind(config: &Config, security: &Security) -> Result<Listeners, String>
     let peers = match config.peer_listen {
         None => None,
         Some(address) => {
-            let listener = http::bind("--peer-listen", address).await?;
+            let listener = http::bind("--peer-listen", address).map_err(|error| error.to_string())?;
             let peers = connections.bound_with_reserve("peers", listener);
             Some(peers.secured(security.clone(), Audience::Administration))
         }
     };
-    let http = connections.bound("http", http::bind("--http-listen", config.http_listen).await?);
+    let http = connections.bound(
+        "http",
+        http::bind("--http-listen", config.http_listen).map_err(|error| error.to_string())?,
+    );
     Ok(Listeners {
         clients,
         peers,

@@ -1,4 +1,4 @@
-//! Errors. Each is one line: the failure, the place, and what to do.
+//! Errors. Each is one line: the failure, where it is, and what to do.
 
 use thiserror::Error;
 
@@ -84,6 +84,46 @@ impl OpenError {
     }
 }
 
+/// Why the caller of [`crate::Wal::open`] refuses what the log contains. Its text is a phrase.
+pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
+
+/// What is wrong at an offset of the log. It becomes a phrase of [`OpenError::Corrupt`] or [`Fatal::Corrupt`].
+#[derive(Debug, Error)]
+pub(crate) enum Problem {
+    #[error("the file ends here, but was longer")]
+    FileShortened,
+    #[error("the segment's header is corrupt")]
+    SegmentHeader,
+    #[error("batch {0} is corrupt or missing")]
+    BatchLost(u64),
+    #[error("batch {0} does not follow the batch before")]
+    BatchUnlinked(u64),
+    #[error("batch {0} does not begin here")]
+    BatchElsewhere(u64),
+    #[error("found batch {found} instead of batch {expected}")]
+    OtherBatch { found: u64, expected: u64 },
+    #[error("a sector of a batch is missing")]
+    SectorMissing,
+    #[error("a batch does not match its CRC")]
+    BatchCrc,
+    #[error("a part of a batch does not match its CRC")]
+    ExcerptCrc,
+    #[error("an item is cut short")]
+    ItemCutShort,
+    #[error("unknown item kind {0}")]
+    ItemKind(u8),
+    #[error("it ends at record {last}, but is truncated at {from}")]
+    TruncatedAfterEnd { last: u64, from: u64 },
+    #[error("record {index} does not follow {last}")]
+    RecordOutOfOrder { index: u64, last: u64 },
+    #[error("record {index} contains index {own}")]
+    OtherIndex { index: u64, own: u64 },
+    #[error("record {0}: {1:#}")]
+    Undecodable(u64, Refusal),
+    #[error("{0:#}")]
+    Refused(Refusal),
+}
+
 /// A file was deleted, moved or replaced while the process used it. Report the error and exit.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
@@ -117,7 +157,7 @@ pub enum Fatal {
         /// The problem at that offset.
         problem: String,
     },
-    /// The same in a log whose next start may skip that place, and so would not say what to do.
+    /// The same in a log whose next start may skip that offset, and so would not say what to do.
     #[error(transparent)]
     CorruptHistory(OpenError),
 }

@@ -6,7 +6,7 @@ use raftlog_raft::ids::LogIndex;
 
 use crate::disk::{FileName, SECTOR_BYTES};
 use crate::snapshots;
-use crate::wal::format::{Link, SegmentHeader, SegmentId, SyncedLengths, encode_batch};
+use crate::wal::format::{FsyncedLengths, Link, SegmentHeader, SegmentId, encode_batch};
 
 pub use snapshots::fuzzing::snapshot_file;
 
@@ -38,7 +38,7 @@ pub fn segment(owner: u64, payloads: &[Bytes]) -> Vec<u8> {
         owner,
         sequence: SEQUENCE,
     };
-    let synced = SyncedLengths {
+    let fsynced = FsyncedLengths {
         segment_bytes: SECTOR_BYTES,
         last_segment: SEQUENCE,
         last_segment_bytes: SECTOR_BYTES,
@@ -46,7 +46,7 @@ pub fn segment(owner: u64, payloads: &[Bytes]) -> Vec<u8> {
     let mut bytes = head.encode().to_vec();
     let mut link = Link::default();
     for payload in payloads {
-        let framed = encode_batch(segment_id, link, synced, std::slice::from_ref(payload));
+        let framed = encode_batch(segment_id, link, fsynced, std::slice::from_ref(payload));
         bytes.extend_from_slice(&framed.bytes);
         link = framed.link;
     }

@@ -106,7 +106,7 @@
 //!   data, because its segment sequence differs.
 //! - So *CRC-32* only needs to detect accidental corruption. A corrupt batch passes with a probability of 2^-32, and even
 //!   then the running hash of operations (64 bits) detects it.
-//! - As the link of the chain, the CRC covers one more case: two batches at the same place and with the same sequence
+//! - As the link of the chain, the CRC covers one more case: two batches at the same offset and with the same sequence
 //!   but different predecessors, as on a disk that was reset to an earlier state. 32 bits are enough, because stamps
 //!   and sequences must have failed before.
 //!
@@ -130,7 +130,7 @@
 //!
 //! A failed write or fsync is [`Fatal`], because afterwards the system may show data that will never be on disk. The
 //! only exception is a write (not an fsync) that fails because the disk is full, as on copy-on-write file systems:
-//! nothing was acknowledged, nothing follows the batch, and the same bytes are written to the same place later.
+//! nothing was acknowledged, nothing follows the batch, and the same bytes are written to the same offset later.
 //!
 //! # Compaction
 //!
@@ -157,9 +157,9 @@
 //!
 //! | after the last valid batch | meaning | result |
 //! | --- | --- | --- |
-//! | nothing is written at the place of the next batch | a clean end, or a batch that was never fsynced | its remains are dropped |
+//! | nothing is written at the offset of the next batch | a clean end, or a batch that was never fsynced | its remains are dropped |
 //! | the header of the next batch, with an unwritten sector and no corrupt sector | the batch was never fsynced | dropped |
-//! | anything else at the place of the next batch: a CRC or a stamp does not match | the batch is incomplete or corrupt, and these cases cannot be distinguished | dropped; [`Recovery::suspect_tail`] |
+//! | anything else at the offset of the next batch: a CRC or a stamp does not match | the batch is incomplete or corrupt, and these cases cannot be distinguished | dropped; [`Recovery::suspect_tail`] |
 //! | anywhere the header of a batch after the next batch, or any sector of the batch directly after the next batch | the next batch was fsynced, because only then another batch is written | refused as corrupt |
 //!
 //! A sector is unwritten if it contains only zeros, or is after the end of the file. In a directory with reused segments,
@@ -240,7 +240,7 @@ pub use disk::{
     DirectoryLock, Disk, DiskError, DiskErrorKind, FileDisk, FileInfo, FileName, IN_USE_MAX, LOCK_FILE, Op,
     Outcome,
 };
-pub use error::{Fatal, FilesLost, OpenError};
+pub use error::{Fatal, FilesLost, OpenError, Refusal};
 pub use record::Record;
 pub use wal::{
     Append, BATCH_BYTES_MAX, FORMAT_VERSION, OpId, RECORD_BYTES_MAX, Recovery, STATE_BYTES_MAX, Ticket,

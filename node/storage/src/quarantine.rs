@@ -25,7 +25,7 @@ pub fn move_aside(directory: &Path, identity: &impl Display) -> io::Result<PathB
 pub fn begin(directory: &Path, identity: &impl Display) -> io::Result<PathBuf> {
     let incomplete = directory.join(format!("{INCOMPLETE}{identity}"));
     fs::create_dir_all(&incomplete)?;
-    sync(directory)?;
+    fsync(directory)?;
     Ok(incomplete)
 }
 
@@ -64,16 +64,16 @@ fn complete(directory: &Path, incomplete: &Path) -> io::Result<PathBuf> {
             fs::rename(entry.path(), incomplete.join(name))?;
         }
     }
-    sync(incomplete)?;
-    sync(directory)?;
+    fsync(incomplete)?;
+    fsync(directory)?;
     let name = incomplete.file_name().unwrap_or_default().to_string_lossy();
     let target = directory.join(name.replacen(INCOMPLETE, COMPLETE, 1));
     fs::rename(incomplete, &target)?;
-    sync(directory)?;
+    fsync(directory)?;
     Ok(target)
 }
 
-fn sync(directory: &Path) -> io::Result<()> {
+fn fsync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 

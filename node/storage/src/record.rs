@@ -3,13 +3,17 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use raftlog_raft::entry::Entry;
+use raftlog_raft::entry::{DecodeError, Entry};
 use raftlog_raft::ids::LogIndex;
+
+use crate::error::{Problem, Refusal};
 
 /// A record with a consecutive index and an encoding for the disk.
 pub trait Record: Clone {
     /// What its index counts. A node numbers entries and a replicator operations, and a log takes only its own kind.
     type Index: Copy + Debug + Ord + From<u64> + Into<u64>;
+    /// Why bytes are not such a record: a phrase such as `unknown entry kind 9`.
+    type Error: Debug + Into<Refusal>;
 
     /// Its index: the index of the previous record plus 1.
     fn index(&self) -> Self::Index;
@@ -23,23 +27,23 @@ pub trait Record: Clone {
     fn is_read_alone(&self) -> bool {
         false
     }
-    /// Decodes the output of [`Record::encode`], and may share the buffer. An error is a phrase such as `unknown entry
-    /// kind 9`.
-    fn decode(from: Bytes) -> Result<Self, String>;
+    /// Decodes the output of [`Record::encode`], and may share the buffer.
+    fn decode(from: Bytes) -> Result<Self, Self::Error>;
 }
 
 /// Decodes a record that was read from the disk under this index. The log counts by that index and its caller by the record's own, so
 /// they must agree.
-pub(crate) fn decode_stored<R: Record>(index: u64, body: Bytes) -> Result<R, String> {
-    let record = R::decode(body).map_err(|problem| format!("record {index}: {problem}"))?;
+pub(crate) fn decode_stored<R: Record>(index: u64, body: Bytes) -> Result<R, Problem> {
+    let record = R::decode(body).map_err(|error| Problem::Undecodable(index, error.into()))?;
     match record.index().into() {
         own if own == index => Ok(record),
-        own => Err(format!("record {index} contains index {own}")),
+        own => Err(Problem::OtherIndex { index, own }),
     }
 }
 
 impl Record for Entry {
     type Index = LogIndex;
+    type Error = DecodeError;
 
     fn index(&self) -> LogIndex {
         self.log_index
@@ -53,7 +57,7 @@ impl Record for Entry {
         self.weight()
     }
 
-    fn decode(from: Bytes) -> Result<Self, String> {
-        Entry::decode(from).map_err(|error| error.to_string())
+    fn decode(from: Bytes) -> Result<Self, Self::Error> {
+        Entry::decode(from)
     }
 }

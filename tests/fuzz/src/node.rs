@@ -480,7 +480,7 @@ impl Rig {
         let state_bytes = if chunk.kind & 0x80 == 0 { state.len() } else { 0 };
         let state_bytes = u64::try_from(state_bytes).ok()?;
         let metadata = Metadata {
-            place: ArchivePosition {
+            position: ArchivePosition {
                 index: replicated_state.operation_index.0,
                 running_hash: replicated_state.running_hash,
                 attributes_hash: replicated_state.attributes_hash,

@@ -11,12 +11,12 @@ use super::{
 };
 use crate::{
     chain::{Chain, Object},
+    contents::Listed,
     error::{Error, unless_temporary},
     names::LogName,
     object::{ArchivePosition, Format, Head, Kind},
     segment::Operation,
     source::{Next, Operations as _, Source},
-    store::Listed,
 };
 
 /// The end of the archive counts as known for this time, or for half of the retention period if that is shorter. Later, retention of another
@@ -102,7 +102,7 @@ impl<'a, S: Source> Copying<'a, S> {
         if self.end().index < awaited && awaited <= self.chain.last().index {
             return Some(self.retry_at);
         }
-        Some(self.retry_at.max(self.session.started.0 + due))
+        Some(self.retry_at.max(self.session.started.steady + due))
     }
 
     fn read(&self) -> S::Operations {
@@ -117,7 +117,7 @@ impl<'a, S: Source> Copying<'a, S> {
 
     async fn take(&mut self, read: Vec<LoggedOperation>) -> Step {
         self.session.arrived.notify_one();
-        let (time, now) = ((self.session.wall)(), self.session.started.0.elapsed());
+        let (time, now) = ((self.session.wall)(), self.session.started.steady.elapsed());
         for operation in read {
             if self.chain.is_full()
                 && let Some(ended) = self.flush().await?
@@ -177,7 +177,7 @@ impl<'a, S: Source> Copying<'a, S> {
         let next = self.end().index + 1;
         let Session { store, cluster, .. } = *self.session;
         let contents = store.contents(cluster).await?;
-        self.covered = unless_temporary(store.end(cluster, &contents).await)?.map_or(0, |end| end.index);
+        self.covered = unless_temporary(store.end(&contents).await)?.map_or(0, |end| end.index);
         let gap = self.session.prepare_gap(next).await?;
         // If the replicators drop operations faster than they are read, only a snapshot makes the cluster restorable again.
         let is_overtaken = next <= self.gap_snapshot;
@@ -190,7 +190,7 @@ impl<'a, S: Source> Copying<'a, S> {
         }
     }
 
-    /// Whether the next name is still the right place to write to. Looks again if the end of the archive was seen long ago.
+    /// Whether the next name is still the right one to write to. Looks again if the end of the archive was seen long ago.
     async fn may_continue(&mut self) -> Result<bool, Error> {
         let known = self
             .session
@@ -211,10 +211,7 @@ impl<'a, S: Source> Copying<'a, S> {
         let now = wall();
         let contents = store.contents(cluster).await?;
         let attributes_from = self.session.attributes_from.get();
-        let still = resume::find(store, (cluster, &contents), attributes_from)
-            .await?
-            .after
-            == self.end();
+        let still = resume::find(store, &contents, attributes_from).await?.after == self.end();
         if still {
             self.chain.saw_end(now);
         }

@@ -15,7 +15,8 @@ const GRACE: Duration = Duration::from_mins(5);
 pub(super) struct Patience(Cell<Option<((u64, u64), Instant)>>);
 
 impl Patience {
-    fn is_over(&self, awaited: (u64, u64)) -> bool {
+    fn is_over(&self, cluster: u64, next: u64) -> bool {
+        let awaited = (cluster, next);
         let known = self.0.get().filter(|(known, _)| *known == awaited);
         let since = known.map_or_else(Instant::now, |(_, since)| since);
         self.0.set(Some((awaited, since)));
@@ -37,7 +38,7 @@ impl<S: Source> Session<'_, S> {
         self.last_dropped(next).await?;
         let now = (self.wall)();
         let pending = Pending::take(self.source, self.cluster).await?;
-        let snapshot = pending.place();
+        let snapshot = pending.position();
         if snapshot.index < next {
             return Err(Error::temporary(format!(
                 "no replicator holds operation {next}, and the node's snapshot ends with operation {}: waiting for a newer snapshot",
@@ -59,7 +60,7 @@ impl<S: Source> Session<'_, S> {
         };
         let advice = if self.settings.once {
             "start it, or name only the other replicators in --replicators to accept a gap".to_owned()
-        } else if self.patience.is_over((self.cluster, next)) {
+        } else if self.patience.is_over(self.cluster, next) {
             return Ok(dropped.last);
         } else {
             format!(

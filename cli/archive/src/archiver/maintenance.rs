@@ -4,15 +4,15 @@ use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Backoff, Copying, Event, RETRY_DELAYS, Session};
+use super::{Backoff, Copying, Event, RETRY_DELAYS, Session, Start};
 use crate::{
+    contents::Contents,
     error::Error,
     names::{self, SnapshotName},
     object::{ArchivePosition, Format},
     retention,
     snapshot::{self, Pending},
     source::Source,
-    store::Contents,
 };
 
 /// The longest delay before a failed snapshot is tried again.
@@ -107,12 +107,12 @@ impl<S: Source> Session<'_, S> {
     async fn archive_snapshot(&self, reach: impl AsyncFnOnce(u64) -> Result<(), Error>) -> Result<(), Error> {
         let now = (self.wall)();
         let pending = Pending::take(self.source, self.cluster).await?;
-        let place = pending.place();
-        reach(place.index).await?;
-        self.check_history(place).await?;
+        let position = pending.position();
+        reach(position.index).await?;
+        self.check_history(position).await?;
         self.note_retain_all().await?;
         pending.archive(self.store, now, true).await?;
-        (self.report)(Event::Snapshot(place));
+        (self.report)(Event::Snapshot(position));
         Ok(())
     }
 
@@ -130,7 +130,7 @@ impl<S: Source> Session<'_, S> {
 
     async fn check_history(&self, snapshot: ArchivePosition) -> Result<(), Error> {
         let contents = self.store.contents(self.cluster).await?;
-        if snapshot::matches_log(self.store, self.cluster, &contents, snapshot).await? {
+        if snapshot::matches_log(self.store, &contents, snapshot).await? {
             return Ok(());
         }
         Err(Error::lasting(format!(
@@ -171,7 +171,7 @@ impl<S: Source> Session<'_, S> {
     /// The start of the retention period. A wall clock that jumps ahead does not make objects older.
     fn time_before(&self, keep: Duration) -> i64 {
         let milliseconds = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
-        let (steady, wall) = self.started;
+        let Start { steady, wall } = self.started;
         let now = wall.saturating_add(milliseconds(steady.elapsed()));
         now.min((self.wall)()).saturating_sub(milliseconds(keep))
     }

@@ -105,14 +105,20 @@ pub struct Archiver<'a, S, W> {
     pub wall: W,
 }
 
+/// The start of the archiver, by both clocks.
+#[derive(Clone, Copy)]
+struct Start {
+    steady: Instant,
+    wall: i64,
+}
+
 /// The state that the parts of a session share.
 struct Session<'a, S> {
     source: &'a S,
     store: &'a Store,
     settings: Settings,
     wall: &'a dyn Fn() -> i64,
-    /// The start of the archiver, by the steady clock and by the wall clock.
-    started: (Instant, i64),
+    started: Start,
     report: &'a dyn Fn(Event),
     cluster: u64,
     /// The first operation with attributes; 0 while that is not known.
@@ -182,7 +188,10 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
         stop: impl Future<Output = ()>,
         report: &mut dyn FnMut(Event),
     ) -> Result<(), Error> {
-        let started = (Instant::now(), (self.wall)());
+        let started = Start {
+            steady: Instant::now(),
+            wall: (self.wall)(),
+        };
         let report = RefCell::new(report);
         let report = |event| report.borrow_mut()(event);
         let mut stop = std::pin::pin!(stop.fuse());
@@ -233,7 +242,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
     async fn session(
         &self,
         stop: &mut (impl Future<Output = ()> + Unpin),
-        started: (Instant, i64),
+        started: Start,
         patience: &Patience,
         report: &dyn Fn(Event),
     ) -> Result<Ended, Error> {
@@ -244,8 +253,8 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
                 attributes_from,
             } = self.source.cluster().await?;
             let contents = self.store.contents(cluster).await?;
-            let resume = resume::find(self.store, (cluster, &contents), attributes_from).await?;
-            set_back::check(self.source, self.store, (cluster, committed), resume.after).await?;
+            let resume = resume::find(self.store, &contents, attributes_from).await?;
+            set_back::check(self.source, self.store, cluster, committed, resume.after).await?;
             Ok::<_, Error>((cluster, committed, attributes_from, resume, contents))
         };
         let (cluster, committed, attributes_from, resume, contents) = tokio::select! {

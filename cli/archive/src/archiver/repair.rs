@@ -10,10 +10,10 @@ use tokio::time::{Instant, timeout};
 use super::{Backoff, Copying, Event, RETRIES, Session};
 use crate::{
     chain::{Chain, Mismatch},
+    contents::Contents,
     error::Error,
     segment::Operation,
     source::{Next, Operations as _, Source},
-    store::Contents,
     survey::{Hole, Survey},
 };
 

@@ -2,11 +2,12 @@
 //! their attributes: they are archived again.
 
 use crate::{
+    contents::Contents,
     error::Error,
     names::LogName,
     object::ArchivePosition,
-    operations::place_at,
-    store::{Contents, REWRITE, Store},
+    segment::position_at,
+    store::{REWRITE, Store},
 };
 
 /// The last operation that need not be archived again.
@@ -18,15 +19,11 @@ pub(super) struct Resume {
 }
 
 /// `attributes_from` is the first operation of the cluster with attributes, or 0.
-pub(super) async fn find(
-    store: &Store,
-    (cluster, contents): (u64, &Contents),
-    attributes_from: u64,
-) -> Result<Resume, Error> {
+pub(super) async fn find(store: &Store, contents: &Contents, attributes_from: u64) -> Result<Resume, Error> {
     let Some(&last) = contents.with_attributes.last().or(contents.log.last()) else {
         return Ok(Resume::default());
     };
-    let after = store.end_of(cluster, last).await?;
+    let after = store.end_of(contents.cluster, last).await?;
     if after.attributes_hash != 0 || !(1..=after.index).contains(&attributes_from) {
         let object = Some(last.name);
         return Ok(Resume { after, object });
@@ -34,9 +31,9 @@ pub(super) async fn find(
     let Some(listed) = contents.containing(attributes_from - 1) else {
         return Ok(Resume::default());
     };
-    let read = store.read_segment(cluster, listed).await;
+    let read = store.read_segment(contents.cluster, listed).await;
     let (head, operations) = read.map_err(|error| error.advising(REWRITE))?;
     // The object may end earlier, if the next is missing.
-    let after = place_at(&head, &operations, attributes_from - 1).unwrap_or(head.after);
+    let after = position_at(&head, &operations, attributes_from - 1).unwrap_or(head.after);
     Ok(Resume { after, object: None })
 }

@@ -13,7 +13,8 @@ use crate::{
 pub(super) async fn check(
     source: &impl Source,
     store: &Store,
-    (cluster, committed): (u64, ArchivePosition),
+    cluster: u64,
+    committed: ArchivePosition,
     end: ArchivePosition,
 ) -> Result<(), Error> {
     let is_set_back = match committed.index.cmp(&end.index) {

@@ -139,7 +139,7 @@ impl Source for ClusterSource {
             stream: None,
         };
         let taken = Taken {
-            place: ArchivePosition {
+            position: ArchivePosition {
                 index: response.index,
                 running_hash: response.running_hash,
                 attributes_hash: response.attributes_hash,

@@ -62,7 +62,7 @@ impl Replicators {
     pub(super) async fn dropped(&self, cluster: u64, next: u64) -> Dropped {
         let requests = self.endpoints.iter().map(|replicator| async move {
             let status = self.log.status_of(replicator, STATUS_TIMEOUT).await;
-            (replicator, status.map_err(|error| error.to_string()))
+            (replicator, status)
         });
         let mut dropped = dropped(join_all(requests).await, cluster, next);
         let unknown = self
@@ -75,11 +75,11 @@ impl Replicators {
 }
 
 fn dropped(
-    answers: Vec<(&Endpoint, Result<GetLogStatusResponse, String>)>,
+    answers: Vec<(&Endpoint, Result<GetLogStatusResponse, raftlog_client::Error>)>,
     cluster: u64,
     next: u64,
 ) -> Dropped {
-    let (mut places, mut doubt) = (Vec::new(), None);
+    let (mut positions, mut doubt) = (Vec::new(), None);
     for (replicator, answer) in answers {
         match answer {
             Err(why) => doubt = Some(format!("a replicator does not answer ({why})")),
@@ -89,7 +89,7 @@ fn dropped(
                     "the replicator at {replicator} holds it, and did not send it"
                 ));
             }
-            Ok(status) if status.dropped_index >= next => places.push(ArchivePosition {
+            Ok(status) if status.dropped_index >= next => positions.push(ArchivePosition {
                 index: status.dropped_index,
                 running_hash: status.dropped_hash,
                 attributes_hash: status.dropped_attributes_hash,
@@ -97,7 +97,7 @@ fn dropped(
             Ok(_) => {}
         }
     }
-    let last = places.into_iter().min_by_key(|place| place.index);
+    let last = positions.into_iter().min_by_key(|position| position.index);
     Dropped { last, doubt }
 }
 
@@ -122,7 +122,12 @@ mod tests {
             ("of an earlier version", holds(1, 21, 0), 30, false),
             ("of another cluster", holds(2, 1, 0), 30, false),
             ("holds the operation", holds(1, 11, 10), 30, true),
-            ("silent", Err("no answer".to_owned()), 30, true),
+            (
+                "silent",
+                Err(raftlog_client::Error::Failed("no answer".to_owned())),
+                30,
+                true,
+            ),
         ] {
             let found = dropped(vec![(&replicator, holds(1, 31, 30)), (&replicator, other)], 1, 11);
             let found = (found.last.map(|last| last.index), found.doubt.is_some());

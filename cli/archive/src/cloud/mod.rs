@@ -15,17 +15,18 @@ mod s3;
 
 use std::sync::Arc;
 
-use crate::{BucketLocation, Error, Provider, objects::Objects};
+use crate::{BucketLocation, Error, Provider, Store};
 pub use options::BucketOptions;
 
-/// Opens a bucket with the flags in `options` and the environment variables. Nothing is sent yet.
-pub(crate) fn open(
+/// Opens the archive in a bucket, with the flags in `options` and the environment variables. Nothing is sent yet. `warn` gets a line for
+/// each setting that is ignored.
+pub fn open_bucket(
     location: &BucketLocation,
     options: &BucketOptions,
     warn: &mut dyn FnMut(&str),
-) -> Result<Arc<dyn Objects>, Error> {
+) -> Result<Store, Error> {
     let variable = |name: &str| options::trimmed(&std::env::var_os(name)?.to_string_lossy());
-    Ok(match (location.provider, options.s3_flag()) {
+    Ok(Store::new(match (location.provider, options.s3_flag()) {
         (Provider::S3, _) => Arc::new(s3::open(location, options, &variable, warn)?),
         (_, Some(flag)) => {
             return Err(Error::lasting(format!(
@@ -34,5 +35,5 @@ pub(crate) fn open(
         }
         (Provider::Google, None) => Arc::new(google::open(location, options, &variable)?),
         (Provider::Azure, None) => Arc::new(azure::open(location, options, &variable)?),
-    })
+    }))
 }

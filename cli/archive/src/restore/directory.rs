@@ -16,7 +16,7 @@ use raftlog_storage::{
 use super::{Restored, buffered::BUFFER_BYTES};
 use crate::error::Error;
 
-pub(super) fn manifest(last: LogPosition, metadata: Bytes, (bytes, crc): (u64, u32)) -> Manifest {
+pub(super) fn manifest(last: LogPosition, metadata: Bytes, bytes: u64, crc: u32) -> Manifest {
     Manifest {
         index: last.index,
         term: last.term,

@@ -46,7 +46,7 @@ impl Entries {
         self.stamp = Some(restored::stamp(OperationIndex(last)));
     }
 
-    /// Adds the progress mark after these operations. The archive does not tell which of them were parked, dropped or skipped.
+    /// Adds the progress entry after these operations. The archive does not tell which of them were parked, dropped or skipped.
     pub(super) fn end_executed(&mut self) -> Result<(), Error> {
         let executed_through = self.state.operation_index;
         let mut unknown = ParkedSet::default();
@@ -77,11 +77,11 @@ impl Entries {
     pub(super) fn add(&mut self, operations: &[Operation]) -> Result<(), Error> {
         for submission in operations.split_inclusive(Operation::ends_submission) {
             let Some(last) = submission.last() else { continue };
-            let (term, place) = (Term(last.term), last.place);
+            let (term, position) = (Term(last.term), last.position);
             if term < self.last.term {
                 return Err(Error::lasting(format!(
                     "operation {} has term {term} after an entry of term {}: the snapshot before it belongs to another log",
-                    place.index, self.last.term
+                    position.index, self.last.term
                 )));
             }
             if last.attributes.is_some() {
@@ -90,10 +90,13 @@ impl Entries {
             let payload = self.payload(submission, last)?;
             self.push(term, payload)?;
             let state = &self.state;
-            if (state.operation_index.0, state.running_hash) != (place.index, place.running_hash)
-                || (self.has_all_attributes && state.attributes_hash != place.attributes_hash)
+            if (state.operation_index.0, state.running_hash) != (position.index, position.running_hash)
+                || (self.has_all_attributes && state.attributes_hash != position.attributes_hash)
             {
-                return Err(unusable(place.index, &"it has other hashes than in the archive"));
+                return Err(unusable(
+                    position.index,
+                    &"it has other hashes than in the archive",
+                ));
             }
         }
         Ok(())
@@ -111,7 +114,7 @@ impl Entries {
             (envelope.unwrap_or_default(), operation.data.clone())
         });
         let operations =
-            Operations::new(&parts.collect::<Vec<_>>()).map_err(|why| unusable(last.place.index, &why))?;
+            Operations::new(&parts.collect::<Vec<_>>()).map_err(|why| unusable(last.position.index, &why))?;
         let Attributes { submitter, time, .. } = last.attributes.clone().unwrap_or(Attributes {
             time: self.state.time,
             ..Attributes::default()

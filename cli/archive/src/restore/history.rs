@@ -1,7 +1,7 @@
 //! The executors `log`, `http` and `exec` need no restored operation. The latest operations are restored nevertheless, for clients that
 //! read them.
 
-use crate::store::Listed;
+use crate::contents::Listed;
 
 /// Maximum size of these operations in the log.
 const BYTES_MAX: u64 = 256 << 20;

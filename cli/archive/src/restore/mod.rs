@@ -34,13 +34,14 @@ use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
 use raftlog_time::UnixMicros;
 
 use crate::{
+    contents::Contents,
     error::{Error, unless_temporary},
     names::{self, SnapshotName},
     object::{ArchivePosition, Format, Head},
     operations,
     segment::Operation,
     snapshot::{self, Manifest, Metadata, PART_BYTES},
-    store::{Contents, Store},
+    store::Store,
     survey::{Flaw, Survey},
 };
 use buffered::Buffered;
@@ -133,7 +134,7 @@ impl<'a> Restore<'a> {
         if contents.snapshots.is_empty() {
             return Err(no_snapshot());
         }
-        let choice = Choice::new(store, cluster, &survey);
+        let choice = Choice::new(store, &survey);
         let (asked, chain) = choice.find(target).await?;
         let index = choice.round_down(asked).await?;
         let last = choice.last();
@@ -143,33 +144,35 @@ impl<'a> Restore<'a> {
                 .filter(|name| name.index <= index)
         };
         let after = contents.snapshots.iter().filter(|name| name.index > index);
-        let log = (cluster, contents);
-        let nearest = first_matching(store, log, before().rev().chain(after)).await?;
+
+        let nearest = first_matching(store, contents, before().rev().chain(after)).await?;
         let nearest = nearest.ok_or_else(no_snapshot)?;
         let mut oldest = None;
         if contents.retains_all && chain.first > 1 && nearest.is_of_state_machine() {
-            oldest = unless_temporary(first_matching(store, log, before()).await)?
+            oldest = unless_temporary(first_matching(store, contents, before()).await)?
                 .ok()
                 .flatten();
         }
         let operations = match survey.head_of(index) {
-            Some(_) => operations::of_object(store, log, index).await?,
+            Some(_) => operations::of_object(store, contents, index).await?,
             None => Vec::new(),
         };
-        let (place, term, received, time) =
-            match operations.iter().find(|operation| operation.place.index == index) {
-                Some(operation) => (
-                    operation.place,
-                    operation.term,
-                    Some(operation.received),
-                    operation.own_time(),
-                ),
-                None if nearest.metadata.place.index == index => {
-                    let time = Some(nearest.state.time).filter(|time| time.0 > 0);
-                    (nearest.metadata.place, nearest.metadata.term, None, time)
-                }
-                None => return Err(missing(store, log, index)),
-            };
+        let (position, term, received, time) = match operations
+            .iter()
+            .find(|operation| operation.position.index == index)
+        {
+            Some(operation) => (
+                operation.position,
+                operation.term,
+                Some(operation.received),
+                operation.own_time(),
+            ),
+            None if nearest.metadata.position.index == index => {
+                let time = Some(nearest.state.time).filter(|time| time.0 > 0);
+                (nearest.metadata.position, nearest.metadata.term, None, time)
+            }
+            None => return Err(missing(store, contents, index)),
+        };
         let attributes_from = survey.attributes_from();
         let mut manifests = survey.snapshots.values();
         let below_level_3 = manifests.rfind(|(head, _)| head.format == Format::Plain);
@@ -184,7 +187,7 @@ impl<'a> Restore<'a> {
             retains_all: contents.retains_all,
             contents: survey.contents,
             cluster,
-            target: place,
+            target: position,
             term,
             received,
             time,
@@ -239,7 +242,7 @@ impl<'a> Restore<'a> {
         if self.retains_all && self.is_replayed() && (self.first == 1 || self.oldest.is_some()) {
             return self.oldest.as_ref();
         }
-        Some(&self.nearest).filter(|snapshot| snapshot.metadata.place.index <= self.target.index)
+        Some(&self.nearest).filter(|snapshot| snapshot.metadata.position.index <= self.target.index)
     }
 
     /// Writes the data directory of `node`, which must be empty. `seen` is called with the length of each object that was read.
@@ -273,7 +276,7 @@ impl<'a> Restore<'a> {
         if !self.is_replayed() {
             entries.begin_executed(self.target.index);
         }
-        self.copy_operations((&mut directory, &mut entries), after, seen)
+        self.copy_operations(&mut directory, &mut entries, after, seen)
             .await?;
         if self.had_level_3() {
             entries.raise_level(Term(self.term))?;
@@ -314,16 +317,15 @@ impl<'a> Restore<'a> {
         directory: &mut Directory<'_>,
         index: u64,
     ) -> Result<ReplicatedState, Error> {
-        let log = (self.cluster, &self.contents);
         let (at, term, time) = match index {
             0 => return Ok(ReplicatedState::default()),
             _ if index == self.target.index => (self.target, self.term, self.time),
-            _ => operations::of_object(self.store, log, index)
+            _ => operations::of_object(self.store, &self.contents, index)
                 .await?
                 .iter()
-                .find(|operation| operation.place.index >= index && operation.ends_submission())
-                .map(|operation| (operation.place, operation.term, operation.own_time()))
-                .ok_or_else(|| missing(self.store, log, index))?,
+                .find(|operation| operation.position.index >= index && operation.ends_submission())
+                .map(|operation| (operation.position, operation.term, operation.own_time()))
+                .ok_or_else(|| missing(self.store, &self.contents, index))?,
         };
         let last = LogPosition {
             index: LogIndex(at.index),
@@ -346,10 +348,16 @@ impl<'a> Restore<'a> {
         // These executors have the same short state after all operations: it consists of their kind, and of parked operations,
         // which are left out.
         let state_bytes = self.nearest.metadata.state_bytes;
-        let place = (self.cluster, self.nearest.name);
-        let part = snapshot::read_part(self.store, place, &self.nearest.manifest, 0)
-            .await
-            .map_err(of_snapshot)?;
+
+        let part = snapshot::read_part(
+            self.store,
+            self.cluster,
+            self.nearest.name,
+            &self.nearest.manifest,
+            0,
+        )
+        .await
+        .map_err(of_snapshot)?;
         let state = usize::try_from(state_bytes)
             .ok()
             .and_then(|length| part.get(..length));
@@ -360,17 +368,14 @@ impl<'a> Restore<'a> {
         let state_bytes = data.len() as u64;
         replicated_state.encode(&mut data);
         let metadata = Metadata {
-            place: at,
+            position: at,
             term,
             state_bytes,
             cluster: self.cluster,
             member: directory.member().get(),
         };
-        let manifest = directory::manifest(
-            last,
-            metadata.encode(),
-            (data.len() as u64, crc32fast::hash(&data)),
-        );
+        let manifest =
+            directory::manifest(last, metadata.encode(), data.len() as u64, crc32fast::hash(&data));
         let mut receiving = directory.receive(manifest)?;
         receiving.push(&data)?;
         receiving.finish()?;
@@ -396,10 +401,11 @@ impl<'a> Restore<'a> {
                 term: Term(term),
             },
             base.metadata.encode(),
-            (bytes, crc),
+            bytes,
+            crc,
         );
         let mut receiving = directory.receive(manifest)?;
-        let mut parts = snapshot::parts(self.store, (self.cluster, base.name), &base.manifest);
+        let mut parts = snapshot::parts(self.store, self.cluster, base.name, &base.manifest);
         while let Some(part) = parts.try_next().await.map_err(of_snapshot)? {
             receiving.push(&part)?;
             seen(part.len() as u64);
@@ -410,7 +416,7 @@ impl<'a> Restore<'a> {
     /// The position of the base, or else the start of the log.
     fn start(&self) -> ArchivePosition {
         self.base()
-            .map_or(ArchivePosition::default(), |base| base.metadata.place)
+            .map_or(ArchivePosition::default(), |base| base.metadata.position)
     }
 
     /// Length of the objects that [`Restore::write`] reads at most.
@@ -427,21 +433,22 @@ impl<'a> Restore<'a> {
     /// Checks that the operations lead from the base to the target, and appends those that follow `after`.
     async fn copy_operations(
         &self,
-        (directory, entries): (&mut Directory<'_>, &mut Entries),
+        directory: &mut Directory<'_>,
+        entries: &mut Entries,
         after: u64,
         seen: &mut dyn FnMut(u64),
     ) -> Result<(), Error> {
         let mut take = |head: &Head, mut operations: Vec<Operation>| {
-            operations.retain(|operation| operation.place.index > after);
+            operations.retain(|operation| operation.position.index > after);
             entries.add(&operations)?;
             directory.append(entries.take())?;
             seen(head.object_bytes());
             Ok(())
         };
-        let (start, log) = (self.start(), (self.cluster, &self.contents));
+        let start = self.start();
         operations::read(
             self.store,
-            log,
+            &self.contents,
             start.index.min(after) + 1..=self.target.index,
             Some(start).filter(|start| start.index <= after),
             &mut take,
@@ -460,22 +467,23 @@ fn of_snapshot(error: Error) -> Error {
     error.advising(snapshot::REMEDY)
 }
 
-fn missing(store: &Store, (cluster, contents): (u64, &Contents), index: u64) -> Error {
+fn missing(store: &Store, contents: &Contents, index: u64) -> Error {
     store
-        .missing(cluster, contents.name_of_missing(index))
+        .missing(contents.cluster, contents.name_of_missing(index))
         .advising(operations::REMEDY)
 }
 
 /// Reads the first of these snapshots that belongs to the archived operations.
 async fn first_matching(
     store: &Store,
-    (cluster, contents): (u64, &Contents),
+    contents: &Contents,
     names: impl Iterator<Item = &SnapshotName>,
 ) -> Result<Option<Archived>, Error> {
+    let cluster = contents.cluster;
     for &name in names {
         let (manifest, metadata) = read_metadata(store, cluster, name).await.map_err(of_snapshot)?;
-        if snapshot::matches_log(store, cluster, contents, metadata.place).await? {
-            let state = read_replicated_state(store, (cluster, name), &manifest, metadata).await;
+        if snapshot::matches_log(store, contents, metadata.position).await? {
+            let state = read_replicated_state(store, cluster, name, &manifest, metadata).await;
             let state = state.map_err(of_snapshot)?;
             return Ok(Some(Archived {
                 name,
@@ -501,8 +509,8 @@ async fn read_metadata(
         Format::Plain => 1,
         Format::Attributes => OPERATIONS_MAX as u64,
     };
-    if metadata.place != head.after
-        || metadata.place.index > manifest.last_log_index.saturating_mul(per_entry)
+    if metadata.position != head.after
+        || metadata.position.index > manifest.last_log_index.saturating_mul(per_entry)
     {
         return Err(corrupt("its metadata are those of another snapshot"));
     }
@@ -512,14 +520,15 @@ async fn read_metadata(
 /// Reads the end of a snapshot, which is its replicated state.
 async fn read_replicated_state(
     store: &Store,
-    (cluster, name): (u64, SnapshotName),
+    cluster: u64,
+    name: SnapshotName,
     manifest: &Manifest,
     metadata: Metadata,
 ) -> Result<ReplicatedState, Error> {
     let mut decoder = Decoder::new(LogIndex(manifest.last_log_index));
     let begins = usize::try_from(metadata.state_bytes).unwrap_or(usize::MAX);
     for number in begins / PART_BYTES..manifest.parts.len() {
-        let mut part = snapshot::read_part(store, (cluster, name), manifest, number).await?;
+        let mut part = snapshot::read_part(store, cluster, name, manifest, number).await?;
         let before = begins.saturating_sub(number * PART_BYTES).min(part.len());
         decoder.push(part.split_off(before));
     }

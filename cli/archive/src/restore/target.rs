@@ -4,12 +4,11 @@ use raftlog_time::UnixMicros;
 
 use crate::{
     error::Error,
-    inventory::{Chain, chains_of},
     object::{Format, Head, Kind},
     operations,
     segment::Operation,
     store::Store,
-    survey::Survey,
+    survey::{Chain, Survey},
 };
 
 /// The operation up to which a cluster is restored.
@@ -34,18 +33,16 @@ pub(super) fn moment(own: Option<UnixMicros>, received: i64) -> i64 {
 /// The operations that a cluster can be restored to.
 pub(super) struct Choice<'a> {
     store: &'a Store,
-    cluster: u64,
     survey: &'a Survey,
     chains: Vec<Chain>,
 }
 
 impl<'a> Choice<'a> {
-    pub(super) fn new(store: &'a Store, cluster: u64, survey: &'a Survey) -> Self {
+    pub(super) fn new(store: &'a Store, survey: &'a Survey) -> Self {
         Self {
             store,
-            cluster,
             survey,
-            chains: chains_of(survey),
+            chains: survey.chains(),
         }
     }
 
@@ -85,7 +82,7 @@ impl<'a> Choice<'a> {
         };
         let operations = self.operations_of(head).await?;
         let ends = operations.iter().filter(|operation| operation.ends_submission());
-        let ends = ends.map(|operation| operation.place.index);
+        let ends = ends.map(|operation| operation.position.index);
         match ends
             .clone()
             .rfind(|end| *end <= index)
@@ -101,8 +98,7 @@ impl<'a> Choice<'a> {
     }
 
     async fn operations_of(&self, head: &Head) -> Result<Vec<Operation>, Error> {
-        let contents = &self.survey.contents;
-        operations::of_object(self.store, (self.cluster, contents), head.first()).await
+        operations::of_object(self.store, &self.survey.contents, head.first()).await
     }
 
     /// Fails if a flaw may hide later operations.
@@ -137,7 +133,7 @@ impl<'a> Choice<'a> {
             return Err(Error::lasting(format!(
                 "{} has no operation of cluster {:016x} from that time or before: 'raftctl archive list --from URL' shows the times",
                 self.store.url(),
-                self.cluster
+                self.survey.contents.cluster
             )));
         };
         let (index, moment) = self.last_by(head, time).await?;
@@ -168,7 +164,7 @@ impl<'a> Choice<'a> {
         let operations = self.operations_of(head).await?;
         let mut moments = operations.iter().map(|operation| {
             (
-                operation.place.index,
+                operation.position.index,
                 moment(operation.own_time(), operation.received),
             )
         });
@@ -197,7 +193,7 @@ impl<'a> Choice<'a> {
         Error::lasting(format!(
             "{} cannot restore {target} of cluster {:016x}{why}; {instead}see 'raftctl archive list --from URL'",
             self.store.url(),
-            self.cluster
+            self.survey.contents.cluster
         ))
     }
 }

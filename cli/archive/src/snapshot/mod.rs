@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ahead,
-    error::Error,
+    contents::Contents,
+    error::{Error, unless_temporary},
     names::{self, SnapshotName},
     object::{ArchivePosition, Head, Kind},
-    operations::place_at,
-    store::{Contents, Store},
+    segment::position_at,
+    store::Store,
 };
 pub(crate) use upload::Pending;
 
@@ -82,7 +83,7 @@ impl From<Parent> for ParentView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metadata {
     /// The last operation.
-    pub place: ArchivePosition,
+    pub position: ArchivePosition,
     /// The term of that operation.
     pub term: u64,
     /// Length of the executor's state.
@@ -109,7 +110,7 @@ impl Metadata {
         let (state_bytes, cluster, member) = (from.get_u64_le(), from.get_u64_le(), from.get_u64_le());
         let attributes_hash = if has_attributes { from.get_u64_le() } else { 0 };
         Some(Self {
-            place: ArchivePosition {
+            position: ArchivePosition {
                 index,
                 running_hash,
                 attributes_hash,
@@ -124,12 +125,12 @@ impl Metadata {
     /// Encodes the metadata.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(Self::BYTES);
-        let has_attributes = self.place.attributes_hash != 0;
+        let has_attributes = self.position.attributes_hash != 0;
         out.put_u8(if has_attributes { 2 } else { 1 });
         for field in [
-            self.place.index,
+            self.position.index,
             self.term,
-            self.place.running_hash,
+            self.position.running_hash,
             self.state_bytes,
             self.cluster,
             self.member,
@@ -137,31 +138,27 @@ impl Metadata {
             out.put_u64_le(field);
         }
         if has_attributes {
-            out.put_u64_le(self.place.attributes_hash);
+            out.put_u64_le(self.position.attributes_hash);
         }
         out.freeze()
     }
 }
 
-/// Whether a snapshot up to `place` belongs to the archived operations: they have the same hashes there. A node whose volume was set
+/// Whether a snapshot up to `position` belongs to the archived operations: they have the same hashes there. A node whose volume was set
 /// back may have sent another. Corrupt objects decide nothing.
 pub async fn matches_log(
     store: &Store,
-    cluster: u64,
     contents: &Contents,
-    place: ArchivePosition,
+    position: ArchivePosition,
 ) -> Result<bool, Error> {
-    let next = || contents.containing(place.index + 1);
-    let Some(listed) = contents.containing(place.index).or_else(next) else {
+    let next = || contents.containing(position.index + 1);
+    let Some(listed) = contents.containing(position.index).or_else(next) else {
         return Ok(true);
     };
-    match store.read_segment(cluster, listed).await {
-        Ok((head, operations)) => {
-            Ok(place_at(&head, &operations, place.index).is_none_or(|known| known.agrees_with(place)))
-        }
-        Err(error) if error.is_temporary() => Err(error),
-        Err(_) => Ok(true),
-    }
+    let Ok((head, operations)) = unless_temporary(store.read_segment(contents.cluster, listed).await)? else {
+        return Ok(true);
+    };
+    Ok(position_at(&head, &operations, position.index).is_none_or(|known| known.agrees_with(position)))
 }
 
 /// Reads the manifest of a snapshot.
@@ -171,8 +168,7 @@ pub async fn read_manifest(
     name: SnapshotName,
 ) -> Result<(Head, Manifest), Error> {
     let path = names::manifest(cluster, name);
-    let object = store.read(&path).await?;
-    let object = object.ok_or_else(|| store.corrupt(&path, "it is missing"))?;
+    let object = store.read_existing(&path).await?;
     let (head, body) = Head::split(&object).map_err(|error| store.undecodable(&path, &error))?;
     let manifest: Manifest = serde_json::from_slice(&body)
         .map_err(|error| store.corrupt(&path, &format!("it is not a manifest: {error}")))?;
@@ -186,13 +182,14 @@ pub async fn read_manifest(
 /// Reads all parts of a snapshot's data in order, and checks them.
 pub(crate) fn parts(
     store: &Store,
-    snapshot: (u64, SnapshotName),
+    cluster: u64,
+    name: SnapshotName,
     manifest: &Manifest,
 ) -> impl Stream<Item = Result<Bytes, Error>> + Unpin {
     let manifest = Arc::new(manifest.clone());
     let reads = (0..manifest.parts.len()).map(move |number| {
         let (store, manifest) = (store.clone(), Arc::clone(&manifest));
-        async move { read_part(&store, snapshot, &manifest, number).await }
+        async move { read_part(&store, cluster, name, &manifest, number).await }
     });
     ahead::read(ahead::OBJECTS, reads)
 }
@@ -200,11 +197,12 @@ pub(crate) fn parts(
 /// Checks all data of a snapshot. `seen` is called with the length of each part.
 pub(crate) async fn check(
     store: &Store,
-    snapshot: (u64, SnapshotName),
+    cluster: u64,
+    name: SnapshotName,
     manifest: &Manifest,
     seen: &mut dyn FnMut(u64),
 ) -> Result<(), Error> {
-    let mut parts = parts(store, snapshot, manifest);
+    let mut parts = parts(store, cluster, name, manifest);
     while let Some(part) = parts.try_next().await? {
         seen(part.len() as u64);
     }
@@ -214,14 +212,14 @@ pub(crate) async fn check(
 /// Reads a part of a snapshot's data, and checks it.
 pub async fn read_part(
     store: &Store,
-    (cluster, name): (u64, SnapshotName),
+    cluster: u64,
+    name: SnapshotName,
     manifest: &Manifest,
     number: usize,
 ) -> Result<Bytes, Error> {
     let offset = (number * PART_BYTES) as u64;
     let path = names::data(cluster, name, offset);
-    let part = store.read(&path).await?;
-    let part = part.ok_or_else(|| store.corrupt(&path, "it is missing"))?;
+    let part = store.read_existing(&path).await?;
     let expected = manifest.bytes.saturating_sub(offset).min(PART_BYTES as u64);
     if part.len() as u64 != expected {
         let why = format!("it has {} bytes instead of {expected}", part.len());
@@ -248,7 +246,7 @@ mod tests {
     fn metadata_are_read_as_they_were_written() {
         for attributes_hash in [0, 12] {
             let metadata_of = Metadata {
-                place: ArchivePosition {
+                position: ArchivePosition {
                     index: 7,
                     running_hash: 11,
                     attributes_hash,

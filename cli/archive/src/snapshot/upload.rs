@@ -28,13 +28,13 @@ impl<D: Data> Pending<D> {
         let (taken, data) = source.snapshot().await?;
         let metadata = Metadata::decode(&taken.manifest.metadata)
             .ok_or_else(|| Error::lasting("the node takes snapshots of another version: use its raftctl"))?;
-        if metadata.cluster != cluster || metadata.place != taken.place {
+        if metadata.cluster != cluster || metadata.position != taken.position {
             return Err(Error::temporary(format!(
                 "the node took a snapshot of cluster {:016x} instead of {cluster:016x}: check --endpoints",
                 metadata.cluster
             )));
         }
-        if taken.place.index == 0 {
+        if taken.position.index == 0 {
             return Err(Error::temporary(
                 "the node's replicator has executed no operation yet: see 'raftctl status'",
             ));
@@ -47,8 +47,8 @@ impl<D: Data> Pending<D> {
     }
 
     /// Its last operation.
-    pub(crate) fn place(&self) -> ArchivePosition {
-        self.taken.place
+    pub(crate) fn position(&self) -> ArchivePosition {
+        self.taken.position
     }
 
     /// Copies it to the archive at the time `now`. `is_in_log` says that the archived log has reached it.
@@ -60,7 +60,7 @@ impl<D: Data> Pending<D> {
         } = self;
         let cluster = metadata.cluster;
         let name = SnapshotName {
-            index: taken.place.index,
+            index: taken.position.index,
             crc: taken.manifest.crc,
         };
         if store.has(&names::manifest(cluster, name)).await? {
@@ -75,7 +75,7 @@ impl<D: Data> Pending<D> {
                 return Ok(());
             }
         }
-        let mut upload = Upload::new(store, (cluster, name), &taken.manifest, metadata.state_bytes);
+        let mut upload = Upload::new(store, cluster, name, &taken.manifest, metadata.state_bytes);
         while let Some(piece) = data.next().await? {
             upload.push(piece).await?;
         }
@@ -83,9 +83,9 @@ impl<D: Data> Pending<D> {
         let manifest = manifest(&taken, parts, &state, is_in_log);
         let body = serde_json::to_vec(&manifest)
             .map_err(|error| Error::lasting(format!("cannot write a manifest: {error}")))?;
-        let before = ArchivePosition::at(taken.place.index.saturating_sub(1));
+        let before = ArchivePosition::at(taken.position.index.saturating_sub(1));
         let times = Times::at(now);
-        let mut head = Head::new(Kind::Snapshot, cluster, (before, taken.place), times, &body);
+        let mut head = Head::new(Kind::Snapshot, cluster, before, taken.position, times, &body);
         // Also before the first operation with attributes, earlier binaries cannot read the replicated state.
         if state.has_attributes() {
             (head.format, head.own_times) = (Format::Attributes, (state.time, state.time));
@@ -134,7 +134,8 @@ struct Upload<'a> {
 impl<'a> Upload<'a> {
     fn new(
         store: &'a Store,
-        (cluster, name): (u64, SnapshotName),
+        cluster: u64,
+        name: SnapshotName,
         manifest: &SnapshotManifest,
         state_bytes: u64,
     ) -> Self {
@@ -161,9 +162,9 @@ impl<'a> Upload<'a> {
             self.replicated_state.push(piece.slice(state..));
         }
         while !piece.is_empty() {
-            let room = PART_BYTES - self.part.len();
+            let space = PART_BYTES - self.part.len();
             self.part
-                .extend_from_slice(&piece.split_to(room.min(piece.len())));
+                .extend_from_slice(&piece.split_to(space.min(piece.len())));
             if self.part.len() == PART_BYTES {
                 self.write_part().await?;
             }

@@ -26,7 +26,10 @@ fn cluster(operations: u64, from: u64, executor: &'static str) -> Cluster {
 /// Continues the plain log up to `last`, as earlier versions do at any feature level.
 async fn archive_as_released(store: &Store, after: usize, last: u64) {
     let log = Cluster::new(last, 1, "log").log;
-    let before = after.checked_sub(1).map(|at| log[at].place).unwrap_or_default();
+    let before = after
+        .checked_sub(1)
+        .map(|at| log[at].position)
+        .unwrap_or_default();
     let object = segment::encode(CLUSTER, before, &log[after..]).unwrap();
     let name = names::log(CLUSTER, before.index + 1);
     assert_eq!(store.create(&name, object.into()).await, Ok(Created::Now));
@@ -38,7 +41,7 @@ async fn read(store: &Store, wanted: std::ops::RangeInclusive<u64>) -> Vec<Logge
         all.extend(operations.into_iter().map(LoggedOperation::from));
         Ok::<_, Error>(())
     };
-    operations::read(store, (CLUSTER, &contents), wanted, None, &mut take)
+    operations::read(store, &contents, wanted, None, &mut take)
         .await
         .unwrap();
     all
@@ -73,7 +76,7 @@ async fn replay(restore: &Restore<'_>) -> (u64, ReplicatedState) {
                     .unwrap(),
             );
             let state = decoder.finish().unwrap();
-            assert_eq!(state.attributes_hash, metadata.place.attributes_hash);
+            assert_eq!(state.attributes_hash, metadata.position.attributes_hash);
             state
         });
     let after = state.operation_index.0;
@@ -136,7 +139,7 @@ async fn restores_end_with_a_submission_and_have_the_hashes_and_time_of_the_clus
                 ),
                 (
                     index,
-                    original.place.attributes_hash,
+                    original.position.attributes_hash,
                     original.own_time().unwrap_or_default(),
                     if index < 8 { 0 } else { 8 }
                 ),
@@ -169,7 +172,7 @@ async fn history_after_a_gap_begins_after_a_whole_submission() {
     let (after, state) = replay(&prepare(&store, Target::Last).await).await;
     assert_eq!(
         (after, state.attributes_hash),
-        (15, cluster(20, 1, "log").last().place.attributes_hash)
+        (15, cluster(20, 1, "log").last().position.attributes_hash)
     );
 }
 
@@ -197,7 +200,7 @@ async fn operations_of_a_released_archiver_are_archived_again_with_their_attribu
     assert_eq!(restore.without_attributes(), None);
     assert_eq!(
         replay(&restore).await.1.attributes_hash,
-        whole.last().place.attributes_hash
+        whole.last().position.attributes_hash
     );
 
     retention::apply(&store, CLUSTER, HOUR).await.unwrap();

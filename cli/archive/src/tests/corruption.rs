@@ -117,7 +117,7 @@ async fn restore_knows_that_its_time_is_after_the_end() {
 async fn read_across_a_gap_says_where_to_continue() {
     let (_, store) = three_hours().await;
     archive(&Cluster::new(50, 51, "log"), &store).await;
-    let log = (CLUSTER, &store.contents(CLUSTER).await.unwrap());
+    let log = &store.contents(CLUSTER).await.unwrap();
     let read = operations::read::<Error>(&store, log, 1..=50, None, &mut |_, _| Ok(())).await;
     let why = read.unwrap_err().to_string();
     assert!(

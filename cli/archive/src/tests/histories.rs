@@ -31,7 +31,7 @@ async fn cluster_that_was_set_back_is_refused() {
     let (_, store) = three_hours().await;
     let before = store.contents(CLUSTER).await.unwrap();
     let mut other = Cluster::new(30, 1, "log");
-    other.log.last_mut().unwrap().place.running_hash ^= 1;
+    other.log.last_mut().unwrap().position.running_hash ^= 1;
     for cluster in [Cluster::new(25, 1, "log"), other] {
         let why = failure(&cluster, &store).await;
         assert!(
@@ -47,7 +47,7 @@ async fn snapshot_of_another_history_is_not_archived() {
     let (_, store) = store();
     let mut cluster = live(20);
     let mut other = cluster.log[14].clone();
-    other.place.running_hash ^= 1;
+    other.position.running_hash ^= 1;
     cluster.snapshot = Some(other);
     let events = run(&cluster, &store, settings(false), || 1000).await;
     assert!(no_snapshot(&events).contains("other operations"));

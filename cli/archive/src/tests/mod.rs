@@ -80,7 +80,7 @@ impl Cluster {
 
     fn attributes_from(&self) -> u64 {
         let first = self.log.iter().find(|operation| operation.attributes.is_some());
-        first.map_or(0, |first| first.place.index)
+        first.map_or(0, |first| first.position.index)
     }
 
     fn last(&self) -> &Operation {
@@ -117,7 +117,7 @@ impl Source for Cluster {
     async fn cluster(&self) -> Result<Found, Error> {
         Ok(Found {
             cluster: CLUSTER,
-            committed: self.last().place,
+            committed: self.last().position,
             attributes_from: self.attributes_from(),
         })
     }
@@ -127,9 +127,9 @@ impl Source for Cluster {
     }
 
     async fn dropped(&self, _cluster: u64, _next: u64) -> Dropped {
-        let mut places = self.log.iter().map(|operation| operation.place);
+        let mut positions = self.log.iter().map(|operation| operation.position);
         Dropped {
-            last: places.find(|place| Some(place.index) == self.dropped),
+            last: positions.find(|position| Some(position.index) == self.dropped),
             doubt: self
                 .has_silent_replicator
                 .then(|| "a replicator does not answer".to_owned()),
@@ -143,7 +143,7 @@ impl Source for Cluster {
         let later: Vec<_> = self
             .log
             .iter()
-            .filter(|operation| operation.place.index >= from)
+            .filter(|operation| operation.position.index >= from)
             .collect();
         let batches = later.chunks(3).map(|batch| {
             let logged = batch
@@ -169,28 +169,28 @@ impl Source for Cluster {
             b"kind".to_vec()
         };
         let metadata = Metadata {
-            place: last.place,
+            position: last.position,
             term: last.term,
             state_bytes: data.len() as u64,
             cluster: CLUSTER,
             member: 7,
         };
         let mut replicated_state = ReplicatedState {
-            operation_index: OperationIndex(last.place.index),
-            running_hash: last.place.running_hash,
+            operation_index: OperationIndex(last.position.index),
+            running_hash: last.position.running_hash,
             ..ReplicatedState::new(Configuration::new(LogIndex(0), vec![member()]))
         };
-        let mut last_log_index = last.place.index + 4;
+        let mut last_log_index = last.position.index + 4;
         if let Some(attributes) = &last.attributes {
             replicated_state.feature_level = FeatureLevel::ATTRIBUTES;
             replicated_state.attributes_from = OperationIndex(self.attributes_from());
             (replicated_state.attributes_hash, replicated_state.time) = (attributes.hash, attributes.time);
             // Some entries have several operations.
-            last_log_index = last.place.index - 1;
+            last_log_index = last.position.index - 1;
         }
         replicated_state.encode(&mut data);
         let taken = Taken {
-            place: last.place,
+            position: last.position,
             manifest: SnapshotManifest {
                 last_log_index,
                 last_log_term: last.term,
@@ -381,7 +381,10 @@ async fn two_archivers_write_one_chain() {
     let (shorter, longer) = (Cluster::new(20, 1, "log"), Cluster::new(50, 1, "log"));
     Box::pin(join(archive(&longer, &store), archive(&shorter, &store))).await;
     let events = archive(&longer, &store).await;
-    assert_eq!(events.first(), Some(&Event::Begun(CLUSTER, longer.last().place)));
+    assert_eq!(
+        events.first(),
+        Some(&Event::Begun(CLUSTER, longer.last().position))
+    );
     assert_eq!(verified(&store).await, (50, 2, Vec::new()));
     let view = inventory::view(&store, CLUSTER).await.unwrap();
     let chains: Vec<_> = view
@@ -534,7 +537,7 @@ async fn snapshot_of_another_history_is_not_used() {
     let (_, store) = store();
     archive(&Cluster::new(10, 1, "state-machine"), &store).await;
     let mut other = Cluster::new(15, 1, "state-machine");
-    other.log.last_mut().unwrap().place.running_hash ^= 1;
+    other.log.last_mut().unwrap().position.running_hash ^= 1;
     store_snapshot(&other, &store).await;
     archive(&Cluster::new(30, 1, "state-machine"), &store).await;
     let (_, entries) = restored(&store, Target::Index(20)).await;
@@ -562,7 +565,7 @@ async fn state_machine_gets_the_operations_after_the_newest_snapshot() {
             let original = &whole.log[usize::try_from(entry.operation_index.0 - 1).unwrap()];
             assert_eq!(
                 (entry.term, entry.running_hash),
-                (Term(original.term), original.place.running_hash)
+                (Term(original.term), original.position.running_hash)
             );
             assert!(
                 matches!(&entry.payload, Payload::Operation(operation) if operation.data == original.data)

@@ -35,7 +35,7 @@ async fn reports(cluster: &Cluster, store: &Store, meanwhile: impl Future<Output
         Event::Unrestorable(_) => reports.push("unrestorable".to_owned()),
         Event::Restorable => reports.push("restorable".to_owned()),
         Event::Repaired(first, last) => reports.push(format!("repaired {first} to {last}")),
-        Event::Snapshot(place) => reports.push(format!("snapshot {}", place.index)),
+        Event::Snapshot(position) => reports.push(format!("snapshot {}", position.index)),
         _ => {}
     };
     archiver.run(meanwhile, &mut report).await.unwrap();

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::bail;
 use clap::{Args, Subcommand};
 use raftlog_tls::ca::Purpose;
 use serde::Serialize;
@@ -109,7 +110,7 @@ pub(crate) fn run(format: Format, command: &CertCommand) -> Result<(), Failure> 
         CertCommand::Ca { names, files } => {
             let directory = files.directory();
             for name in names {
-                directory.create_authority(name).map_err(Failure::failed)?;
+                directory.create_ca(name).map_err(Failure::failed)?;
             }
             let created = names.iter().map(|name| Created::new(directory, name));
             let next = "keep the keys secret; next, for every node: raftctl cert issue --member NAME HOST...";
@@ -143,19 +144,19 @@ fn issue(
     name: &str,
     hosts: &[String],
     ca: &str,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     if purpose == Purpose::Client && ca == PEERS {
-        return Err(format!(
+        bail!(
             "a client with a certificate of {PEERS} would be a member of the cluster, which may do everything: use --ca {CLIENTS}, or \
              --member for a node"
-        ));
+        );
     }
-    let authority = directory.authority(ca)?;
+    let ca = directory.open_ca(ca)?;
     let hosts = match purpose {
         Purpose::Member | Purpose::Server => names(name, hosts),
         Purpose::Client => hosts.to_vec(),
     };
-    directory.issue(&authority, name, &hosts, purpose)
+    directory.issue(&ca, name, &hosts, purpose)
 }
 
 fn next_step(directory: Directory<'_>, purpose: Purpose, ca: &str, name: &str) -> String {
@@ -205,9 +206,9 @@ mod tests {
             replaces: false,
         };
         let error = issue(directory, Purpose::Member, "node1", &[], PEERS).unwrap_err();
-        assert!(error.contains("raftctl cert ca"), "{error}");
+        assert!(error.to_string().contains("raftctl cert ca"), "{error}");
         for name in [PEERS, CLIENTS] {
-            directory.create_authority(name).unwrap();
+            directory.create_ca(name).unwrap();
         }
         for (purpose, name, ca) in [
             (Purpose::Member, "node1", PEERS),
@@ -220,7 +221,7 @@ mod tests {
             assert_eq!(mode & 0o777, 0o600, "{name}");
             let before = fs::read(directory.key(name)).unwrap();
             let error = issue(directory, purpose, name, &[], ca).unwrap_err();
-            assert!(error.contains("--force"), "{error}");
+            assert!(error.to_string().contains("--force"), "{error}");
             assert_eq!(fs::read(directory.key(name)).unwrap(), before);
             let forced = Directory {
                 replaces: true,
@@ -230,7 +231,7 @@ mod tests {
             assert_ne!(fs::read(directory.key(name)).unwrap(), before);
         }
         let error = issue(directory, Purpose::Client, "shop", &[], PEERS).unwrap_err();
-        assert!(error.contains("would be a member"), "{error}");
+        assert!(error.to_string().contains("would be a member"), "{error}");
         let member = authorities(&directory.certificate("node1")).unwrap();
         let names = raftlog_tls::Names::of(&member[0]).unwrap();
         assert_eq!(names.dns, ["node1", "localhost"]);

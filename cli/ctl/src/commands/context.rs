@@ -46,12 +46,12 @@ struct View<'a> {
 }
 
 pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Failure> {
-    let place = ContextFile::find().ok_or_else(|| {
+    let context_file = ContextFile::find().ok_or_else(|| {
         Failure::failed(format!(
             "there is no home directory to save clusters in: set {FILE_VARIABLE} to a file"
         ))
     })?;
-    let mut saved = place.read()?;
+    let mut saved = context_file.read()?;
     let message = match command {
         ContextCommand::List => return list(flags, &saved),
         ContextCommand::Save { name } => {
@@ -101,7 +101,7 @@ pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Fa
             format!("removed {name}")
         }
     };
-    place.write(&saved)?;
+    context_file.write(&saved)?;
     Output::stdout().result(flags.output, &message, || message.clone(), || message.clone())
 }
 

@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::{
     cluster_status::EVENT_STORE_LEVEL,
     common::Common,
-    failure::{Failure, REFUSED},
+    failure::Failure,
     flags::duration,
     output::{Output, table},
     status_json::{self, Object, known},
@@ -155,10 +155,7 @@ fn render(levels: &Levels) -> String {
 }
 
 async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
-    let client = common.client(Options {
-        timeout,
-        ..Options::default()
-    })?;
+    let client = common.client_within(timeout)?;
     // Such a node does not know the call.
     let members = fetch(&Survey::new(common, ANSWER_TIMEOUT)?)
         .await
@@ -168,13 +165,10 @@ async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
         .iter()
         .find(|member| (1..EVENT_STORE_LEVEL).contains(&member.feature_level_max))
     {
-        return Err(Failure::Exit {
-            code: REFUSED,
-            message: format!(
-                "cannot raise the feature level: node {} supports only level {}; upgrade it and its replicator first",
-                old.node, old.feature_level_max
-            ),
-        });
+        return Err(Failure::refused(format!(
+            "cannot raise the feature level: node {} supports only level {}; upgrade it and its replicator first",
+            old.node, old.feature_level_max
+        )));
     }
     let answer = client.raise_feature_level().await?;
     let raised = Raised {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use raftlog_client::Options;
 use serde::Serialize;
 
 use crate::{common::Common, failure::Failure, flags::duration, output::Output, text};
@@ -31,11 +30,7 @@ struct Transferred {
 
 /// Transfers leadership to `node`, or to a voter that the leader selects, and prints the new leader.
 pub(crate) async fn transfer(common: &Common, node: Option<u32>, timeout: Duration) -> Result<(), Failure> {
-    let options = Options {
-        timeout,
-        ..Options::default()
-    };
-    let client = common.client(options)?;
+    let client = common.client_within(timeout)?;
     let (leader, term) = client.transfer_leadership(node).await?;
     let transferred = Transferred {
         node: leader.node,

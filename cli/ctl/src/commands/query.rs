@@ -4,7 +4,7 @@ use std::{ffi::OsString, os::unix::ffi::OsStrExt as _, time::Duration};
 
 use bytes::Bytes;
 use clap::Args;
-use raftlog_client::{Options, QueryAnswer};
+use raftlog_client::QueryAnswer;
 use serde::Serialize;
 
 use crate::{
@@ -41,11 +41,7 @@ struct AnswerView {
 
 /// Prints the answer, and the last operation that was executed before it.
 pub(crate) async fn run(common: &Common, arguments: &QueryArgs) -> Result<(), Failure> {
-    let options = Options {
-        timeout: arguments.timeout,
-        ..Options::default()
-    };
-    let client = common.client(options)?;
+    let client = common.client_within(arguments.timeout)?;
     let query = Bytes::copy_from_slice(arguments.query.as_bytes());
     let answer = client.query(query, arguments.stale).await?;
     let cells = [

@@ -125,8 +125,8 @@ impl Source for Gatherer {
         }
     }
 
-    async fn matching(&self, prefix: &str) -> Result<Vec<Operation>, String> {
-        self.search(prefix).await.map_err(|error| format!("{error:#}"))
+    async fn matching(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
+        self.search(prefix).await
     }
 }
 

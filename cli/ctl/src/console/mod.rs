@@ -38,7 +38,7 @@ impl Page {
         names: Vec<String>,
     ) -> Result<Self, Failure> {
         let gatherer = Gatherer::new(common)?;
-        let listener = http::bind(flag, address).await.map_err(Failure::failed)?;
+        let listener = http::bind(flag, address).map_err(Failure::failed)?;
         let address = listener.local_addr().map_err(|error| {
             Failure::failed(format!(
                 "cannot determine the address of the page: {error}; give {flag}"

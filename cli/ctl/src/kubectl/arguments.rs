@@ -2,6 +2,8 @@
 
 use std::{ffi::OsString, process::Command};
 
+use anyhow::{anyhow, bail};
+
 pub(super) const USAGE: &str = "\
 Runs a command for a RaftCluster, through port-forwards to its pods.
 
@@ -115,7 +117,7 @@ pub(super) struct Arguments {
 
 impl Arguments {
     /// Returns `None` if the user asks for help. Flags of kubectl may be anywhere before `--`.
-    pub(super) fn parse(arguments: impl Iterator<Item = OsString>) -> Result<Option<Self>, String> {
+    pub(super) fn parse(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Option<Self>> {
         let mut arguments = arguments;
         let (mut flags, mut others) = (Vec::new(), Vec::new());
         while let Some(argument) = arguments.next() {
@@ -125,7 +127,7 @@ impl Arguments {
                 others.push(argument);
                 others.extend(arguments.by_ref());
             } else if KUBECTL_FLAGS.contains(&text) || KUBECTL_LETTERS.contains(&text) {
-                let value = arguments.next().ok_or_else(|| format!("{text} needs a value"))?;
+                let value = arguments.next().ok_or_else(|| anyhow!("{text} needs a value"))?;
                 flags.extend([argument, value]);
             } else if KUBECTL_FLAGS.contains(&name)
                 || KUBECTL_SWITCHES.contains(&name)
@@ -162,14 +164,14 @@ impl Arguments {
             } else {
                 ""
             };
-            return Err(format!("there is no command {command:?}{order}"));
+            bail!("there is no command {command:?}{order}");
         }
         let cluster = others.next().and_then(|name| name.into_string().ok());
         let cluster = cluster
             .as_deref()
             .and_then(without_kind)
             .filter(|name| is_name(name));
-        let cluster = cluster.ok_or_else(|| format!("{command} needs the name of a RaftCluster next"))?;
+        let cluster = cluster.ok_or_else(|| anyhow!("{command} needs the name of a RaftCluster next"))?;
         Ok(Some(Self {
             command,
             cluster: cluster.to_owned(),
@@ -264,7 +266,7 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Result<Option<Arguments>, String> {
-        Arguments::parse(line.split_whitespace().map(OsString::from))
+        Arguments::parse(line.split_whitespace().map(OsString::from)).map_err(|error| error.to_string())
     }
 
     fn words(line: &str) -> Vec<OsString> {

@@ -31,7 +31,8 @@ const SCRIPT: &str =
 pub(super) struct Forward {
     /// The local port. The first kubectl chooses it, unless it fails.
     local: Arc<OnceLock<u16>>,
-    started: Receiver<Result<(), String>>,
+    /// Why the first attempt has failed, if it has.
+    started: Receiver<Option<String>>,
     deadline: Instant,
 }
 
@@ -58,10 +59,10 @@ impl Forward {
                 // Only the first result is awaited.
                 let failure = run(&kubectl, |port| {
                     let is_wanted = *chosen.get_or_init(|| port) == port;
-                    let _ = sender.try_send(Ok(()));
+                    let _ = sender.try_send(None);
                     is_wanted
                 });
-                let _ = sender.try_send(Err(failure));
+                let _ = sender.try_send(Some(failure));
                 thread::sleep(RESTART_INTERVAL);
             }
         });
@@ -77,8 +78,8 @@ impl Forward {
         let started = self
             .started
             .recv_timeout(self.deadline.saturating_duration_since(Instant::now()));
-        let started = started.unwrap_or_else(|_| {
-            Err(format!(
+        let failure = started.unwrap_or_else(|_| {
+            Some(format!(
                 "kubectl port-forward has not connected in {START_TIMEOUT:?}"
             ))
         });
@@ -86,10 +87,7 @@ impl Forward {
             Some(&number) => number,
             None => free_port().map(|free| *self.local.get_or_init(|| free))?,
         };
-        Ok(Port {
-            number,
-            failure: started.err(),
-        })
+        Ok(Port { number, failure })
     }
 }
 

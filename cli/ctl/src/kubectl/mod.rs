@@ -12,6 +12,7 @@ use std::{
 };
 
 use crate::{common::Origin, failure::Failure, run};
+use anyhow::{anyhow, bail};
 use arguments::{Arguments, USAGE};
 use certificates::Certificates;
 use forward::{Forward, Port};
@@ -140,14 +141,14 @@ fn status_of(command: &mut Command) -> Result<ExitCode, Failure> {
 }
 
 /// The output of kubectl, or the last line of its error.
-fn answer(mut command: Command) -> Result<String, String> {
+fn answer(mut command: Command) -> anyhow::Result<String> {
     let output = command
         .stdin(Stdio::null())
         .output()
-        .map_err(|error| not_started(&error))?;
+        .map_err(|error| anyhow!(not_started(&error)))?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
-        return Err(error.trim().lines().last().unwrap_or("kubectl failed").to_owned());
+        bail!("{}", error.trim().lines().last().unwrap_or("kubectl failed"));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -158,7 +159,7 @@ fn not_started(error: &std::io::Error) -> String {
 
 /// The arguments that raftctl gets for those of `kubectl raft`; `None` if it does not run.
 #[cfg(test)]
-pub(crate) fn passed_on(arguments: impl Iterator<Item = OsString>) -> Result<Option<Vec<OsString>>, String> {
+pub(crate) fn passed_on(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Option<Vec<OsString>>> {
     let arguments = Arguments::parse(arguments)?.filter(|arguments| arguments.command != "logs");
     Ok(arguments.map(|arguments| [vec![arguments.command.into()], arguments.rest].concat()))
 }

@@ -14,7 +14,7 @@ impl Resource {
     pub(super) fn get(arguments: &Arguments) -> Result<Self, Failure> {
         let name = &arguments.cluster;
         let text = answer(arguments.kubectl(&["get", "raftcluster", name, "-o", "json"]));
-        let object = text.and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string()));
+        let object = text.and_then(|text| Ok(serde_json::from_str(&text)?));
         object.map(Self).map_err(|error| {
             Failure::failed(format!(
                 "cannot read RaftCluster {name}: {error}; see `kubectl get raft --all-namespaces`"

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs};
 
+use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use http::{Request, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
@@ -42,9 +43,9 @@ pub(super) struct ApiServer {
 
 impl ApiServer {
     /// Fails outside a pod.
-    pub(super) fn of_pod() -> Result<Self, String> {
+    pub(super) fn of_pod() -> anyhow::Result<Self> {
         let variable = |name: &str| {
-            env::var(name).map_err(|_| format!("{name} is not set: tokens are only accepted in a pod"))
+            env::var(name).map_err(|_| anyhow!("{name} is not set: tokens are only accepted in a pod"))
         };
         let (host, port) = (
             variable("KUBERNETES_SERVICE_HOST")?,
@@ -53,20 +54,20 @@ impl ApiServer {
         let number = port.parse();
         Ok(Self {
             host: host.trim_matches(['[', ']']).to_owned(),
-            port: number.map_err(|_| format!("KUBERNETES_SERVICE_PORT {port:?} is not a port"))?,
+            port: number.map_err(|_| anyhow!("KUBERNETES_SERVICE_PORT {port:?} is not a port"))?,
             credentials: CREDENTIALS.into(),
         })
     }
 
     /// Fetches the issuer and its keys.
-    pub(super) async fn fetch(&self) -> Result<Published, String> {
+    pub(super) async fn fetch(&self) -> anyhow::Result<Published> {
         let fetched = tokio::time::timeout(TIMEOUT, self.ask()).await;
-        fetched.unwrap_or_else(|_| Err("the API server does not answer".to_owned()))
+        fetched.unwrap_or_else(|_| Err(anyhow!("the API server does not answer")))
     }
 
-    async fn ask(&self) -> Result<Published, String> {
+    async fn ask(&self) -> anyhow::Result<Published> {
         let file = self.credentials.join("token");
-        let token = fs::read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+        let token = fs::read(&file).map_err(|error| anyhow!("cannot read {}: {error}", file.display()))?;
         let token = String::from_utf8_lossy(&saved::decode(&token)).trim().to_owned();
         let origin = if self.host.contains(':') {
             format!("https://[{}]:{}", self.host, self.port)
@@ -74,7 +75,7 @@ impl ApiServer {
             format!("https://{}:{}", self.host, self.port)
         };
         let failed =
-            |error: &dyn std::fmt::Display| format!("cannot connect to the API server at {origin}: {error}");
+            |error: &dyn std::fmt::Display| anyhow!("cannot connect to the API server at {origin}: {error}");
         let client = Client::new(&authorities(&self.credentials.join("ca.crt"))?, None)?;
         let stream = match self.connect(&client, &self.host).await {
             Ok(stream) => stream,
@@ -113,24 +114,23 @@ async fn get<T: DeserializeOwned>(
     origin: &str,
     path: &str,
     token: &str,
-) -> Result<T, String> {
+) -> anyhow::Result<T> {
     let request = Request::get(format!("{origin}{path}"))
         .header(header::AUTHORIZATION, format!("Bearer {token}"))
         .header(header::ACCEPT, "application/json, application/jwk-set+json")
-        .body(Empty::new())
-        .map_err(|error| error.to_string())?;
-    let failed = |error: &dyn std::fmt::Display| format!("the API server did not answer {path}: {error}");
+        .body(Empty::new())?;
+    let failed = |error: &dyn std::fmt::Display| anyhow!("the API server did not answer {path}: {error}");
     let response = requests
         .send_request(request)
         .await
         .map_err(|error| failed(&error))?;
     if !response.status().is_success() {
-        return Err(format!("the API server refuses {path}: {}", response.status()));
+        bail!("the API server refuses {path}: {}", response.status());
     }
     let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
         .collect()
         .await;
     let body = body.map_err(|error| failed(&error))?.to_bytes();
     serde_json::from_slice(&body)
-        .map_err(|error| format!("the answer of the API server to {path} is invalid: {error}"))
+        .map_err(|error| anyhow!("the answer of the API server to {path} is invalid: {error}"))
 }

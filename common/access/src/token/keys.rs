@@ -122,7 +122,7 @@ impl KeySource {
     /// Asks for keys as of this time, and waits for them if they are likely to come.
     async fn wait_for_keys(&self, time: Instant) {
         self.wanted.notify_one();
-        if let Ok(_place) = self.waiting.try_acquire() {
+        if let Ok(_slot) = self.waiting.try_acquire() {
             let mut known = self.known.subscribe();
             let is_settled = |known: &Known| {
                 known.is_as_of(time) || matches!(known.fetch, Fetch::Failed | Fetch::Impossible)
@@ -137,7 +137,7 @@ impl KeySource {
         match ApiServer::of_pod() {
             Ok(server) => self.follow(server).await,
             Err(why) => {
-                warn_of(&why);
+                warn_of(&format!("{why:#}"));
                 self.known.send_modify(|known| known.fetch = Fetch::Impossible);
             }
         }
@@ -154,6 +154,7 @@ impl KeySource {
                     REFRESH
                 }
                 Err(why) => {
+                    let why = format!("{why:#}");
                     if problem.as_ref() != Some(&why) {
                         warn_of(&why);
                     }

@@ -20,7 +20,7 @@ use tonic::transport::server::Connected;
 use tonic::{Extensions, Request, Status};
 
 use super::Port;
-use super::frames::Frames;
+use super::frames::{Frames, GREETING, PREFACE};
 use super::idle::{Activity, IDLE_MIN, Idle, RequestTimer, Server};
 use super::secured::{Channel, PortSecurity, Replaced, Secured};
 use super::slots::Id;
@@ -30,10 +30,7 @@ use super::transport::{HANDSHAKE, Transport};
 /// speaks first. On a port that serves HTTP/1, a connection that owes no TLS handshake is idle instead, and only offers its slot after
 /// this time. The headers of each request have the same time, once they have begun.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Length of the HTTP/2 preface (RFC 9113, 3.4), before which an HTTP/2 server neither pings nor times out. A shorter HTTP/1 request is
-/// answered long before the timeout.
-pub(super) const GREETING: usize = 24;
-pub(super) const PREFACE: &[u8; GREETING] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
 /// TCP probes an idle connection after this time, and then at this interval.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 /// A connection on trial is closed if it makes no call within this time.
@@ -195,7 +192,7 @@ impl Connection {
         false
     }
 
-    /// Fails if the connection has to make room for others, or is not allowed any more.
+    /// Fails if the connection has to free its slot for others, or is not allowed any more.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if self.is_revoked(context) {
             self.replaced = None;

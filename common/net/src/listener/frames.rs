@@ -1,7 +1,10 @@
 //! Follows the frames that a client of HTTP/2 sends (RFC 9113, 4.1), far enough to tell whether it is in the middle of a request's headers.
 //! h2 shows nothing of a request until these are complete, so a server cannot limit their time itself.
 
-use super::connection::{GREETING, PREFACE};
+/// Length of the HTTP/2 preface (RFC 9113, 3.4), before which an HTTP/2 server neither pings nor times out. A shorter HTTP/1 request is
+/// answered long before the timeout.
+pub(super) const GREETING: usize = 24;
+pub(super) const PREFACE: &[u8; GREETING] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Length of what precedes the payload of a frame: its length in 3 bytes, its type, its flags and its stream.
 const HEAD: usize = 9;

@@ -52,7 +52,7 @@ const RESERVE_SHARE: usize = 8;
 /// Pause after an error that the next attempt would meet as well, such as a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of connections that are accepted or refused before other tasks may run.
-const TURN_MAX: usize = 64;
+const ACCEPTS_MAX: usize = 64;
 
 /// Raises the limit of open files for this process as far as the system allows, and returns the new limit. If that fails, the limit
 /// remains unchanged.
@@ -206,7 +206,7 @@ impl Port {
         self.with(|slots| slots.holds(id))
     }
 
-    /// The connection has made no call in time. It stays if clients have room; otherwise it loses its slot.
+    /// The connection has made no call in time. It stays if clients have a free slot; otherwise it loses its slot.
     fn end_trial(&self, id: Id) -> bool {
         let stays = self.admit(id);
         if !stays && self.release(id) {
@@ -266,7 +266,7 @@ impl BoundedListener {
     }
 
     fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<Connection> {
-        for _ in 0..TURN_MAX {
+        for _ in 0..ACCEPTS_MAX {
             if let Some(pause) = &mut self.pause {
                 ready!(pause.as_mut().poll(context));
                 self.pause = None;
@@ -368,7 +368,8 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tonic::transport::server::Connected as _;
 
-    use super::connection::{GREETING, SILENCE_MAX, TRIAL_MAX};
+    use super::connection::{SILENCE_MAX, TRIAL_MAX};
+    use super::frames::GREETING;
     use super::*;
 
     #[test]
@@ -396,6 +397,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         (connections.bound("tests", listener), address)
+    }
+
+    /// A listener, and both ends of its only connection.
+    async fn connected() -> (BoundedListener, TcpStream, Connection) {
+        let (mut bounded, address) = listener(&Connections::new(1)).await;
+        let caller = TcpStream::connect(address).await.unwrap();
+        let accepted = bounded.accept().await;
+        (bounded, caller, accepted)
     }
 
     fn assert_metrics(connections: &Connections, lines: &[&str]) {
@@ -551,9 +560,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn connection_without_a_greeting_is_closed() {
         for sent in [0, 1, GREETING - 1] {
-            let (mut bounded, address) = listener(&Connections::new(1)).await;
-            let mut caller = TcpStream::connect(address).await.unwrap();
-            let mut accepted = bounded.accept().await;
+            let (_bounded, mut caller, mut accepted) = connected().await;
             let mut greeting = vec![0; sent];
             caller.write_all(&greeting).await.unwrap();
             accepted.read_exact(&mut greeting).await.unwrap();
@@ -652,9 +659,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn connection_may_be_silent_after_the_greeting() {
-        let (mut bounded, address) = listener(&Connections::new(1)).await;
-        let mut caller = TcpStream::connect(address).await.unwrap();
-        let mut accepted = bounded.accept().await;
+        let (_bounded, mut caller, mut accepted) = connected().await;
         let mut greeting = [0; GREETING];
         caller.write_all(&greeting).await.unwrap();
         accepted.read_exact(&mut greeting).await.unwrap();
@@ -665,7 +670,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_request_of_http2_has_a_limited_time_for_its_headers() {
-        use super::{connection::PREFACE, frames::tests::frame};
+        use super::frames::{PREFACE, tests::frame};
 
         /// Sends bytes. Returns how long the connection stays open afterwards, up to `patience`.
         async fn stays((caller, accepted): &mut (TcpStream, Connection), bytes: &[u8], patience: u64) -> u64 {
@@ -681,8 +686,8 @@ mod tests {
             (start.elapsed() + Duration::from_millis(900)).as_secs()
         }
 
-        let (mut bounded, address) = listener(&Connections::new(1)).await;
-        let ends = &mut (TcpStream::connect(address).await.unwrap(), bounded.accept().await);
+        let (_bounded, caller, accepted) = connected().await;
+        let ends = &mut (caller, accepted);
         let (first, more, last) = (frame(1, 0, b"a"), frame(9, 0, b"b"), frame(9, 4, b"c"));
         assert_eq!(stays(ends, &[&PREFACE[..], &first].concat(), 8).await, 8);
         assert_eq!(stays(ends, &last, 100).await, 100);

@@ -1,9 +1,9 @@
-//! The connection slots of a port: which connections it accepts, and which it closes to make room. Pure.
+//! The connection slots of a port: which connections it accepts, and which it closes to free a slot. Pure.
 //!
 //! A part of the slots is reserved for connections of the cluster itself, such as those between nodes, so that clients cannot keep
 //! nodes from electing a leader. Only the first call on a connection identifies the caller. So when the slots of clients are taken, a new
 //! connection is accepted on trial, in the reserve. It stays if it turns out to be internal, or if a client leaves meanwhile.
-//! Otherwise it makes room for the next connection.
+//! Otherwise it frees a slot for the next connection.
 //!
 //! An idle client offers its slot. When clients have no free slot, a new client takes the one that was offered first.
 
@@ -74,7 +74,7 @@ impl<S> Slots<S> {
     /// Accepts a new connection, if there is a slot for it.
     pub(super) fn accept(&mut self, now: Time, signal: S) -> Option<Accepted> {
         let id = self.next;
-        if (self.open() < self.max && self.has_room_for_client()) || self.displace() {
+        if (self.open() < self.max && self.has_slot_for_client()) || self.displace() {
             self.clients.insert(id, None);
             self.next += 1;
             return Some(Accepted::Client(id));
@@ -109,11 +109,11 @@ impl<S> Slots<S> {
         }
     }
 
-    /// Marks a connection as a client's, and returns whether there is a slot for it. If not, it makes room for the next connection.
+    /// Marks a connection as a client's, and returns whether there is a slot for it. If not, it frees a slot for the next connection.
     pub(super) fn admit(&mut self, id: Id) -> bool {
-        let has_room = self.trials.contains_key(&id) && (self.has_room_for_client() || self.displace());
+        let has_slot = self.trials.contains_key(&id) && (self.has_slot_for_client() || self.displace());
         match self.trials.get_mut(&id) {
-            Some(_) if has_room => {
+            Some(_) if has_slot => {
                 self.trials.remove(&id);
                 self.clients.insert(id, None);
             }
@@ -184,7 +184,7 @@ impl<S> Slots<S> {
         self.withdraw(id) && self.clients.remove(&id).is_some()
     }
 
-    fn has_room_for_client(&self) -> bool {
+    fn has_slot_for_client(&self) -> bool {
         self.clients.len() < self.max - self.reserved
     }
 }
@@ -231,7 +231,7 @@ mod tests {
         slots.accept(Time(0), ());
         slots.accept(Time(0), ());
         assert!(slots.admit(0) && !slots.admit(1));
-        // It is known to be a client, so it makes room before the trials of the others end.
+        // It is known to be a client, so it frees its slot before the trials of the others end.
         assert_eq!(slots.accept(Time(0), ()), Some(on_trial(2, false)));
         assert_eq!(slots.accept(Time(0), ()), Some(on_trial(3, true)));
         assert!(!slots.release(1), "it has lost its slot before");
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_that_manage_the_cluster_leave_room_for_nodes() {
+    fn connections_that_manage_the_cluster_leave_slots_for_nodes() {
         let mut slots = Slots::new(6, 4);
         for id in 0..6 {
             slots.accept(Time(0), ());

@@ -16,7 +16,7 @@ use tokio_rustls::{Accept, TlsAcceptor};
 /// The first byte of a TLS connection: the type of a handshake record (RFC 8446, 5.1).
 pub(super) const HANDSHAKE: u8 = 22;
 
-/// The bytes of a connection. The handshake takes place when the connection is first read or written, in the task of the connection.
+/// The bytes of a connection. The handshake happens when the connection is first read or written, in the task of the connection.
 pub(super) enum Transport {
     /// Nothing has arrived yet.
     Unknown {

@@ -142,7 +142,7 @@ pub(super) fn read(
         planted,
         ..WalOptions::new(owner)
     };
-    let opened = Wal::open(disk, options, &mut |visit| replay.visit(visit));
+    let opened = Wal::open(disk, options, &mut |visit| Ok(replay.visit(visit)?));
     // This version may not understand the entries after the entry that raised the feature level, so the level is checked before
     // errors.
     let level = replay.log.replicated_state().feature_level;

@@ -17,6 +17,7 @@ pub struct OperationRecord(pub Operation);
 
 impl Record for OperationRecord {
     type Index = OperationIndex;
+    type Error = String;
 
     fn index(&self) -> OperationIndex {
         self.0.index

@@ -62,9 +62,7 @@ pub fn open(
         other => unreachable!("the size of the volume was asked for, not {other:?}"),
     };
     let mut recovering = Recovering::default();
-    let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| {
-        recovering.visit(visit).map_err(|problem| problem.to_string())
-    })?;
+    let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| Ok(recovering.visit(visit)?))?;
     Identity::check_log(found.as_ref(), &recovery, &directory)?;
     let identity = recovering.identity(found.as_ref(), config.node, owner);
     if found.as_ref() != Some(&identity) {

@@ -73,7 +73,6 @@ impl Drop for SocketFile {
 pub(super) async fn bind(flag: &str, address: &ListenAddress) -> anyhow::Result<Listener> {
     match address {
         ListenAddress::Tcp(address) => http::bind(flag, *address)
-            .await
             .map(Listener::Tcp)
             .map_err(anyhow::Error::msg),
         ListenAddress::Unix(path) => {

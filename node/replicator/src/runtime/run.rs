@@ -267,9 +267,7 @@ impl Listeners {
                 },
             ));
         }
-        let http = http::bind("--http-listen", config.http_listen)
-            .await
-            .map_err(anyhow::Error::msg)?;
+        let http = http::bind("--http-listen", config.http_listen).map_err(anyhow::Error::msg)?;
         Ok(Self { grpc, http })
     }
 

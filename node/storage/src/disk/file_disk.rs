@@ -191,9 +191,9 @@ impl FileDisk {
         let file = self.file(name).map_err(Failure::before)?;
         write_all(file, offset, data).map_err(Failure::before)?;
         // After a failed fsync, the system may have discarded the data, regardless of the error.
-        file.sync_data().map_err(Failure::sync)?;
-        if let Some(range) = unread {
-            page_cache::release(file, range);
+        file.sync_data().map_err(Failure::fsync)?;
+        if let Some((offset, length)) = unread {
+            page_cache::release(file, offset, length);
         }
         Ok(())
     }
@@ -214,7 +214,7 @@ impl FileDisk {
             return Err(Failure::before(error));
         }
         self.keep(name, file);
-        self.handle.sync_all().map_err(Failure::sync)
+        self.handle.sync_all().map_err(Failure::fsync)
     }
 
     fn fill(&mut self, name: FileName, from: u64, to: u64) -> Result<(), Failure> {
@@ -280,7 +280,7 @@ impl FileDisk {
         }
         fs::rename(&aside, path).map_err(Failure::before)?;
         self.presence.expect(name);
-        self.handle.sync_all().map_err(Failure::sync)
+        self.handle.sync_all().map_err(Failure::fsync)
     }
 
     /// Replaces a file by a copy that is overwritten in place.
@@ -303,7 +303,7 @@ impl FileDisk {
         let (path, new_path) = (self.path(name), self.path(to));
         let file = self.file(name).map_err(Failure::before)?;
         write_all(file, 0, std::slice::from_ref(head)).map_err(Failure::before)?;
-        file.sync_all().map_err(Failure::sync)?;
+        file.sync_all().map_err(Failure::fsync)?;
         fs::rename(path, new_path).map_err(Failure::before)?;
         // An open handle of the replaced file would still refer to its old content.
         self.files.remove(&to);
@@ -311,14 +311,14 @@ impl FileDisk {
         if let Some(file) = self.files.remove(&name) {
             self.keep(to, file);
         }
-        self.handle.sync_all().map_err(Failure::sync)
+        self.handle.sync_all().map_err(Failure::fsync)
     }
 
     fn remove(&mut self, name: FileName) -> Result<(), Failure> {
         self.files.remove(&name);
         self.presence.forget(name);
         match fs::remove_file(self.path(name)) {
-            Ok(()) => self.handle.sync_all().map_err(Failure::sync),
+            Ok(()) => self.handle.sync_all().map_err(Failure::fsync),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(Failure::before(error)),
         }
@@ -436,7 +436,7 @@ impl Failure {
         }
     }
 
-    fn sync(error: io::Error) -> Self {
+    fn fsync(error: io::Error) -> Self {
         Self { error, in_sync: true }
     }
 

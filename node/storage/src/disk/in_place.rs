@@ -1,7 +1,7 @@
 //! Lets files on btrfs be overwritten in place.
 //!
 //! The log preallocates space, so that it can be written to on a full volume. That requires that a file keeps its
-//! blocks when they are overwritten. btrfs writes changed blocks to a new place instead, unless the file has the
+//! blocks when they are overwritten. btrfs writes changed blocks elsewhere instead, unless the file has the
 //! attribute `C` of `chattr`, which only an empty file can get. The file then has no checksums of btrfs. The log and the
 //! snapshots have their own.
 

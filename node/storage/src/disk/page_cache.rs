@@ -35,13 +35,13 @@ impl PageCache {
 }
 
 #[cfg(target_os = "linux")]
-pub(super) fn release(file: &File, (offset, length): (u64, NonZeroU64)) {
+pub(super) fn release(file: &File, offset: u64, length: NonZeroU64) {
     // After a failure, the pages merely stay.
     let _ = rustix::fs::fadvise(file, offset, Some(length), rustix::fs::Advice::DontNeed);
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn release(_: &File, _: (u64, NonZeroU64)) {}
+pub(super) fn release(_: &File, _: u64, _: NonZeroU64) {}
 
 #[cfg(test)]
 mod tests {

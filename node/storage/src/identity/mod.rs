@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_of_another_program_or_node_is_refused() {
+    fn directory_of_another_binary_or_node_is_refused() {
         let identity = formed();
         assert_eq!(identity.check(Program::Node, 1, "/d"), Ok(()));
         for (program, node, names) in [

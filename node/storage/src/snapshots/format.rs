@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn chunk_is_valid_only_at_its_place_in_its_snapshot() {
+    fn chunk_is_valid_only_at_its_offset_in_its_snapshot() {
         let chunk_id = ChunkId {
             index: LogIndex(9),
             term: Term(2),

@@ -34,8 +34,8 @@ pub(super) struct Incoming {
     received: Hasher,
     received_bytes: u64,
     /// CRC and length of the data on disk.
-    synced: Hasher,
-    synced_bytes: u64,
+    fsynced: Hasher,
+    fsynced_bytes: u64,
 }
 
 impl Incoming {
@@ -55,8 +55,8 @@ impl Incoming {
             chunk: None,
             received: Hasher::new(),
             received_bytes: 0,
-            synced: Hasher::new(),
-            synced_bytes: 0,
+            fsynced: Hasher::new(),
+            fsynced_bytes: 0,
         }
     }
 
@@ -67,8 +67,8 @@ impl Incoming {
             created: true,
             received: hasher.clone(),
             received_bytes: bytes,
-            synced: hasher,
-            synced_bytes: bytes,
+            fsynced: hasher,
+            fsynced_bytes: bytes,
             ..Self::new(manifest, true)
         }
     }
@@ -163,8 +163,8 @@ impl Incoming {
     }
 
     fn write(&self, chunk: &Bytes) -> Op {
-        let number = self.synced_bytes / CHUNK_BYTES as u64;
-        let mut running = self.synced.clone();
+        let number = self.fsynced_bytes / CHUNK_BYTES as u64;
+        let mut running = self.fsynced.clone();
         running.update(chunk);
         let frame = format::encode_frame(chunk_id(&self.manifest, number), running.finalize(), chunk);
         Op::Write {
@@ -183,9 +183,9 @@ impl Incoming {
             }
             Step::Chunk(chunk) => {
                 self.chunk = None;
-                self.synced.update(&chunk);
-                self.synced_bytes += chunk.len() as u64;
-                Some(self.synced_bytes)
+                self.fsynced.update(&chunk);
+                self.fsynced_bytes += chunk.len() as u64;
+                Some(self.fsynced_bytes)
             }
             Step::Rename(_) => unreachable!("a renamed snapshot is complete"),
         }

@@ -194,19 +194,19 @@ impl Files<'_> {
         whole: Whole,
         bytes: u64,
     ) -> Result<Option<Incoming>, OpenError> {
-        let room = bytes.saturating_sub(format::data_start(manifest.metadata.len()));
+        let space = bytes.saturating_sub(format::data_start(manifest.metadata.len()));
         let most = whole.bytes.div_ceil(CHUNK_BYTES as u64);
-        let mut last = room.div_ceil(FRAME_BYTES as u64).min(most);
+        let mut last = space.div_ceil(FRAME_BYTES as u64).min(most);
         while let Some(number) = last.checked_sub(1) {
             last = number;
             if self.chunk(INCOMING, &manifest, number, whole.bytes)?.is_some() {
                 break;
             }
         }
-        let Some(synced) = last.checked_sub(1) else {
+        let Some(fsynced) = last.checked_sub(1) else {
             return Ok(None);
         };
-        let crc = self.chunk(INCOMING, &manifest, synced, whole.bytes)?;
+        let crc = self.chunk(INCOMING, &manifest, fsynced, whole.bytes)?;
         Ok(crc.map(|crc| Incoming::resumed(manifest, last * CHUNK_BYTES as u64, crc)))
     }
 }

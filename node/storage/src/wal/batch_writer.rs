@@ -65,7 +65,7 @@ impl<R: Record> Wal<R> {
         let encoded = format::encode_batch(
             segment_id,
             self.link,
-            self.allocator.synced(slot.segment),
+            self.allocator.fsynced(slot.segment),
             &content.payload,
         );
         let previous = std::mem::replace(&mut self.link, encoded.link);
@@ -123,7 +123,7 @@ impl<R: Record> Wal<R> {
     pub(super) fn batch_written(&mut self) -> Vec<WalEvent<R>> {
         let write = self.writing.take().expect("a batch was in write");
         self.queue.persisted(write.through);
-        self.synced = Synced {
+        self.fsynced = Synced {
             segment: write.at.segment,
             sequence: write.at.sequence,
         };

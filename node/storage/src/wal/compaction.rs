@@ -87,12 +87,12 @@ impl Compaction {
     }
 
     /// The log start to write now. Segments from `first_in_use` on must remain.
-    pub(crate) fn next_log_start(&mut self, synced: Synced, first_in_use: u64) -> Option<LogStart> {
+    pub(crate) fn next_log_start(&mut self, fsynced: Synced, first_in_use: u64) -> Option<LogStart> {
         if self.writing.is_some() || self.request != Request::Pending {
             return None;
         }
         self.request = Request::None;
-        let last = synced.segment.min(first_in_use).max(self.log_start.segment);
+        let last = fsynced.segment.min(first_in_use).max(self.log_start.segment);
         let segment = self.summaries.first_beyond(self.through, last);
         let (link, state) = match self.summaries.by_segment.get(&segment) {
             Some(summary) if segment > self.log_start.segment => (summary.link, summary.state.clone()),
@@ -102,7 +102,7 @@ impl Compaction {
             through: self.through,
             segment: segment.max(self.log_start.segment),
             link,
-            synced: synced.sequence,
+            fsynced: fsynced.sequence,
             state,
         };
         if log_start.through == self.log_start.through && log_start.segment == self.log_start.segment {
@@ -187,23 +187,31 @@ mod tests {
 
     #[test]
     fn segments_without_later_records_are_dropped() {
-        let synced = Synced {
+        let fsynced = Synced {
             segment: 4,
             sequence: 4,
         };
-        for (through, synced, first_in_use, first) in [
-            (9, synced, u64::MAX, 1),
-            (10, synced, u64::MAX, 2),
-            (20, synced, u64::MAX, 2),
-            (30, synced, u64::MAX, 4),
-            (99, synced, u64::MAX, 4),
-            (99, synced, 3, 3),
-            (99, Synced { segment: 2, ..synced }, u64::MAX, 2),
+        for (through, fsynced, first_in_use, first) in [
+            (9, fsynced, u64::MAX, 1),
+            (10, fsynced, u64::MAX, 2),
+            (20, fsynced, u64::MAX, 2),
+            (30, fsynced, u64::MAX, 4),
+            (99, fsynced, u64::MAX, 4),
+            (99, fsynced, 3, 3),
+            (
+                99,
+                Synced {
+                    segment: 2,
+                    ..fsynced
+                },
+                u64::MAX,
+                2,
+            ),
             (99, Synced::default(), u64::MAX, 1),
         ] {
             let mut compaction = compaction();
             compaction.request(through, 40);
-            let log_start = compaction.next_log_start(synced, first_in_use).unwrap();
+            let log_start = compaction.next_log_start(fsynced, first_in_use).unwrap();
             let state = (first > 1).then(|| Bytes::from(format!("state {}", first - 1)));
             assert_eq!(
                 (log_start.segment, log_start.link, log_start.state),
@@ -211,14 +219,14 @@ mod tests {
                 "through {through}"
             );
             assert_eq!(
-                compaction.next_log_start(synced, first_in_use),
+                compaction.next_log_start(fsynced, first_in_use),
                 None,
                 "only one log start is written at a time"
             );
             assert_eq!(compaction.written(), first);
             compaction.request(through, 40);
             assert_eq!(
-                compaction.next_log_start(synced, first_in_use),
+                compaction.next_log_start(fsynced, first_in_use),
                 None,
                 "nothing has changed"
             );

@@ -26,7 +26,7 @@ pub(crate) struct LogStart {
     /// The last batch before that segment.
     pub(crate) link: Link,
     /// The sequence of a batch that was durable when this file was written. A log that ends before it is corrupt.
-    pub(crate) synced: u64,
+    pub(crate) fsynced: u64,
     /// The last state before the first segment.
     pub(crate) state: Option<Bytes>,
 }
@@ -38,7 +38,7 @@ impl Default for LogStart {
             through: 0,
             segment: 1,
             link: Link::default(),
-            synced: 0,
+            fsynced: 0,
             state: None,
         }
     }
@@ -112,7 +112,7 @@ impl LogStart {
         out.put_u64_le(self.segment);
         out.put_u64_le(self.link.sequence);
         out.put_u32_le(self.link.crc);
-        out.put_u64_le(self.synced);
+        out.put_u64_le(self.fsynced);
         out.put_u8(u8::from(self.state.is_some()));
         let state = self.state.as_deref().unwrap_or_default();
         out.put_u64_le(state.len() as u64);
@@ -151,7 +151,7 @@ impl LogStart {
                 sequence: fields.try_get_u64_le().map_err(short)?,
                 crc: fields.try_get_u32_le().map_err(short)?,
             },
-            synced: fields.try_get_u64_le().map_err(short)?,
+            fsynced: fields.try_get_u64_le().map_err(short)?,
             state: None,
         };
         let has_state = fields.try_get_u8().map_err(short)?;
@@ -178,7 +178,7 @@ mod tests {
                 sequence: 77,
                 crc: 0xfeed,
             },
-            synced: 99,
+            fsynced: 99,
             state: state.map(Bytes::from),
         }
     }

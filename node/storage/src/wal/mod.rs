@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
-use crate::error::{Fatal, OpenError};
+use crate::error::{Fatal, OpenError, Refusal};
 use crate::record::Record;
 pub use api::{Append, OpId, Recovery, Ticket, Visit, WalEvent};
 use batch_writer::{BatchWrite, WriteState};
@@ -75,7 +75,7 @@ pub struct Wal<R> {
     sparse_index: SparseIndex,
     queue: Queue,
     writing: Option<BatchWrite>,
-    synced: Synced,
+    fsynced: Synced,
     compaction: Compaction,
     /// `None` if the log is always read completely when it is opened.
     checkpoints: Option<Checkpoints>,
@@ -101,7 +101,7 @@ impl<R: Record> Wal<R> {
     pub fn open(
         disk: &mut dyn Disk,
         options: WalOptions,
-        visit: &mut dyn FnMut(Visit<R>) -> Result<(), String>,
+        visit: &mut dyn FnMut(Visit<R>) -> Result<(), Refusal>,
     ) -> Result<(Self, Recovery), OpenError> {
         let volume_bytes = match disk.execute(&Op::Volume)? {
             Outcome::Volume(bytes) => bytes,
@@ -137,7 +137,7 @@ impl<R: Record> Wal<R> {
             sparse_index,
             queue: Queue::default(),
             writing: None,
-            synced: Synced {
+            fsynced: Synced {
                 segment: current,
                 sequence: link.sequence,
             },
@@ -237,7 +237,7 @@ impl<R: Record> Wal<R> {
     /// `through`, while at least `keep_bytes` of the log remain. `None` if no segment can be dropped, or while others
     /// are being dropped. It is pointless to compact up to any other index, because the records would remain on disk.
     pub fn droppable(&self, through: R::Index, keep_bytes: u64) -> Option<R::Index> {
-        let in_use = self.synced.segment.min(self.allocator.first_in_use());
+        let in_use = self.fsynced.segment.min(self.allocator.first_in_use());
         self.compaction
             .droppable(through.into(), self.allocator.kept_from(keep_bytes).min(in_use))
             .map(R::Index::from)
@@ -380,7 +380,7 @@ impl<R: Record> Wal<R> {
         // Even on a full disk, because it frees space.
         let log_start = self
             .compaction
-            .next_log_start(self.synced, self.allocator.first_in_use())?;
+            .next_log_start(self.fsynced, self.allocator.first_in_use())?;
         Some(self.start_op(Purpose::StoreLogStart, log_start.store(self.owner)))
     }
 
@@ -436,7 +436,7 @@ impl<R: Record> Wal<R> {
                 Ok(vec![WalEvent::Repaired])
             }
             (Purpose::Write, Err(error)) if error.kind == DiskErrorKind::Full => {
-                // Nothing was fsynced and nothing follows this batch, so the same bytes are written to the same place
+                // Nothing was fsynced and nothing follows this batch, so the same bytes are written to the same offset
                 // later.
                 let write = self.writing.as_mut().expect("a batch was in flight");
                 write.progress = WriteState::Held;
@@ -493,7 +493,7 @@ impl<R: Record> Wal<R> {
             problem,
         }: Corruption,
     ) -> Fatal {
-        let file = format!("{}/{file}", self.directory);
+        let (file, problem) = (format!("{}/{file}", self.directory), problem.to_string());
         if self.checkpoints.is_some() {
             Fatal::CorruptHistory(OpenError::Corrupt {
                 file,

@@ -81,13 +81,13 @@ impl Sizes {
             .segment_bytes
             .unwrap_or(SEGMENT_BYTES_MAX.min(volume_bytes / SEGMENTS_PER_VOLUME));
         let segment_bytes = sectors(asked.max(SEGMENT_BYTES_MIN));
-        let room =
+        let space =
             payload_capacity(segment_bytes - SECTOR_BYTES).expect("a segment is longer than its header");
         Self {
             segment: segment_bytes,
             fill_ahead: sectors(options.fill_ahead_bytes.min(segment_bytes / 4)).max(SECTOR_BYTES),
             reserved: options.reserved_bytes_max.min(volume_bytes / RESERVES_PER_VOLUME),
-            batch: BATCH_BYTES_MAX.min(room),
+            batch: BATCH_BYTES_MAX.min(space),
         }
     }
 }

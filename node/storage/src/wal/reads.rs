@@ -10,6 +10,7 @@ use super::queue::{Change, Encoded};
 use super::segment_allocator::SegmentAllocator;
 use super::sparse_index::{Position, SparseIndex};
 use crate::disk::{FileName, Op, SECTOR, SECTOR_BYTES};
+use crate::error::Problem;
 use crate::record::{Record, decode_stored};
 
 /// The number of bytes to read from a file at a time, unless a batch is longer.
@@ -40,7 +41,7 @@ pub(crate) enum Progress<R> {
 pub(crate) struct Corruption {
     pub(crate) file: FileName,
     pub(crate) offset: u64,
-    pub(crate) problem: String,
+    pub(crate) problem: Problem,
 }
 
 #[derive(Debug)]
@@ -245,8 +246,7 @@ impl<R: Record> Reads<R> {
             return Ok(Progress::More);
         }
         if let Some(excerpt) = reading.excerpt.take() {
-            let payload = excerpt.payload(data);
-            let payload = payload.ok_or_else(|| "a part of a batch does not match its CRC".to_owned());
+            let payload = excerpt.payload(data).ok_or(Problem::ExcerptCrc);
             let taken = payload.and_then(|payload| take_records(reading, payload, u64::MAX));
             taken.map_err(|problem| Corruption {
                 file: FileName::segment(excerpt.at.segment),
@@ -265,7 +265,7 @@ impl<R: Record> Reads<R> {
                 owner,
                 sequence: at.segment,
             };
-            let corruption = |problem: String| Corruption {
+            let corruption = |problem| Corruption {
                 file: FileName::segment(at.segment),
                 offset: at.offset,
                 problem,
@@ -281,10 +281,8 @@ impl<R: Record> Reads<R> {
             }
             let payload = match format::decode_batch(segment_id, &head, data) {
                 DecodedBatch::Good(payload) => payload,
-                DecodedBatch::Unstamped => {
-                    return Err(corruption("a sector of a batch is missing".to_owned()));
-                }
-                DecodedBatch::Bad => return Err(corruption("a batch does not match its CRC".to_owned())),
+                DecodedBatch::Unstamped => return Err(corruption(Problem::SectorMissing)),
+                DecodedBatch::Bad => return Err(corruption(Problem::BatchCrc)),
             };
             // The records that replace truncated records may not be in a batch yet, and so not in the index either.
             let bound = view
@@ -347,7 +345,7 @@ fn decode_header(
     at: Position,
     previous_crc: Option<u32>,
     data: &[u8],
-) -> Result<BatchHeader, String> {
+) -> Result<BatchHeader, Problem> {
     match format::decode_header(segment_id, data) {
         DecodedHeader::Good(head)
             if head.link.sequence == at.sequence
@@ -355,13 +353,11 @@ fn decode_header(
         {
             Ok(head)
         }
-        DecodedHeader::Good(head) => Err(format!(
-            "found batch {} instead of batch {}",
-            head.link.sequence, at.sequence
-        )),
-        DecodedHeader::Bad { .. } | DecodedHeader::None => {
-            Err(format!("batch {} does not begin here", at.sequence))
-        }
+        DecodedHeader::Good(head) => Err(Problem::OtherBatch {
+            found: head.link.sequence,
+            expected: at.sequence,
+        }),
+        DecodedHeader::Bad { .. } | DecodedHeader::None => Err(Problem::BatchElsewhere(at.sequence)),
     }
 }
 
@@ -382,7 +378,7 @@ fn items_below(payload: Bytes, bound: u64) -> Option<Vec<Encoded>> {
 }
 
 /// Takes the requested records below `bound` from a batch.
-fn take_records<R: Record>(reading: &mut Reading<R>, payload: Bytes, bound: u64) -> Result<(), String> {
+fn take_records<R: Record>(reading: &mut Reading<R>, payload: Bytes, bound: u64) -> Result<(), Problem> {
     let mut here: Vec<(u64, Bytes)> = Vec::new();
     for item in format::items(payload) {
         match item? {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::format::SyncedLengths;
+use super::format::FsyncedLengths;
 use crate::disk::SECTOR_BYTES;
 
 /// Maximum number of dropped segments that are kept for reuse. Others are removed.
@@ -121,12 +121,12 @@ impl SegmentAllocator {
     }
 
     /// The durable lengths of the segments, for a batch in this segment.
-    pub(crate) fn synced(&self, segment: u64) -> SyncedLengths {
+    pub(crate) fn fsynced(&self, segment: u64) -> FsyncedLengths {
         let (&last_segment, newest) = self
             .segments
             .last_key_value()
             .expect("a batch is in an existing segment");
-        SyncedLengths {
+        FsyncedLengths {
             segment_bytes: self.segment(segment).filled,
             last_segment,
             last_segment_bytes: newest.filled,

@@ -130,7 +130,7 @@ fn log_survives_restarts_and_spans_segments() {
 }
 
 #[test_support::test]
-fn files_of_other_programs_remain() {
+fn files_of_other_binaries_remain() {
     let directory = with_log(3);
     fs::create_dir(directory.path().join("lost+found")).unwrap();
     fs::create_dir(directory.path().join("log-0000000000000009")).unwrap();
@@ -182,10 +182,10 @@ fn corruption_at_the_end_is_remembered() {
         assert!(recovery.suspect_tail);
         assert_eq!(records(&visits), [1, 2]);
     }
-    let mark = fs::read_to_string(directory.path().join("suspect-tail")).unwrap();
+    let marker = fs::read_to_string(directory.path().join("suspect-tail")).unwrap();
     assert!(
-        mark.starts_with("batch 3 at offset 3584 of log-0000000000000001"),
-        "{mark}"
+        marker.starts_with("batch 3 at offset 3584 of log-0000000000000001"),
+        "{marker}"
     );
 }
 
@@ -253,7 +253,7 @@ fn error_of_the_visitor_is_reported_with_the_position() {
     let directory = with_log(3);
     let mut disk = FileDisk::open(directory.path()).unwrap();
     let refused = Wal::<Entry>::open(&mut disk, options(), &mut |visit| match visit {
-        Visit::Record(entry) if entry.log_index == LogIndex(2) => Err("its hash is wrong".to_owned()),
+        Visit::Record(entry) if entry.log_index == LogIndex(2) => Err("its hash is wrong".into()),
         _ => Ok(()),
     });
     let line = refused.unwrap_err().to_string();

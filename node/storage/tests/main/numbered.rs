@@ -25,6 +25,7 @@ impl fmt::Debug for Numbered {
 
 impl Record for Numbered {
     type Index = u64;
+    type Error = &'static str;
 
     fn index(&self) -> u64 {
         self.index
@@ -40,9 +41,9 @@ impl Record for Numbered {
         self.index.is_multiple_of(50)
     }
 
-    fn decode(mut from: Bytes) -> Result<Self, String> {
+    fn decode(mut from: Bytes) -> Result<Self, Self::Error> {
         if from.len() < 8 {
-            return Err("cut short".to_owned());
+            return Err("cut short");
         }
         let index = u64::from_le_bytes(from.split_to(8).as_ref().try_into().map_err(|_| "cut short")?);
         Ok(Self { index, data: from })

@@ -38,11 +38,11 @@ fn main() -> ExitCode {
     }
 }
 
-fn run() -> Result<(), String> {
+fn run() -> Result<(), Box<dyn std::error::Error>> {
     let variable = |name: &str, default: &str| env::var(name).unwrap_or_else(|_| default.to_owned());
     let listen: Listen = variable("STATE_MACHINE_LISTEN", "127.0.0.1:7001").parse()?;
     let directory = variable("STATE_MACHINE_DATA_DIR", "./data/key-value");
     let store =
         Store::open(directory.as_ref()).map_err(|error| format!("cannot open {directory}: {error}"))?;
-    serve(&listen, store).map_err(|error| error.to_string())
+    Ok(serve(&listen, store)?)
 }

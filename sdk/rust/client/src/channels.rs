@@ -20,12 +20,12 @@ use tokio::task::JoinHandle;
 use tonic::transport::Error;
 
 use crate::{
+    cause::Cause,
     connection::Connection,
     dial::Dialer,
     endpoint::Endpoint,
     error::MESSAGE_CHARS_MAX,
     options::Options,
-    probe::Cause,
     security::{Identity, Security},
 };
 

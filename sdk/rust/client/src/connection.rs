@@ -6,7 +6,12 @@ use std::{
 };
 
 use http::{Request, Response, header::AUTHORIZATION};
+use raftlog_proto::{
+    MESSAGE_BYTES_MAX,
+    v1::{GetStatusRequest, NodeStatus, operations_client::OperationsClient},
+};
 use raftlog_trace::TraceContext;
+use tonic::Status;
 use tonic::{body::Body, transport::Channel};
 use tower::Service;
 
@@ -77,4 +82,19 @@ impl Service<Request<Body>> for Connection {
         }
         CountedCall::new(Arc::clone(&self.activity), self.channel.call(request))
     }
+}
+
+pub(crate) fn operations(channel: Connection) -> OperationsClient<Connection> {
+    OperationsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// Sends no token: the status needs none, and is also requested from hosts that may not belong to this cluster.
+pub(crate) async fn status_through(channel: Connection) -> Result<NodeStatus, Status> {
+    let response = operations(channel.without_token())
+        .get_status(GetStatusRequest {})
+        .await?
+        .into_inner();
+    response.status.ok_or_else(|| {
+        Status::internal("the node answered without a status: check that it is a raft-node of this version")
+    })
 }

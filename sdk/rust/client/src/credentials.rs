@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use crate::error::Error;
+
 /// How a client proves its identity, and recognises the servers. Without any of it, a client connects without TLS, unless an endpoint is
 /// `https://HOST:PORT`.
 ///
@@ -74,7 +76,7 @@ impl Credentials {
     }
 
     /// Fails if anything would have no effect without TLS. A token must never be readable on the network.
-    pub(crate) fn check_without_tls(&self) -> Result<(), String> {
+    pub(crate) fn check_without_tls(&self) -> Result<(), Error> {
         let (given, flag) = if self.token_file.is_some() {
             ("a token is", "--token-file")
         } else if self.certificate.is_some() {
@@ -84,8 +86,8 @@ impl Credentials {
         } else {
             return Ok(());
         };
-        Err(format!(
+        Err(Error::Invalid(format!(
             "{given} used only with TLS ({flag}): give the CA of the servers (--cacert), or endpoints that begin with https://"
-        ))
+        )))
     }
 }

@@ -77,7 +77,7 @@
 
 mod activity;
 mod append;
-mod batches;
+mod cause;
 mod channels;
 mod client;
 mod connection;
@@ -86,6 +86,7 @@ mod dial;
 mod endpoint;
 mod error;
 mod execution;
+mod in_flight;
 mod liveness;
 mod operation_log;
 mod options;
@@ -96,17 +97,18 @@ mod resume_token;
 mod retry;
 mod security;
 mod selection;
+mod sequences;
 mod session;
 mod stream;
 mod targets;
 mod traced;
-mod window;
 
 pub use append::{APPEND_OPERATIONS_MAX, Append, AppendError, Appended, Execution, NewOperation};
 pub use client::{Client, Committed, QueryAnswer, Receipt, Submission, WaitFor};
 pub use credentials::Credentials;
 pub use endpoint::{ENDPOINTS_MAX, Endpoint};
 pub use error::{Class, Error, classify};
+pub use in_flight::Answered;
 pub use operation_log::{Batch, OperationLog, Watch};
 pub use options::Options;
 pub use raftlog_proto::v1::LoggedOperation;
@@ -114,13 +116,13 @@ pub use raftlog_trace as trace;
 pub use results::{ResultComparison, ResultDifference};
 pub use retry::Backoff;
 pub use selection::{History, Selection};
-pub use session::{SEQUENCES_MAX, Session};
+pub use sequences::SEQUENCES_MAX;
+pub use session::Session;
 pub use stream::{OperationReceiver, OperationSender};
-pub use window::Answered;
 
 /// The pure parts of concurrent submissions, for the simulator. They are no stable interface.
 #[doc(hidden)]
 pub mod pure {
-    pub use crate::batches::{Content, Queue, Taken, Ticket};
-    pub use crate::session::Sequences;
+    pub use crate::client::batches::{Content, Queue, Taken, Ticket};
+    pub use crate::sequences::Sequences;
 }

@@ -21,8 +21,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::{
     channels::{Channels, NoConnection},
-    client::status_through,
-    connection::Connection,
+    connection::{Connection, status_through},
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
@@ -92,7 +91,7 @@ impl OperationLog {
                 "a reader needs at least one replicator: give its HOST:PORT".to_owned(),
             ));
         }
-        let security = Security::new(credentials, &replicators).map_err(Error::Invalid)?;
+        let security = Security::new(credentials, &replicators)?;
         let names = Names::of_process().clone();
         let channels = Channels::new(&replicators, security, names, Arc::new(cluster_of));
         Ok(Self::with_channels(replicators, options, Arc::new(channels)))
@@ -110,7 +109,7 @@ impl OperationLog {
         }
     }
 
-    /// Lets the watches of this reader take the few places that replicators reserve for archivers.
+    /// Lets the watches of this reader take the few slots that replicators reserve for archivers.
     #[doc(hidden)]
     #[must_use]
     pub fn for_archiver(self) -> Self {

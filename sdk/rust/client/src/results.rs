@@ -164,8 +164,8 @@ fn ascending(response: &GetResultHashesResponse) -> impl Iterator<Item = (u64, u
 /// Whether results separate two members that no earlier operation separated. These are added to `apart`.
 fn separate(results: &[(u32, u64)], apart: &mut BTreeSet<(u32, u32)>) -> bool {
     let mut is_new = false;
-    for (place, (node, hash)) in results.iter().enumerate() {
-        for (other, _) in results.iter().skip(place).filter(|(_, other)| other != hash) {
+    for (at, (node, hash)) in results.iter().enumerate() {
+        for (other, _) in results.iter().skip(at).filter(|(_, other)| other != hash) {
             is_new |= apart.insert((*node, *other));
         }
     }

@@ -11,10 +11,10 @@ use std::{
 
 use http::HeaderValue;
 use raftlog_tls::secrets::shown_path;
-use raftlog_tls::{Changes, authorities, key_pair, saved, web};
+use raftlog_tls::{Changes, TlsError, authorities, key_pair, saved, web};
 use rustls::pki_types::CertificateDer;
 
-use crate::{credentials::Credentials, endpoint::Endpoint};
+use crate::{credentials::Credentials, endpoint::Endpoint, error::Error};
 
 /// Calls look at the files at most this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ pub(crate) struct Identity {
 
 impl Security {
     /// Reads the files, if the credentials or an endpoint ask for TLS.
-    pub(crate) fn new(credentials: Credentials, endpoints: &[Endpoint]) -> Result<Self, String> {
+    pub(crate) fn new(credentials: Credentials, endpoints: &[Endpoint]) -> Result<Self, Error> {
         if !credentials.has_tls && !endpoints.iter().any(Endpoint::is_tls) {
             credentials.check_without_tls()?;
             return Ok(Self(None));
@@ -123,15 +123,12 @@ struct Followed<T> {
     changes: Changes,
     /// Whether changed files have not been read successfully yet. A certificate and its key do not change at the same moment.
     is_due: bool,
-    read: Box<dyn Fn() -> Result<T, String> + Send>,
+    read: Box<dyn Fn() -> Result<T, Error> + Send>,
     value: Arc<T>,
 }
 
 impl<T> Followed<T> {
-    fn new(
-        files: Vec<PathBuf>,
-        read: impl Fn() -> Result<T, String> + Send + 'static,
-    ) -> Result<Self, String> {
+    fn new(files: Vec<PathBuf>, read: impl Fn() -> Result<T, Error> + Send + 'static) -> Result<Self, Error> {
         let changes = Changes::new(files);
         let value = Arc::new(read()?);
         Ok(Self {
@@ -164,43 +161,42 @@ impl<T> fmt::Debug for Followed<T> {
     }
 }
 
-fn read_certificates(credentials: &Credentials) -> Result<raftlog_tls::Client, String> {
+fn read_certificates(credentials: &Credentials) -> Result<raftlog_tls::Client, Error> {
+    let invalid = |error: TlsError| Error::Invalid(error.to_string());
     let own = credentials.certificate.as_ref();
-    let own = own
-        .map(|(certificate, key)| key_pair(certificate, key))
-        .transpose()?;
-    let own = own.map(Arc::new);
-    let given: Result<Vec<_>, String> = credentials
-        .authorities
-        .iter()
-        .map(|file| authorities(file))
-        .collect();
-    let given = given?.concat();
-    let client = if given.is_empty() {
-        raftlog_tls::Client::new(system_authorities()?, own)
+    let own = own.map(|(certificate, key)| key_pair(certificate, key).map(Arc::new));
+    let own = own.transpose().map_err(invalid)?;
+    let given = credentials.authorities.iter().map(|file| authorities(file));
+    let given = given.collect::<Result<Vec<_>, _>>().map_err(invalid)?.concat();
+    let trusted = if given.is_empty() {
+        system_authorities()?
     } else {
-        raftlog_tls::Client::new(&given, own)
-    }?;
+        &given
+    };
+    let client = raftlog_tls::Client::new(trusted, own).map_err(invalid)?;
     match &credentials.server_name {
-        Some(name) => client.with_server_name(name),
+        Some(name) => client.with_server_name(name).map_err(invalid),
         None => Ok(client),
     }
 }
 
 /// The CAs that this system trusts. They are read once, because there are many.
-fn system_authorities() -> Result<&'static [CertificateDer<'static>], String> {
+fn system_authorities() -> Result<&'static [CertificateDer<'static>], Error> {
     static AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(web::system_authorities);
     if AUTHORITIES.is_empty() {
-        return Err("this system trusts no CA: give the CA of the servers (--cacert)".to_owned());
+        return Err(Error::Invalid(
+            "this system trusts no CA: give the CA of the servers (--cacert)".to_owned(),
+        ));
     }
     Ok(&AUTHORITIES)
 }
 
 /// The header `authorization` with the token in a file.
-fn read_token(file: &Path) -> Result<HeaderValue, String> {
+fn read_token(file: &Path) -> Result<HeaderValue, Error> {
     let mut contents = Vec::new();
     let read = File::open(file).and_then(|file| file.take(TOKEN_BYTES_MAX + 1).read_to_end(&mut contents));
-    let size = read.map_err(|error| format!("cannot read the token in {}: {error}", shown_path(file)))?;
+    let size = read
+        .map_err(|error| Error::Invalid(format!("cannot read the token in {}: {error}", shown_path(file))))?;
     let text = saved::decode(&contents);
     let token = str::from_utf8(&text).unwrap_or_default().trim();
     let is_allowed = |byte: u8| byte.is_ascii_graphic();
@@ -208,13 +204,14 @@ fn read_token(file: &Path) -> Result<HeaderValue, String> {
         || u64::try_from(size).is_ok_and(|size| size > TOKEN_BYTES_MAX)
         || !token.bytes().all(is_allowed)
     {
-        return Err(format!(
+        return Err(Error::Invalid(format!(
             "{} has no token: it must contain a single word of at most {TOKEN_BYTES_MAX} bytes",
             file.display()
-        ));
+        )));
     }
-    let mut header = HeaderValue::try_from(format!("Bearer {token}"))
-        .map_err(|error| format!("the token in {} cannot be sent: {error}", file.display()))?;
+    let mut header = HeaderValue::try_from(format!("Bearer {token}")).map_err(|error| {
+        Error::Invalid(format!("the token in {} cannot be sent: {error}", file.display()))
+    })?;
     header.set_sensitive(true);
     Ok(header)
 }

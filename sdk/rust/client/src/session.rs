@@ -1,96 +1,19 @@
 //! Exactly-once submission: a session has a `client_id`, and each of its operations a sequence.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use raftlog_proto::v1::OpenSessionRequest;
 use tokio::sync::Notify;
+use tonic::Request;
 
 use crate::{
-    client::{Client, Committed, Receipt, Submission, WaitFor},
+    client::{Call, Client, Committed, Receipt, WaitFor, Writes, check_client_id},
+    connection::operations,
     error::Error,
+    sequences::{Sequences, Stamp},
     stream::{self, OperationReceiver, OperationSender},
 };
-
-/// Maximum number of pending operations in a session. The cluster remembers the answers to the highest 1,024 sequences of a session,
-/// so each pending operation can be retried.
-pub const SEQUENCES_MAX: u64 = 1024;
-
-/// The pending sequences of a session. Pure.
-#[derive(Clone, Debug)]
-pub struct Sequences {
-    next: u64,
-    /// For each sequence from the lowest pending sequence on, whether it is pending.
-    pending: VecDeque<bool>,
-}
-
-impl Sequences {
-    /// No sequence is pending.
-    pub fn new(next: u64) -> Self {
-        Self {
-            next,
-            pending: VecDeque::new(),
-        }
-    }
-
-    /// Takes the next sequence; `None` if it is [`SEQUENCES_MAX`] above the lowest pending sequence.
-    pub fn begin(&mut self) -> Option<u64> {
-        if self.room() == 0 {
-            return None;
-        }
-        let sequence = self.next;
-        self.next = self.next.checked_add(1)?;
-        self.pending.push_back(true);
-        Some(sequence)
-    }
-
-    /// The number of sequences that can begin now.
-    pub(crate) fn room(&self) -> u64 {
-        SEQUENCES_MAX - self.pending.len() as u64
-    }
-
-    /// Ends a sequence whose answer has arrived or is no longer needed.
-    pub fn end(&mut self, sequence: u64) {
-        let at = sequence
-            .checked_sub(self.lowest())
-            .and_then(|at| usize::try_from(at).ok());
-        if let Some(is_pending) = at.and_then(|at| self.pending.get_mut(at)) {
-            *is_pending = false;
-        }
-        while self.pending.pop_front_if(|is_pending| !*is_pending).is_some() {}
-    }
-
-    /// The highest sequence up to which no answers are needed.
-    pub fn acknowledged_through(&self) -> u64 {
-        self.lowest().saturating_sub(1)
-    }
-
-    fn lowest(&self) -> u64 {
-        self.next - self.pending.len() as u64
-    }
-}
-
-/// What identifies an attempt in a session. The default stands for no session.
-#[derive(Debug, Default)]
-pub(crate) struct Stamp {
-    pub(crate) client_id: String,
-    pub(crate) sequence: u64,
-    pub(crate) acknowledged_through: u64,
-}
-
-impl Stamp {
-    pub(crate) fn submission(self, operation: Bytes, wait_for: WaitFor) -> Submission {
-        Submission {
-            operation,
-            client_id: self.client_id,
-            sequence: self.sequence,
-            acknowledged_through: self.acknowledged_through,
-            wait_for,
-        }
-    }
-}
 
 /// Submits operations exactly once: retries never append an operation a second time.
 ///
@@ -105,8 +28,44 @@ pub struct Session {
     ended: Notify,
 }
 
+impl Client {
+    /// Opens a session. The cluster chooses its `client_id`.
+    ///
+    /// If the cluster evicts the session because there are too many, it rejects further operations, so an operation is never
+    /// appended twice.
+    pub async fn open_session(&self) -> Result<Session, Error> {
+        let call = Call {
+            action: "open a session",
+            timeout: self.options().timeout,
+            writes: Writes::Nothing,
+            repeatable: true,
+        };
+        let response = self
+            .call(call, |channel, remaining| async move {
+                let mut request = Request::new(OpenSessionRequest {});
+                request.set_timeout(remaining);
+                operations(channel).open_session(request).await
+            })
+            .await?
+            .0;
+        Ok(Session::new(self.clone(), response.client_id, 1))
+    }
+
+    /// Opens or continues a session with a `client_id` of the caller's choice. The caller has to know the next sequence.
+    pub fn session(&self, client_id: impl Into<String>, next_sequence: u64) -> Result<Session, Error> {
+        let client_id = client_id.into();
+        if client_id.is_empty() {
+            return Err(Error::Invalid(
+                "the client_id of a session must not be empty".to_owned(),
+            ));
+        }
+        check_client_id(&client_id)?;
+        Ok(Session::new(self.clone(), client_id, next_sequence))
+    }
+}
+
 impl Session {
-    pub(crate) fn new(client: Client, client_id: String, first_sequence: u64) -> Self {
+    fn new(client: Client, client_id: String, first_sequence: u64) -> Self {
         Self {
             client,
             client_id,
@@ -122,10 +81,10 @@ impl Session {
 
     /// The sequence of the next operation.
     pub fn next_sequence(&self) -> u64 {
-        self.sequences().next
+        self.sequences().next_sequence()
     }
 
-    /// Submits an operation and waits until it is committed. Waits first if [`SEQUENCES_MAX`] operations are pending.
+    /// Submits an operation and waits until it is committed. Waits first if [`SEQUENCES_MAX`](crate::SEQUENCES_MAX) operations are pending.
     ///
     /// After [`Error::Unknown`], pass the operation to [`Client::submit`] with the same `client_id` and sequence to resolve the
     /// outcome.
@@ -212,46 +171,5 @@ impl Drop for PendingSequence<'_> {
     fn drop(&mut self) {
         self.session.sequences().end(self.sequence);
         self.session.ended.notify_waiters();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sequences_are_acknowledged_up_to_the_lowest_pending_sequence() {
-        let mut sequences = Sequences::new(1);
-        assert_eq!(sequences.acknowledged_through(), 0);
-        assert_eq!(
-            [sequences.begin(), sequences.begin(), sequences.begin()],
-            [Some(1), Some(2), Some(3)]
-        );
-        for (ended, acknowledged) in [(2, 0), (1, 2), (3, 3)] {
-            sequences.end(ended);
-            assert_eq!(sequences.acknowledged_through(), acknowledged, "after {ended}");
-        }
-    }
-
-    #[test]
-    fn number_of_pending_sequences_is_limited() {
-        let mut sequences = Sequences::new(1);
-        for expected in 1..=SEQUENCES_MAX {
-            assert_eq!(sequences.begin(), Some(expected));
-        }
-        assert_eq!(sequences.begin(), None);
-        sequences.end(2);
-        assert_eq!(sequences.begin(), None, "the lowest sequence is still pending");
-        sequences.end(1);
-        assert_eq!(sequences.begin(), Some(SEQUENCES_MAX + 1));
-        assert_eq!(sequences.begin(), Some(SEQUENCES_MAX + 2));
-        assert_eq!(sequences.begin(), None);
-    }
-
-    #[test]
-    fn highest_possible_sequence_does_not_overflow() {
-        let mut sequences = Sequences::new(u64::MAX);
-        assert_eq!(sequences.begin(), None);
-        assert_eq!(sequences.acknowledged_through(), u64::MAX - 1);
     }
 }

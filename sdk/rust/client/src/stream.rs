@@ -16,19 +16,20 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::{
-    client::{Call, Client, FailedAttempt, Writes, check_operation, operations},
+    cause::Cause,
+    client::{Call, Client, FailedAttempt, Writes, check_operation},
+    connection::operations,
     endpoint::Endpoint,
     error::{Class, Error},
-    probe::Cause,
+    in_flight::{Answered, InFlight, UnexpectedAnswer},
     retry::{Attempts, Failure, Step},
-    session::SEQUENCES_MAX,
-    window::{Answered, Window},
+    sequences::SEQUENCES_MAX,
 };
 
-/// Maximum size in bytes of the unanswered operations. An empty window accepts any operation.
+/// Maximum size in bytes of the unanswered operations. A single operation may be larger.
 const WINDOW_BYTES: usize = 8 << 20;
 
-/// Maximum number of operations that wait for room in the window.
+/// Maximum number of operations that wait for capacity in [`InFlight`].
 const INPUT_QUEUE: usize = 256;
 
 /// Maximum number of answers that wait for the caller.
@@ -85,7 +86,7 @@ pub(crate) fn open(
 ) -> (OperationSender, OperationReceiver) {
     let (operations, input) = mpsc::channel(INPUT_QUEUE);
     let (output, answers) = mpsc::channel(ANSWER_QUEUE);
-    let window = Window::new(
+    let in_flight = InFlight::new(
         first_sequence,
         usize::try_from(SEQUENCES_MAX).unwrap_or(1),
         WINDOW_BYTES,
@@ -99,7 +100,7 @@ pub(crate) fn open(
         input_open: true,
         output,
         not_compared: Arc::clone(&not_compared),
-        window,
+        in_flight,
         attempts,
         last_progress: Instant::now(),
     };
@@ -113,7 +114,7 @@ pub(crate) fn open(
     )
 }
 
-/// Transfers operations from the caller through the window to a node, and answers back to the caller.
+/// Transfers operations from the caller to a node, and answers back to the caller.
 struct Driver {
     client: Client,
     client_id: String,
@@ -121,7 +122,7 @@ struct Driver {
     input_open: bool,
     output: mpsc::Sender<Result<Answered, Error>>,
     not_compared: Arc<AtomicU64>,
-    window: Window,
+    in_flight: InFlight,
     attempts: Attempts,
     /// Time of the last answer, or when there was last nothing to wait for.
     last_progress: Instant,
@@ -138,16 +139,16 @@ enum ConnectionEnd {
 impl Driver {
     async fn run(mut self) {
         loop {
-            if self.window.is_empty() && !self.wait_for_input().await {
+            if self.in_flight.is_empty() && !self.wait_for_input().await {
                 return;
             }
             let target = self.client.target();
             let ConnectionEnd::Broken(failed) = self.run_connection(&target).await else {
                 return;
             };
-            self.window.connection_lost();
+            self.in_flight.connection_lost();
             self.client.targets().failed(&target);
-            if self.window.is_empty() {
+            if self.in_flight.is_empty() {
                 // Nothing has failed: proxies end idle streams, and nodes restart. The next operation opens another stream.
                 continue;
             }
@@ -183,7 +184,7 @@ impl Driver {
             .saturating_sub(self.last_progress.elapsed())
     }
 
-    /// Waits for the first operation of an empty window. Returns false if the stream has ended.
+    /// Waits for an operation while none is in flight. Returns false if the stream has ended.
     async fn wait_for_input(&mut self) -> bool {
         let operation = tokio::select! {
             operation = self.input.recv() => operation,
@@ -192,12 +193,12 @@ impl Driver {
         operation.map(|operation| self.push(operation)).is_some()
     }
 
-    /// Adds an operation to the window. The time in which there was nothing to wait for does not count towards the timeout.
+    /// Adds an operation to those in flight. The time in which there was nothing to wait for does not count towards the timeout.
     fn push(&mut self, operation: Bytes) {
-        if self.window.is_empty() {
+        if self.in_flight.is_empty() {
             self.progressed();
         }
-        self.window.push(operation);
+        self.in_flight.push(operation);
     }
 
     fn progressed(&mut self) {
@@ -220,7 +221,7 @@ impl Driver {
             let _ = messages.try_send(self.first_message());
         }
         let mut client = operations(channel.clone());
-        let mut upload = channel.upload(self.window.bytes());
+        let mut upload = channel.upload(self.in_flight.bytes());
         let opening = client.submit_stream(ReceiverStream::new(queue));
         let mut answers = match tokio::time::timeout(self.remaining(), opening).await {
             Ok(Ok(response)) => response.into_inner(),
@@ -228,13 +229,13 @@ impl Driver {
             Err(_) => return ConnectionEnd::Broken(FailedAttempt::timed_out()),
         };
         loop {
-            self.fill_window();
+            self.take_waiting();
             // The new size counts before the old one is dropped, as the bytes in transit stay the same.
             drop(std::mem::replace(
                 &mut upload,
-                channel.upload(self.window.bytes()),
+                channel.upload(self.in_flight.bytes()),
             ));
-            if !self.input_open && !self.window.has_unsent() {
+            if !self.input_open && !self.in_flight.has_unsent() {
                 messages = None;
             }
             match self.next_event(messages.as_ref(), &mut answers).await {
@@ -245,9 +246,9 @@ impl Driver {
                 Event::Answer(Ok(Some(response))) => match self.answered(response, target).await {
                     Ok(true) => {}
                     Ok(false) => return ConnectionEnd::Done,
-                    Err(message) => return ConnectionEnd::Broken(protocol_error(message)),
+                    Err(error) => return ConnectionEnd::Broken(protocol_error(error.to_string())),
                 },
-                Event::Answer(Ok(None)) if self.window.is_empty() && !self.input_open => {
+                Event::Answer(Ok(None)) if self.in_flight.is_empty() && !self.input_open => {
                     return ConnectionEnd::Done;
                 }
                 Event::Answer(Ok(None)) => {
@@ -264,14 +265,14 @@ impl Driver {
         }
     }
 
-    /// Waits for the next event, and sends the next message if there is room for it.
+    /// Waits for the next event, and sends the next message if there is capacity for it.
     async fn next_event(
         &mut self,
         messages: Option<&mpsc::Sender<SubmitStreamRequest>>,
         answers: &mut Streaming<SubmitStreamResponse>,
     ) -> Event {
         let remaining = self.remaining();
-        let room = async {
+        let reserving = async {
             match messages {
                 Some(messages) => messages.reserve().await.ok(),
                 None => std::future::pending().await,
@@ -279,22 +280,22 @@ impl Driver {
         };
         tokio::select! {
             answer = answers.message() => Event::Answer(answer),
-            permit = room, if self.window.has_unsent() => match permit {
+            permit = reserving, if self.in_flight.has_unsent() => match permit {
                 Some(permit) => {
                     permit.send(self.message());
                     Event::Sent
                 }
                 None => Event::Closed,
             },
-            operation = self.input.recv(), if self.input_open && self.window.has_room() => Event::Input(operation),
+            operation = self.input.recv(), if self.input_open && self.in_flight.has_capacity() => Event::Input(operation),
             () = self.output.closed() => Event::ReceiverDropped,
-            () = tokio::time::sleep(remaining), if !self.window.is_empty() => Event::TimedOut,
+            () = tokio::time::sleep(remaining), if !self.in_flight.is_empty() => Event::TimedOut,
         }
     }
 
-    /// Moves all waiting operations to the window, so that messages are as large as possible.
-    fn fill_window(&mut self) {
-        while self.window.has_room() {
+    /// Takes all waiting operations, so that messages are as large as possible.
+    fn take_waiting(&mut self) {
+        while self.in_flight.has_capacity() {
             let Ok(operation) = self.input.try_recv() else {
                 return;
             };
@@ -305,7 +306,7 @@ impl Driver {
     fn first_message(&mut self) -> SubmitStreamRequest {
         let header = SubmitStreamHeader {
             client_id: self.client_id.clone(),
-            first_sequence: self.window.first_sequence(),
+            first_sequence: self.in_flight.first_sequence(),
             wait_for: WaitFor::Committed.into(),
         };
         SubmitStreamRequest {
@@ -317,17 +318,21 @@ impl Driver {
     fn message(&mut self) -> SubmitStreamRequest {
         SubmitStreamRequest {
             header: None,
-            operations: self.window.next_message(),
-            acknowledged_through: self.window.first_sequence().saturating_sub(1),
+            operations: self.in_flight.next_message(),
+            acknowledged_through: self.in_flight.first_sequence().saturating_sub(1),
         }
     }
 
     /// Passes answers to the caller. Returns false if the receiver was dropped, and an error if the answers do not match.
-    async fn answered(&mut self, response: SubmitStreamResponse, target: &Endpoint) -> Result<bool, String> {
+    async fn answered(
+        &mut self,
+        response: SubmitStreamResponse,
+        target: &Endpoint,
+    ) -> Result<bool, UnexpectedAnswer> {
         self.not_compared
             .fetch_add(response.not_compared.len() as u64, Ordering::Relaxed);
         for run in response.runs {
-            let answered = self.window.answered(run)?;
+            let answered = self.in_flight.answered(run)?;
             self.progressed();
             if self.output.send(Ok(answered)).await.is_err() {
                 return Ok(false);

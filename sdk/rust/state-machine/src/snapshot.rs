@@ -40,8 +40,8 @@ impl Writer {
 
 impl Write for Writer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = PIECE_BYTES.saturating_sub(self.piece.len());
-        let taken = bytes.get(..room).unwrap_or(bytes);
+        let space = PIECE_BYTES.saturating_sub(self.piece.len());
+        let taken = bytes.get(..space).unwrap_or(bytes);
         self.piece.extend_from_slice(taken);
         if self.piece.len() >= PIECE_BYTES {
             self.send()?;

@@ -208,7 +208,7 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
         let archived = |operation: Operation| {
             let attributes = operation.attributes.filter(|_| has_attributes);
             segment::Operation {
-                place: ArchivePosition {
+                position: ArchivePosition {
                     index: operation.index.0,
                     running_hash: operation.running_hash,
                     attributes_hash: attributes.as_ref().map_or(0, |attributes| attributes.hash),
@@ -227,7 +227,7 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
     };
     let last = archived(true).swap_remove(2);
     let metadata = Metadata {
-        place: last.place,
+        position: last.position,
         term: 1,
         state_bytes: 2,
         cluster: CLUSTER,

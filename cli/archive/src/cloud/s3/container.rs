@@ -19,7 +19,7 @@ use raftlog_tls::secrets::shown_path;
 use reqwest::Url;
 use serde::Deserialize;
 
-use super::settings::trust;
+use super::trust;
 use crate::{
     Error,
     cloud::{

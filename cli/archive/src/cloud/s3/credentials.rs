@@ -60,7 +60,8 @@ impl Source {
     pub(super) fn find<'a>(
         options: &BucketOptions,
         variable: Variable<'_>,
-        (profile, summary): (&Profile, &dyn Fn() -> &'a Result<Summary, Failure>),
+        profile: &Profile,
+        summary: &dyn Fn() -> &'a Result<Summary, Failure>,
         ca_file: Option<&Path>,
     ) -> Result<Self, Error> {
         match (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) {
@@ -90,7 +91,7 @@ impl Source {
             });
         }
         let service = Service::find(variable, ca_file);
-        // If a chosen profile gives no credentials, no other identity takes its place.
+        // If a chosen profile gives no credentials, no other identity is used instead.
         if profile.is_expected || summary().as_ref().is_ok_and(|summary| summary.has_credentials) {
             // Most profiles do not need the service, so its variables may be invalid.
             return Ok(Self::Profile(profile.clone(), service.unwrap_or_default()));

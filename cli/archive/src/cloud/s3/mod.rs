@@ -6,7 +6,7 @@ mod credentials;
 mod profile;
 mod settings;
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use object_store::{
     aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, Checksum},
@@ -17,12 +17,14 @@ use super::{
     BucketOptions,
     bucket::{Bucket, retries, unusable},
     checked::Checked,
-    client::Http,
+    client::{Http, Trust},
     options::Variable,
 };
 use crate::{BucketLocation, Error};
 use credentials::{Issuer, Renewing, Source};
 use settings::Settings;
+
+const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
 
 /// `warn` is told about settings that are ignored.
 pub(super) fn open(
@@ -33,7 +35,7 @@ pub(super) fn open(
 ) -> Result<Bucket<AmazonS3>, Error> {
     let settings = Settings::new(&location.bucket, options, variable, warn)?;
     let failed = |error: object_store::Error| unusable(location, &error);
-    let http = Http::new(settings::trust(settings.ca_file.as_deref()))?;
+    let http = Http::new(trust(settings.ca_file.as_deref()))?;
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&location.bucket)
         .with_region(&settings.region)
@@ -108,7 +110,7 @@ fn with_credentials(
         ),
         // A builder without credentials asks the instance metadata service.
         Source::Metadata(endpoint) => {
-            let http = Http::direct(settings::trust(settings.ca_file.as_deref()))?;
+            let http = Http::direct(trust(settings.ca_file.as_deref()))?;
             let builder =
                 builder.with_http_connector(http.for_credentials("check the instance profile of the host"));
             match endpoint {
@@ -117,4 +119,12 @@ fn with_credentials(
             }
         }
     })
+}
+
+/// The CAs in the file of [`Settings::ca_file`].
+fn trust(file: Option<&Path>) -> Trust<'_> {
+    Trust {
+        variable: CA_BUNDLE,
+        file,
+    }
 }

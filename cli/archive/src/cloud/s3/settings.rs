@@ -1,23 +1,18 @@
 //! How an S3 store is reached: from the flags, and from the environment variables and the profile that the AWS tools use.
 
-use std::{
-    cell::LazyCell,
-    path::{Path, PathBuf},
-};
+use std::{cell::LazyCell, path::PathBuf};
 
-use super::{credentials::Source, profile::Profile};
+use super::{CA_BUNDLE, credentials::Source, profile::Profile};
 use crate::{
     Error,
     cloud::{
         BucketOptions, address, checked,
-        client::Trust,
         options::{Variable, first, is_true},
     },
 };
 
 /// The region of stores that have none, and the default of S3.
 const DEFAULT_REGION: &str = "us-east-1";
-const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
 
 pub(super) struct Settings {
     /// URL of the server, with the bucket in it if that is virtual-hosted; `None` for the S3 service of AWS.
@@ -56,7 +51,7 @@ impl Settings {
                 .and_then(|summary| address::region("the AWS profile", summary.region.as_ref()?).ok()),
         };
         let ca_file = variable(CA_BUNDLE).map(PathBuf::from);
-        let credentials = Source::find(options, variable, (&profile, &|| &*summary), ca_file.as_deref())?;
+        let credentials = Source::find(options, variable, &profile, &|| &*summary, ca_file.as_deref())?;
         if let Some(Err(failure)) = LazyCell::get(&summary)
             && !matches!(credentials, Source::Profile(..))
         {
@@ -77,14 +72,6 @@ impl Settings {
     /// The server, for messages.
     pub(super) fn server(&self) -> &str {
         self.endpoint.as_deref().unwrap_or("the S3 service of AWS")
-    }
-}
-
-/// The CAs in the file of [`Settings::ca_file`].
-pub(super) fn trust(file: Option<&Path>) -> Trust<'_> {
-    Trust {
-        variable: CA_BUNDLE,
-        file,
     }
 }
 

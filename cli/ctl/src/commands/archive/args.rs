@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
+use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use raftlog_archive::{BucketOptions, Location, restore::Target};
@@ -157,44 +158,40 @@ pub(super) struct RestoreArgs {
     pub(super) first_start: bool,
 }
 
-fn interval(text: &str) -> Result<Duration, String> {
+fn interval(text: &str) -> anyhow::Result<Duration> {
     match period(text)? {
-        interval if interval > INTERVAL_MAX => Err("must be at most 366 days".to_owned()),
+        interval if interval > INTERVAL_MAX => bail!("must be at most 366 days"),
         interval => Ok(interval),
     }
 }
 
-fn keep(text: &str) -> Result<Keep, String> {
+fn keep(text: &str) -> anyhow::Result<Keep> {
     Ok(Keep {
         period: period(text)?,
         text: text.split_whitespace().collect(),
     })
 }
 
-fn period(text: &str) -> Result<Duration, String> {
-    match humantime::parse_duration(text) {
-        Ok(period) if period.is_zero() => Err("must be more than 0".to_owned()),
-        Ok(period) => Ok(period),
-        Err(error) => Err(format!("{error}; for example 60s or 24h")),
-    }
+fn period(text: &str) -> anyhow::Result<Duration> {
+    crate::flags::positive_duration(text, "60s or 24h")
 }
 
-fn cluster(text: &str) -> Result<u64, String> {
+fn cluster(text: &str) -> anyhow::Result<u64> {
     let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-    id.ok_or_else(|| "must be 16 hex digits, as 'raftctl archive list --from URL' shows them".to_owned())
+    id.ok_or_else(|| anyhow!("must be 16 hex digits, as 'raftctl archive list --from URL' shows them"))
 }
 
-fn target(text: &str) -> Result<Target, String> {
+fn target(text: &str) -> anyhow::Result<Target> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         let index = text.parse().ok().filter(|index| *index > 0);
         return index
             .map(Target::Index)
-            .ok_or_else(|| "must be 1 or more".to_owned());
+            .ok_or_else(|| anyhow!("must be 1 or more"));
     }
     // A time without an offset is in UTC.
     let time = text.parse::<Timestamp>().or_else(|_| format!("{text}Z").parse());
     time.map(|time| Target::Time(time.as_microsecond())).map_err(|_| {
-        "must be an index, or a time such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00".to_owned()
+        anyhow!("must be an index, or a time such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00")
     })
 }
 

@@ -86,8 +86,8 @@ fn report(result: &Value) {
 
 /// Returns false if the directory belongs to a node. A restore writes the identity last.
 fn clear_incomplete(directory: &Path) -> Result<bool, Failure> {
-    let mut disk = FileDisk::open(directory).map_err(|error| Failure::failed(error.to_string()))?;
-    let identity = Identity::load(&mut disk).map_err(|error| Failure::failed(error.to_string()))?;
+    let mut disk = FileDisk::open(directory).map_err(Failure::failed)?;
+    let identity = Identity::load(&mut disk).map_err(Failure::failed)?;
     if identity.is_some() {
         return Ok(false);
     }

@@ -14,7 +14,6 @@ mod verify;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use indicatif::{ProgressBar, ProgressStyle};
 use raftlog_archive::{BucketOptions, Error, Location, Store, open_bucket, open_directory};
 
 pub(crate) use args::ArchiveArgs;
@@ -100,7 +99,7 @@ fn warn(problems: &[String]) {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self::failed(error.to_string())
+        Self::failed(error)
     }
 }
 
@@ -118,15 +117,6 @@ fn utc(milliseconds: i64) -> String {
     // The year 9999 is the last that the format has.
     let last = Duration::from_secs(253_402_300_799);
     humantime::format_rfc3339_millis(UNIX_EPOCH + since.min(last)).to_string()
-}
-
-/// Shown on stderr if that is a terminal.
-fn progress_bar(template: &str, length: u64) -> ProgressBar {
-    let bar = ProgressBar::new(length);
-    match ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
 }
 
 #[cfg(test)]

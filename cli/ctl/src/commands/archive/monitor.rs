@@ -110,8 +110,8 @@ impl Monitor {
                 state.bytes = Some(*bytes);
                 self.metrics.bytes.set(*bytes);
             }
-            Event::Snapshot(place) => {
-                state.snapshot_index = Some(place.index);
+            Event::Snapshot(position) => {
+                state.snapshot_index = Some(position.index);
                 state.snapshot_problem = None;
             }
             Event::NoSnapshot(error) => {
@@ -206,22 +206,22 @@ mod tests {
     #[test]
     fn status_has_the_last_operation_and_the_present_problem() {
         let monitor = Monitor::new();
-        let place = ArchivePosition::at;
-        monitor.note(&Event::Begun(7, place(3)));
+        let position = ArchivePosition::at;
+        monitor.note(&Event::Begun(7, position(3)));
         monitor.note(&Event::Size(1_000));
         monitor.note(&Event::Failing(Error::temporary("no route to the store")));
         let status = monitor.status();
         assert_eq!((&status["index"], &status["bytes"]), (&json!(3), &json!(1_000)));
         assert_eq!(status["problem"], "no route to the store");
         assert!(!monitor.ready().yes);
-        monitor.note(&Event::Archived(place(9)));
+        monitor.note(&Event::Archived(position(9)));
         assert_eq!(monitor.status()["index"], 9);
         assert!(monitor.ready().yes);
         monitor.note(&Event::Missed(10, 20));
         monitor.note(&Event::NoSnapshot(Error::temporary("no room")));
         assert_eq!(monitor.status()["gap_index"], 20);
         assert_eq!(monitor.status()["snapshot_problem"], "no room");
-        monitor.note(&Event::Snapshot(place(20)));
+        monitor.note(&Event::Snapshot(position(20)));
         assert_eq!(monitor.status()["snapshot_problem"], Value::Null);
         monitor.note(&Event::NotDeleted(Error::temporary("access is denied")));
         assert_eq!(monitor.status()["retention_problem"], "access is denied");

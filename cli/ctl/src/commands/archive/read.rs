@@ -1,6 +1,6 @@
 //! `archive read`.
 
-use raftlog_archive::{Store, object::Head, operations, segment::Operation, store::Contents};
+use raftlog_archive::{Store, contents::Contents, object::Head, operations, segment::Operation};
 use raftlog_proto::v1::LoggedOperation;
 
 use super::{args::ReadArgs, cluster};
@@ -23,7 +23,7 @@ pub(super) fn check_range(arguments: &ReadArgs) -> Result<(), Failure> {
 pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) -> Result<(), Failure> {
     let cluster = cluster(store, arguments.cluster).await?;
     let contents = store.contents(cluster).await?;
-    let end = match store.end(cluster, &contents).await {
+    let end = match store.end(&contents).await {
         Ok(end) => end.index,
         // The count has no end to begin at.
         Err(error) if error.is_temporary() || (arguments.tail.is_some() && arguments.last.is_none()) => {
@@ -53,7 +53,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) ->
         }
         output.flush()
     };
-    operations::read(store, (cluster, &contents), first..=last, None, &mut print).await
+    operations::read(store, &contents, first..=last, None, &mut print).await
 }
 
 /// The first of the `count` operations that end with `last`, or else the first after a gap among them.
@@ -67,9 +67,9 @@ fn first_of_tail(contents: &Contents, count: u64, last: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use raftlog_archive::{
+        contents::Listed,
         names::LogName,
         object::{Format, HEAD_BYTES},
-        store::Listed,
     };
 
     use super::*;

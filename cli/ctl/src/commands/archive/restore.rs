@@ -1,29 +1,26 @@
 //! `archive restore`: creates a data directory from an archive, after it has described the result and asked for confirmation.
 
-use std::{fs, io::ErrorKind, path::Path};
+use std::path::Path;
 
 use raftlog_archive::{
     Store,
     restore::{Restore, Restored, Target, WithoutAttributes},
 };
-use raftlog_client::Endpoint;
+
 use raftlog_raft::{ids::MemberId, membership::Member};
-use raftlog_server::confirm::{Answer, confirm};
-use raftlog_storage::{FileDisk, LOCK_FILE};
+
+use raftlog_storage::FileDisk;
 use serde::Serialize;
 
-use super::{args::RestoreArgs, cluster, progress_bar, utc, warn};
+use super::{args::RestoreArgs, cluster, utc, warn};
 use crate::{
     attributes,
-    commands::restored::RestoredView,
+    commands::new_directory::{NewDirectory, RestoredView},
     common::Common,
     failure::Failure,
-    output::{Format, Output},
+    output::{Format, Output, transfer_bar},
     text,
 };
-
-/// The directory that a file system creates on a new volume.
-const LOST_AND_FOUND: &str = "lost+found";
 
 /// The result of `--dry-run`.
 #[derive(Serialize)]
@@ -45,15 +42,21 @@ struct PlanView {
 }
 
 pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs) -> Result<(), Failure> {
-    let directory = &arguments.data_dir;
+    let directory = NewDirectory {
+        path: &arguments.data_dir,
+        node: arguments.id,
+        peer_address: arguments.peer_address.as_ref(),
+        client_address: arguments.client_address.as_ref(),
+    };
     let cluster = cluster(store, arguments.cluster).await?;
     let target = arguments.at.unwrap_or(Target::Last);
     let mut restore = Restore::prepare(store, cluster, target).await?;
     if arguments.without_history {
         restore.omit_history();
     }
-    let node = node_of(arguments, &restore)?;
-    check_empty(directory)?;
+    let id = MemberId::random(&mut rand::rng());
+    let node = directory.member(id, restore.members(), "the archive")?;
+    directory.check_empty()?;
     warn(&restore.problems);
     let warnings = warnings(&restore);
     for warning in &warnings {
@@ -83,92 +86,34 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         output.flush()?;
     }
     if !arguments.yes {
-        ask(common, directory)?;
+        directory.ask(common.output, "what will be done", |why| {
+            directory.not_created(&why)
+        })?;
     }
     let address = node.client_address.clone();
-    let restored = write(directory, &restore, node).await.map_err(|failure| {
-        failure.with_note(&format!(
-            "{} is incomplete: empty it before the next attempt",
-            directory.display()
-        ))
-    })?;
+    let written = write(directory.path, &restore, node).await;
+    let restored = written.map_err(|failure| directory.incomplete(failure))?;
     if arguments.first_start {
         super::first_start::report_restored(&arguments.data_dir, restore.target.index);
     }
-    print(common, arguments, &restore, restored, &address)
+    let view = RestoredView {
+        data_dir: arguments.data_dir.display().to_string(),
+        node: arguments.id,
+        member_id: restored.member.to_string(),
+        cluster_id: restored.cluster.to_string(),
+        index: restore.target.index,
+        running_hash: format!("{:016x}", restore.target.running_hash),
+    };
+    view.print(common.output, &address, "")
 }
 
 async fn write(directory: &Path, restore: &Restore<'_>, node: Member) -> Result<Restored, Failure> {
-    let mut disk = FileDisk::open(directory)
-        .map_err(|error| Failure::failed(error.to_string()))?
-        .allocating();
-    let bar = progress_bar(
-        "restoring {bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}",
-        restore.bytes(),
-    );
+    let mut disk = FileDisk::open(directory).map_err(Failure::failed)?.allocating();
+    let bar = transfer_bar("restoring", restore.bytes());
     let mut seen = |bytes| bar.inc(bytes);
     let restored = restore.write(&mut disk, node, &mut rand::rng(), &mut seen).await;
     bar.finish_and_clear();
     Ok(restored?)
-}
-
-/// The node that will start with the directory, with the addresses from the flags or else from the archived cluster.
-fn node_of(arguments: &RestoreArgs, restore: &Restore<'_>) -> Result<Member, Failure> {
-    let known = restore.members().node(arguments.id);
-    let address = |given: &Option<Endpoint>, known: Option<&String>, flag: &str| {
-        let given = given.as_ref().map(ToString::to_string);
-        given.or_else(|| known.cloned()).ok_or_else(|| {
-            Failure::usage(format!(
-                "the archive has no address of node {}: give {flag} HOST:PORT",
-                arguments.id
-            ))
-        })
-    };
-    let peer = known.map(|node| &node.peer_address);
-    let client = known.map(|node| &node.client_address);
-    Ok(Member {
-        id: MemberId::random(&mut rand::rng()),
-        node: arguments.id,
-        peer_address: address(&arguments.peer_address, peer, "--peer-address")?,
-        client_address: address(&arguments.client_address, client, "--client-address")?,
-        voter: true,
-    })
-}
-
-/// Rejects a directory with content, so that no data is ever overwritten.
-fn check_empty(directory: &Path) -> Result<(), Failure> {
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries.and_then(Iterator::collect::<Result<Vec<_>, _>>),
-    };
-    let entries =
-        entries.map_err(|error| Failure::failed(format!("cannot read {}: {error}", directory.display())))?;
-    let mut names = entries.iter().map(fs::DirEntry::file_name);
-    match names.find(|name| name != LOCK_FILE && name != LOST_AND_FOUND) {
-        None => Ok(()),
-        Some(name) => Err(Failure::failed(format!(
-            "{} is not empty (it contains {}): give an empty directory, or a path that does not exist",
-            directory.display(),
-            name.display()
-        ))),
-    }
-}
-
-fn ask(common: &Common, directory: &Path) -> Result<(), Failure> {
-    let why = if common.output == Format::Table {
-        match confirm() {
-            Ok(Answer::Yes) => return Ok(()),
-            Ok(Answer::No) => "the answer was not 'yes'".to_owned(),
-            Ok(Answer::NoTerminal) => "give --yes to confirm the steps above".to_owned(),
-            Err(error) => format!("cannot ask on the terminal: {error}; give --yes to confirm"),
-        }
-    } else {
-        "give --yes to confirm, or -o table to see what will be done".to_owned()
-    };
-    Err(Failure::usage(format!(
-        "{} was not created: {why}",
-        directory.display()
-    )))
 }
 
 fn own_time(restore: &Restore<'_>) -> Option<String> {
@@ -257,22 +202,4 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
         node.client_address,
         index + 1,
     )
-}
-
-fn print(
-    common: &Common,
-    arguments: &RestoreArgs,
-    restore: &Restore<'_>,
-    restored: Restored,
-    address: &str,
-) -> Result<(), Failure> {
-    let view = RestoredView {
-        data_dir: arguments.data_dir.display().to_string(),
-        node: arguments.id,
-        member_id: restored.member.to_string(),
-        cluster_id: restored.cluster.to_string(),
-        index: restore.target.index,
-        running_hash: format!("{:016x}", restore.target.running_hash),
-    };
-    view.print(common.output, address, "")
 }

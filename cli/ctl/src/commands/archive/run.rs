@@ -7,11 +7,11 @@ use raftlog_archive::{Archiver, Event, Settings, Store};
 use raftlog_process::signals::Signals;
 use serde::Serialize;
 
-use super::{ArchiveArgs, milliseconds, progress_bar, source};
+use super::{ArchiveArgs, milliseconds, source};
 use crate::{
     common::Common,
     failure::Failure,
-    output::{Format, Output, Records},
+    output::{Format, Output, Records, progress_bar},
     text::{self, count},
 };
 
@@ -154,10 +154,10 @@ fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView
                  them, and the replicators have dropped them"
             ),
         ),
-        Event::Snapshot(place) => (
+        Event::Snapshot(position) => (
             "snapshot",
-            Some(place.index),
-            format!("archived a snapshot after operation {}", place.index),
+            Some(position.index),
+            format!("archived a snapshot after operation {}", position.index),
         ),
         Event::NoSnapshot(error) => (
             "no-snapshot",

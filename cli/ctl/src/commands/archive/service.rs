@@ -30,9 +30,7 @@ pub(super) async fn run(
     let Some(address) = arguments.http_listen else {
         return Err(Failure::usage("--http-listen is missing"));
     };
-    let listener = http::bind("--http-listen", address)
-        .await
-        .map_err(Failure::failed)?;
+    let listener = http::bind("--http-listen", address).map_err(Failure::failed)?;
     let monitor = Arc::new(Monitor::new());
     let probe = Arc::clone(&monitor);
     tokio::spawn(http::serve(

@@ -15,10 +15,7 @@ const FIND_AGAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Finds the cluster. `snapshot_timeout` is the time limit for a node to take a snapshot.
 pub(super) async fn open(common: &Common, snapshot_timeout: Duration) -> Result<ClusterSource, Failure> {
     let replicators = find(common, FIND_TIMEOUT).await?;
-    let client = common.client(Options {
-        timeout: snapshot_timeout,
-        ..Options::default()
-    })?;
+    let client = common.client_within(snapshot_timeout)?;
     Ok(ClusterSource::new(
         client,
         replicators,

@@ -2,11 +2,10 @@
 
 use raftlog_archive::{Store, names, verify};
 
-use super::progress_bar;
 use crate::{
     common::Common,
     failure::Failure,
-    output::{Format, Output, Records},
+    output::{Format, Output, Records, transfer_bar},
     text::count,
 };
 
@@ -25,10 +24,7 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
     }
     for cluster in clusters {
         let bytes = store.contents(cluster).await?.bytes;
-        let bar = progress_bar(
-            "checking {bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}",
-            bytes,
-        );
+        let bar = transfer_bar("checking", bytes);
         let verified = verify::verify(store, cluster, &mut |bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
         let verified = verified?;

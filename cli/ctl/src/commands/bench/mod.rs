@@ -50,7 +50,7 @@ pub(crate) struct BenchArgs {
 
 /// Bounds the duration of a benchmark, and with it the memory for its measurements.
 fn measured_duration(text: &str) -> anyhow::Result<Duration> {
-    let duration = duration(text).map_err(anyhow::Error::msg)?;
+    let duration = duration(text)?;
     ensure!(duration <= Duration::from_hours(1), "must be at most 1h");
     Ok(duration)
 }

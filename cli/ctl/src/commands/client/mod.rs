@@ -9,6 +9,7 @@ mod resume;
 
 use std::time::Duration;
 
+use anyhow::bail;
 use bytes::Bytes;
 use clap::Args;
 use raftlog_client::{Client, Committed, Error, Options, Submission};
@@ -48,17 +49,14 @@ pub(crate) struct ClientArgs {
     log_format: LogFormat,
 }
 
-fn client_id(text: &str) -> Result<String, String> {
+fn client_id(text: &str) -> anyhow::Result<String> {
     match text.len() {
-        0 => Err("must not be empty".to_owned()),
+        0 => bail!("must not be empty"),
         1..=raftlog_proto::CLIENT_ID_BYTES_MAX if text.starts_with('~') => {
-            Err("IDs that start with ~ are reserved for the cluster: choose another".to_owned())
+            bail!("IDs that start with ~ are reserved for the cluster: choose another")
         }
         1..=raftlog_proto::CLIENT_ID_BYTES_MAX => Ok(text.to_owned()),
-        _ => Err(format!(
-            "must be at most {} bytes",
-            raftlog_proto::CLIENT_ID_BYTES_MAX
-        )),
+        _ => bail!("must be at most {} bytes", raftlog_proto::CLIENT_ID_BYTES_MAX),
     }
 }
 

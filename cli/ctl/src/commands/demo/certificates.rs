@@ -16,22 +16,22 @@ pub(super) struct Certificates(pub(super) PathBuf);
 
 impl Certificates {
     /// Creates the files that are missing in the directory.
-    pub(super) fn prepare(path: PathBuf, nodes: u16) -> Result<Self, String> {
+    pub(super) fn prepare(path: PathBuf, nodes: u16) -> anyhow::Result<Self> {
         let certificates = Self(path);
         let directory = certificates.directory();
         let [peers, clients] = [PEERS, CLIENTS].map(|name| {
             if has(directory, name) {
-                directory.authority(name)
+                directory.open_ca(name)
             } else {
-                directory.create_authority(name)
+                directory.create_ca(name)
             }
         });
         let (peers, clients) = (peers?, clients?);
-        let issue = |authority: &Authority, name: &str, hosts: &[String], purpose| {
+        let issue = |ca: &Authority, name: &str, hosts: &[String], purpose| {
             if has(directory, name) {
                 return Ok(());
             }
-            directory.issue(authority, name, hosts, purpose)
+            directory.issue(ca, name, hosts, purpose)
         };
         for number in 1..=nodes {
             let name = node(number);

@@ -37,7 +37,7 @@ pub(super) enum Request {
     Kill,
 }
 
-/// An event of a child process. `child` is its position in the plan.
+/// An event of a child process. `child` is its slot in the plan.
 #[derive(Debug)]
 pub(super) enum Event {
     Line {
@@ -89,7 +89,7 @@ pub(super) fn spawn(binary: &Path, process: &Process) -> io::Result<Running> {
 
 /// Reports the lines of a child process and then its exit, and carries out requests.
 pub(super) async fn supervise(
-    place: usize,
+    slot: usize,
     stop_order: u8,
     Running { mut child, group }: Running,
     mut requests: watch::Receiver<Request>,
@@ -98,11 +98,11 @@ pub(super) async fn supervise(
     let stdout = child
         .stdout
         .take()
-        .map(|pipe| tokio::spawn(read_lines(place, pipe, false, events.clone())));
+        .map(|pipe| tokio::spawn(read_lines(slot, pipe, false, events.clone())));
     let stderr = child
         .stderr
         .take()
-        .map(|pipe| tokio::spawn(read_lines(place, pipe, true, events.clone())));
+        .map(|pipe| tokio::spawn(read_lines(slot, pipe, true, events.clone())));
     let status = loop {
         tokio::select! {
             status = child.wait() => break status,
@@ -115,14 +115,14 @@ pub(super) async fn supervise(
     for reader in [stdout, stderr].into_iter().flatten() {
         let _ = reader.await;
     }
-    let _ = events.send(Event::Ended { child: place, status }).await;
+    let _ = events.send(Event::Ended { child: slot, status }).await;
 }
 
 /// Ignores errors, which mean that the process has already ended.
 fn carry_out(request: Request, stop_order: u8, child: &mut Child, group: Option<&Group>) {
     match request {
         Request::Run => {}
-        Request::Stop(turn) if turn < stop_order => {}
+        Request::Stop(stopping) if stopping < stop_order => {}
         Request::Stop(_) if let Some(group) = group => group.signal(Signal::TERM),
         Request::Stop(_) => {
             let pid = child

@@ -18,7 +18,7 @@ use super::{
     restart::{Cause, RecentEnds},
 };
 
-/// The child processes, by their position in the plan. Processes must be started on the main thread, because the kernel kills them
+/// The child processes, by their slot in the plan. Processes must be started on the main thread, because the kernel kills them
 /// when the thread that started them ends.
 pub(super) struct Children {
     binary: PathBuf,
@@ -51,48 +51,48 @@ impl Children {
         &self.processes
     }
 
-    pub(super) fn start(&mut self, place: usize) -> io::Result<()> {
-        self.restarts.remove(&place);
-        let process = &self.processes[place];
+    pub(super) fn start(&mut self, slot: usize) -> io::Result<()> {
+        self.restarts.remove(&slot);
+        let process = &self.processes[slot];
         let child = child::spawn(&self.binary, process)?;
         tokio::spawn(child::supervise(
-            place,
+            slot,
             process.role.stop_order(),
             child,
             self.requests.subscribe(),
             self.events.clone(),
         ));
-        self.started[place] = Instant::now();
-        self.running.insert(place);
+        self.started[slot] = Instant::now();
+        self.running.insert(slot);
         Ok(())
     }
 
-    pub(super) fn ended(&mut self, place: usize) {
-        self.running.remove(&place);
+    pub(super) fn ended(&mut self, slot: usize) {
+        self.running.remove(&slot);
     }
 
     /// Whether a process that has just ended was killed or stopped, or failed by itself.
-    pub(super) fn cause_of_exit(&self, place: usize, status: &io::Result<std::process::ExitStatus>) -> Cause {
-        if self.processes[place].role == Role::StateMachine && child::is_success(status) {
-            Cause::of_successful_command(self.started[place].elapsed())
+    pub(super) fn cause_of_exit(&self, slot: usize, status: &io::Result<std::process::ExitStatus>) -> Cause {
+        if self.processes[slot].role == Role::StateMachine && child::is_success(status) {
+            Cause::of_successful_command(self.started[slot].elapsed())
         } else {
             child::cause_of_exit(status)
         }
     }
 
     /// Schedules the next start of a process that ended, and returns the delay until then; `None` if it keeps failing.
-    pub(super) fn schedule_restart(&mut self, place: usize, cause: Cause) -> Option<Duration> {
-        let delay = self.ends[place].record(cause, self.started[place].elapsed())?;
-        self.restarts.insert(place, Instant::now() + delay);
+    pub(super) fn schedule_restart(&mut self, slot: usize, cause: Cause) -> Option<Duration> {
+        let delay = self.ends[slot].record(cause, self.started[slot].elapsed())?;
+        self.restarts.insert(slot, Instant::now() + delay);
         Some(delay)
     }
 
     /// Waits until a process has to be started again, and returns its position.
     pub(super) async fn next_restart(&self) -> usize {
         match self.restarts.iter().min_by_key(|(_, at)| **at) {
-            Some((&place, &at)) => {
+            Some((&slot, &at)) => {
                 tokio::time::sleep_until(at).await;
-                place
+                slot
             }
             None => std::future::pending().await,
         }
@@ -104,10 +104,10 @@ impl Children {
 
     /// Stops the next group of processes. Processes stop before those that they use, so that they log no connection errors.
     pub(super) fn stop_next(&self) {
-        let Some(turn) = self
+        let Some(stopping) = self
             .running
             .iter()
-            .map(|&place| self.processes[place].role.stop_order())
+            .map(|&slot| self.processes[slot].role.stop_order())
             .min()
         else {
             return;
@@ -116,7 +116,7 @@ impl Children {
             let next = if *request == Request::Kill {
                 Request::Kill
             } else {
-                Request::Stop(turn)
+                Request::Stop(stopping)
             };
             std::mem::replace(request, next) != next
         });

@@ -243,10 +243,10 @@ impl Demo {
         let (sender, events) = mpsc::channel(EVENTS_QUEUE);
         let last_errors = vec![String::new(); processes.len()];
         let mut children = Children::new(binary, processes, sender);
-        for place in 0..children.processes().len() {
+        for slot in 0..children.processes().len() {
             // On an error, dropping the handles kills the processes that are already running.
-            children.start(place).map_err(|error| {
-                let process = &children.processes()[place];
+            children.start(slot).map_err(|error| {
+                let process = &children.processes()[slot];
                 Failure::failed(format!(
                     "cannot start {} ({}): {error}",
                     process.name,
@@ -319,12 +319,12 @@ impl Demo {
                         () = signals.next() => return End::Interrupted,
                     }
                 }
-                place = self.children.next_restart() => {
-                    let Err(error) = self.children.start(place) else {
+                slot = self.children.next_restart() => {
+                    let Err(error) = self.children.start(slot) else {
                         continue;
                     };
                     let status = format!("cannot start: {error}");
-                    if let Some(end) = self.restart_later(place, status, Cause::Failed, signals).await {
+                    if let Some(end) = self.restart_later(slot, status, Cause::Failed, signals).await {
                         return end;
                     }
                     continue;
@@ -368,15 +368,15 @@ impl Demo {
     /// Schedules the next start of a process that ended, and reports it in one line. Returns a reason if the demo has to end.
     async fn restart_later(
         &mut self,
-        place: usize,
+        slot: usize,
         status: String,
         cause: Cause,
         signals: &mut Signals,
     ) -> Option<End> {
-        let Some(delay) = self.children.schedule_restart(place, cause) else {
-            return Some(End::ProcessFailed(place, status));
+        let Some(delay) = self.children.schedule_restart(slot, cause) else {
+            return Some(End::ProcessFailed(slot, status));
         };
-        let name = &self.children.processes()[place].name;
+        let name = &self.children.processes()[slot].name;
         let line = format!(
             "{name} ended: {status}; starting it again in {} s",
             delay.as_secs()

@@ -312,15 +312,15 @@ mod tests {
             certificates: Some(&certificates),
             ..options(2, 5001)
         });
-        for (place, directory) in [(1, "q4node2"), (3, "node2")] {
+        for (slot, directory) in [(1, "q4node2"), (3, "node2")] {
             let expected = format!(
                 " --data-dir /data/{directory} --tls-cert /data/tls/node2.crt --tls-key /data/tls/node2.key --tls-ca /data/tls/peer-ca.crt \
                  --client-ca /data/tls/client-ca.crt --tls-peers require --tls-clients require"
             );
             assert!(
-                line(&processes[place]).ends_with(&expected),
+                line(&processes[slot]).ends_with(&expected),
                 "{}",
-                line(&processes[place])
+                line(&processes[slot])
             );
         }
         let expected =

@@ -2,10 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 
+use anyhow::bail;
+
 use super::plan::Process;
 
 /// Fails if a port is in use; the error reports the port and the process that needs it.
-pub(super) fn check(host: IpAddr, processes: &[Process]) -> Result<(), String> {
+pub(super) fn check(host: IpAddr, processes: &[Process]) -> anyhow::Result<()> {
     // Holds all ports at the same time, which also detects a port that two processes of the demo need.
     let mut listeners = Vec::new();
     for process in processes {
@@ -14,10 +16,10 @@ pub(super) fn check(host: IpAddr, processes: &[Process]) -> Result<(), String> {
             match TcpListener::bind(address) {
                 Ok(listener) => listeners.push(listener),
                 Err(error) => {
-                    return Err(format!(
+                    bail!(
                         "{} cannot listen on {address}: {error}; stop the process that uses this port, or choose another --base-port",
                         process.name
-                    ));
+                    );
                 }
             }
         }
@@ -49,7 +51,9 @@ mod tests {
         };
         let error = check(host, std::slice::from_ref(&process)).unwrap_err();
         assert!(
-            error.starts_with(&format!("node3 cannot listen on 127.0.0.1:{port}")),
+            error
+                .to_string()
+                .starts_with(&format!("node3 cannot listen on 127.0.0.1:{port}")),
             "{error}"
         );
         drop(busy);

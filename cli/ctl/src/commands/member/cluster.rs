@@ -6,7 +6,7 @@ use raftlog_client::{Client, Endpoint};
 use raftlog_proto::v1::{NodeStatus, Role};
 use tokio::task::JoinSet;
 
-use crate::failure::{Failure, REFUSED};
+use crate::failure::Failure;
 
 /// Time limit for the answer of a node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,10 +23,7 @@ pub(super) async fn leader_status(client: &Client, timeout: Duration) -> Result<
         }
         if Instant::now() + RETRY_DELAY >= deadline {
             let endpoints: Vec<String> = client.endpoints().iter().map(ToString::to_string).collect();
-            return Err(Failure::Exit {
-                code: REFUSED,
-                message: no_leader(&endpoints.join(", "), &statuses),
-            });
+            return Err(Failure::refused(no_leader(&endpoints.join(", "), &statuses)));
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }

@@ -8,12 +8,12 @@ mod selector;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use raftlog_client::{Client, Endpoint, Options};
+use raftlog_client::{Client, Endpoint};
 use raftlog_proto::v1::{self, MembershipChange, NodeStatus, membership_change::Change};
 
 use crate::{
     common::{Common, node_address},
-    failure::{Failure, REFUSED},
+    failure::Failure,
     flags::duration,
     listening,
     output::Output,
@@ -110,7 +110,7 @@ pub(crate) struct MemberChange {
 pub(crate) async fn run(common: &Common, command: MemberCommand) -> Result<(), Failure> {
     match command {
         MemberCommand::List { timeout } => {
-            let status = leader_status(&client(common, timeout)?, timeout).await?;
+            let status = leader_status(&common.client_within(timeout)?, timeout).await?;
             list::print(common, &status)
         }
         MemberCommand::Add { node, change } => {
@@ -141,14 +141,6 @@ pub(crate) async fn run(common: &Common, command: MemberCommand) -> Result<(), F
     }
 }
 
-fn client(common: &Common, timeout: Duration) -> Result<Client, Failure> {
-    let options = Options {
-        timeout,
-        ..Options::default()
-    };
-    common.client(options)
-}
-
 /// Rejects a node that does not support the feature level of the cluster, as it could never follow the leader.
 fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(), Failure> {
     // Versions without feature levels report 0, which stands for level 1.
@@ -162,24 +154,18 @@ fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(
         if !(1..level).contains(&replicator) {
             return Ok(());
         }
-        return Err(Failure::Exit {
-            code: REFUSED,
-            message: format!(
-                "the replicator of node {} at {address} supports feature level {replicator}, and the cluster is at {level}: upgrade it to \
+        return Err(Failure::refused(format!(
+            "the replicator of node {} at {address} supports feature level {replicator}, and the cluster is at {level}: upgrade it to \
                  the version of its node",
-                node.node
-            ),
-        });
+            node.node
+        )));
     }
-    Err(Failure::Exit {
-        code: REFUSED,
-        message: format!(
-            "node {} at {address} supports feature level {}, and the cluster is at {level}: upgrade the node to a version that \
+    Err(Failure::refused(format!(
+        "node {} at {address} supports feature level {}, and the cluster is at {level}: upgrade the node to a version that \
              supports level {level}",
-            node.node,
-            text::levels(min, max)
-        ),
-    })
+        node.node,
+        text::levels(min, max)
+    )))
 }
 
 /// A command that changes the membership.
@@ -194,7 +180,7 @@ struct MembershipUpdate<'a> {
 
 impl<'a> MembershipUpdate<'a> {
     async fn begin(common: &'a Common, arguments: MemberChange) -> Result<Self, Failure> {
-        let client = client(common, arguments.timeout)?;
+        let client = common.client_within(arguments.timeout)?;
         let deadline = Instant::now() + arguments.timeout;
         let status = leader_status(&client, arguments.timeout).await?;
         Ok(Self {
@@ -388,6 +374,7 @@ impl<'a> MembershipUpdate<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure::REFUSED;
 
     #[test]
     fn node_without_the_feature_level_of_the_cluster_is_rejected() {

@@ -2,6 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
+use anyhow::bail;
 use raftlog_proto::v1::Member;
 
 use crate::failure::Failure;
@@ -14,17 +15,18 @@ pub(crate) enum MemberSelector {
 }
 
 impl FromStr for MemberSelector {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || "must be a node number such as 3, or a member ID of 16 hex digits".to_owned();
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         let number = if text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             u64::from_str_radix(text, 16).map(Self::Id)
         } else {
             text.parse().map(Self::Node)
         };
         match number {
-            Ok(Self::Node(0) | Self::Id(0)) | Err(_) => Err(expected()),
+            Ok(Self::Node(0) | Self::Id(0)) | Err(_) => {
+                bail!("must be a node number such as 3, or a member ID of 16 hex digits")
+            }
             Ok(selector) => Ok(selector),
         }
     }

@@ -11,10 +11,10 @@ use std::{
 };
 
 use clap::Subcommand;
-use indicatif::{ProgressBar, ProgressStyle};
+
 use raftlog_core::SavedSnapshot;
 
-use crate::{common::Common, failure::Failure, flags::duration};
+use crate::{common::Common, failure::Failure, flags::duration, output::transfer_bar};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -61,17 +61,8 @@ pub(crate) async fn run(common: &Common, command: SnapshotCommand) -> Result<(),
 /// Reads and checks a whole snapshot file.
 fn open(file: &Path) -> Result<SavedSnapshot, Failure> {
     let length = file.metadata().map_or(0, |metadata| metadata.len());
-    let bar = progress_bar("checking", length);
+    let bar = transfer_bar("checking", length);
     let opened = SavedSnapshot::open(file, &mut |bytes| bar.set_position(bytes));
     bar.finish_and_clear();
-    opened.map_err(|error| Failure::failed(error.to_string()))
-}
-
-/// Shown on stderr if that is a terminal.
-fn progress_bar(message: &'static str, bytes: u64) -> ProgressBar {
-    let bar = ProgressBar::new(bytes).with_message(message);
-    match ProgressStyle::with_template("{msg} {bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}") {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
+    opened.map_err(Failure::failed)
 }

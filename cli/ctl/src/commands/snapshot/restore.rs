@@ -1,28 +1,21 @@
 //! `snapshot restore`: creates a data directory from a snapshot file, after it has described the loss and asked for confirmation.
 
-use std::{
-    fs,
-    io::{self, ErrorKind},
-    path::{Path, PathBuf},
-};
+use std::path::PathBuf;
 
 use clap::Args;
 use raftlog_client::Endpoint;
-use raftlog_core::{MemberIdentity, SavedSnapshot};
+use raftlog_core::SavedSnapshot;
 use raftlog_raft::membership::Member;
-use raftlog_server::confirm::{Answer, confirm};
-use raftlog_storage::{FileDisk, LOCK_FILE};
+
+use raftlog_storage::FileDisk;
 
 use super::open;
 use crate::{
-    commands::restored::RestoredView,
+    commands::new_directory::{NewDirectory, RestoredView},
     common::Common,
     failure::Failure,
     output::{Format, Output},
 };
-
-/// The directory that a file system creates on a new volume.
-const LOST_AND_FOUND: &str = "lost+found";
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RestoreArgs {
@@ -51,10 +44,17 @@ pub(crate) struct RestoreArgs {
 
 /// Creates the data directory.
 pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Failure> {
-    let directory = &arguments.data_dir;
+    let directory = NewDirectory {
+        path: &arguments.data_dir,
+        node: arguments.id,
+        peer_address: arguments.peer_address.as_ref(),
+        client_address: arguments.client_address.as_ref(),
+    };
     let saved = open(&arguments.file)?;
-    let node = node_of(arguments, &saved)?;
-    check_empty(directory)?;
+    let members = &saved.configuration;
+    let id = members.node(arguments.id).map_or(saved.member, |node| node.id);
+    let node = directory.member(id, members, arguments.file.display())?;
+    directory.check_empty()?;
     if common.output == Format::Table || arguments.dry_run {
         let mut output = Output::stdout();
         output.line(&plan(arguments, &saved, &node))?;
@@ -65,85 +65,30 @@ pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Fa
         output.flush()?;
     }
     if !arguments.yes {
-        ask(common, directory)?;
+        directory.ask(common.output, "what will be lost", Failure::failed)?;
     }
     let address = node.client_address.clone();
-    let alone = write(directory, &saved, node).map_err(|why| {
-        Failure::failed(format!(
-            "{why}; {} is incomplete: empty it before the next attempt",
-            directory.display()
-        ))
-    })?;
-    print(common, arguments, &saved, alone, &address)
-}
-
-fn write(directory: &Path, saved: &SavedSnapshot, node: Member) -> Result<MemberIdentity, String> {
-    let mut disk = FileDisk::open(directory).map_err(|error| error.to_string())?;
-    let restored = saved.restore(&mut disk, node, &mut rand::rng());
-    restored.map_err(|error| error.to_string())
-}
-
-/// The node that will start with the directory, with the addresses from the flags or else from the snapshot.
-fn node_of(arguments: &RestoreArgs, saved: &SavedSnapshot) -> Result<Member, Failure> {
-    let known = saved.configuration.node(arguments.id);
-    let address = |given: &Option<Endpoint>, known: Option<&String>, flag: &str| {
-        let given = given.as_ref().map(ToString::to_string);
-        given.or_else(|| known.cloned()).ok_or_else(|| {
-            Failure::usage(format!(
-                "{} has no address of node {}: give {flag} HOST:PORT",
-                arguments.file.display(),
-                arguments.id
-            ))
-        })
-    };
-    let (peer, client) = (
-        known.map(|node| &node.peer_address),
-        known.map(|node| &node.client_address),
-    );
-    Ok(Member {
-        id: known.map_or(saved.member, |node| node.id),
+    let written = FileDisk::open(directory.path)
+        .map_err(Failure::failed)
+        .and_then(|mut disk| {
+            saved
+                .restore(&mut disk, node, &mut rand::rng())
+                .map_err(Failure::failed)
+        });
+    let alone = written.map_err(|failure| directory.incomplete(failure))?;
+    let view = RestoredView {
+        data_dir: arguments.data_dir.display().to_string(),
         node: arguments.id,
-        peer_address: address(&arguments.peer_address, peer, "--peer-address")?,
-        client_address: address(&arguments.client_address, client, "--client-address")?,
-        voter: true,
-    })
-}
-
-/// Rejects a directory with content, so that no data is ever overwritten.
-fn check_empty(directory: &Path) -> Result<(), Failure> {
-    let cannot = |error: io::Error| Failure::failed(format!("cannot read {}: {error}", directory.display()));
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(cannot)?,
+        member_id: alone.member.to_string(),
+        cluster_id: alone.cluster.to_string(),
+        index: saved.place.index.0,
+        running_hash: format!("{:016x}", saved.place.running_hash),
     };
-    for entry in entries {
-        let name = entry.map_err(cannot)?.file_name();
-        if name != LOCK_FILE && name != LOST_AND_FOUND {
-            return Err(Failure::failed(format!(
-                "{} is not empty (it contains {}): give an empty directory, or a path that does not exist",
-                directory.display(),
-                name.display()
-            )));
-        }
-    }
-    Ok(())
-}
-
-fn ask(common: &Common, directory: &Path) -> Result<(), Failure> {
-    let not_created = |why: &str| Failure::usage(format!("{} was not created: {why}", directory.display()));
-    if common.output != Format::Table {
-        return Err(not_created(
-            "give --yes to confirm, or -o table to see what will be lost",
-        ));
-    }
-    match confirm() {
-        Ok(Answer::Yes) => Ok(()),
-        Ok(Answer::No) => Err(not_created("the answer was not 'yes'")),
-        Ok(Answer::NoTerminal) => Err(not_created("give --yes to confirm the steps above")),
-        Err(error) => Err(Failure::failed(format!(
-            "cannot ask on the terminal: {error}; give --yes to confirm"
-        ))),
-    }
+    view.print(
+        common.output,
+        &address,
+        " Replicators may keep their data directories; they discard operations after the snapshot.",
+    )
 }
 
 /// Describes the content of the snapshot, the loss, and the steps to confirm.
@@ -183,27 +128,5 @@ fn plan(arguments: &RestoreArgs, saved: &SavedSnapshot, node: &Member) -> String
         left_behind.join(", "),
         data_dir.display(),
         place.index + 1,
-    )
-}
-
-fn print(
-    common: &Common,
-    arguments: &RestoreArgs,
-    saved: &SavedSnapshot,
-    alone: MemberIdentity,
-    address: &str,
-) -> Result<(), Failure> {
-    let view = RestoredView {
-        data_dir: arguments.data_dir.display().to_string(),
-        node: arguments.id,
-        member_id: alone.member.to_string(),
-        cluster_id: alone.cluster.to_string(),
-        index: saved.place.index.0,
-        running_hash: format!("{:016x}", saved.place.running_hash),
-    };
-    view.print(
-        common.output,
-        address,
-        " Replicators may keep their data directories; they discard operations after the snapshot.",
     )
 }

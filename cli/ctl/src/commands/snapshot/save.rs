@@ -6,15 +6,16 @@ use std::{
     time::{Duration, Instant},
 };
 
+use anyhow::{anyhow, bail};
 use indicatif::ProgressBar;
-use raftlog_client::{Client, Endpoint, Options};
+use raftlog_client::{Client, Endpoint};
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::snapshots::{Manifest, Saving, Whole};
 use tonic::{Code, Status};
 
-use super::{progress_bar, standard_output::Printing};
-use crate::{common::Common, failure::Failure};
+use super::standard_output::Printing;
+use crate::{common::Common, failure::Failure, output::transfer_bar};
 
 /// Number of snapshots that the node may replace during their download before the command fails.
 const ATTEMPTS_MAX: u32 = 5;
@@ -24,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 enum DownloadError {
     /// The node has replaced the snapshot with a newer snapshot, which has to be downloaded instead.
     Replaced(String),
-    Failed(String),
+    Failed(anyhow::Error),
 }
 
 /// The destination of a snapshot.
@@ -35,25 +36,25 @@ enum Target {
 
 impl Target {
     /// Returns the offset from which data are needed.
-    fn begin(file: &Path, manifest: &Manifest) -> Result<(Self, u64), String> {
+    fn begin(file: &Path, manifest: &Manifest) -> anyhow::Result<(Self, u64)> {
         if is_standard_output(file) {
             Ok((Self::StandardOutput(Box::new(Printing::begin(manifest)?)), 0))
         } else {
-            let (saving, offset) = Saving::begin(file, manifest).map_err(|error| error.to_string())?;
+            let (saving, offset) = Saving::begin(file, manifest).map_err(|error| anyhow!("{error}"))?;
             Ok((Self::File(Box::new(saving)), offset))
         }
     }
 
-    fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), String> {
+    fn receive(&mut self, offset: u64, data: &[u8]) -> anyhow::Result<()> {
         match self {
-            Self::File(saving) => saving.receive(offset, data).map_err(|error| error.to_string()),
+            Self::File(saving) => saving.receive(offset, data).map_err(|error| anyhow!("{error}")),
             Self::StandardOutput(printing) => printing.receive(offset, data),
         }
     }
 
-    fn finish(self) -> Result<(), String> {
+    fn finish(self) -> anyhow::Result<()> {
         match self {
-            Self::File(saving) => saving.finish().map_err(|error| error.to_string()),
+            Self::File(saving) => saving.finish().map_err(|error| anyhow!("{error}")),
             Self::StandardOutput(printing) => printing.finish(),
         }
     }
@@ -67,11 +68,7 @@ pub(super) fn is_standard_output(file: &Path) -> bool {
 /// Saves a new snapshot to `file`.
 pub(super) async fn save(common: &Common, file: &Path, timeout: Duration) -> Result<(), Failure> {
     check_target(file).map_err(Failure::failed)?;
-    let options = Options {
-        timeout,
-        ..Options::default()
-    };
-    let client = common.client(options)?;
+    let client = common.client_within(timeout)?;
     let mut attempts = 1;
     loop {
         let (taken, endpoint) = client.take_snapshot().await?;
@@ -96,19 +93,19 @@ pub(super) async fn save(common: &Common, file: &Path, timeout: Duration) -> Res
 }
 
 /// Rejects a target that is not a regular file, as the complete download replaces it.
-fn check_target(file: &Path) -> Result<(), String> {
+fn check_target(file: &Path) -> anyhow::Result<()> {
     if is_standard_output(file) {
         return if io::stdout().is_terminal() {
-            Err("a snapshot is not text: redirect standard output to a file, or give a file name".to_owned())
+            bail!("a snapshot is not text: redirect standard output to a file, or give a file name")
         } else {
             Ok(())
         };
     }
     match file.symlink_metadata() {
-        Ok(found) if !found.is_file() => Err(format!(
+        Ok(found) if !found.is_file() => bail!(
             "cannot save {}: it exists and is not a regular file; choose another name",
             file.display()
-        )),
+        ),
         // Other errors are reported when the file is written.
         _ => Ok(()),
     }
@@ -142,7 +139,7 @@ async fn download(
         manifest,
         target,
         offset,
-        bar: progress_bar("saving", manifest.whole.bytes),
+        bar: transfer_bar("saving", manifest.whole.bytes),
     };
     let timeout = client.options().timeout;
     let mut last_data = Instant::now();
@@ -155,7 +152,7 @@ async fn download(
         let why = match result {
             Ok(()) => continue,
             Err(StreamError::Fatal(DownloadError::Replaced(why))) if download.has_printed() => {
-                return Err(DownloadError::Failed(format!(
+                return Err(DownloadError::Failed(anyhow!(
                     "the output is incomplete: {from} replaced the snapshot during the download ({why}); delete it and run the command \
                      again"
                 )));
@@ -164,7 +161,7 @@ async fn download(
             Err(StreamError::Interrupted(why)) => why,
         };
         if last_data.elapsed() >= timeout {
-            return Err(DownloadError::Failed(format!(
+            return Err(DownloadError::Failed(anyhow!(
                 "cannot save {}: no data from {from} for {} s: {why}; nothing was saved",
                 file.display(),
                 timeout.as_secs_f64()
@@ -242,7 +239,7 @@ fn classify(from: &Endpoint, status: &Status) -> StreamError {
     }
     match status.code() {
         Code::Unimplemented | Code::InvalidArgument | Code::FailedPrecondition => {
-            StreamError::Fatal(DownloadError::Failed(format!(
+            StreamError::Fatal(DownloadError::Failed(anyhow!(
                 "cannot download a snapshot from {from}: {message}; check that it is a node of this version"
             )))
         }

@@ -2,6 +2,7 @@
 
 use std::io::{self, Stdout, Write};
 
+use anyhow::anyhow;
 use raftlog_storage::{
     Disk, DiskError, DiskErrorKind, Op, Outcome,
     snapshots::{Manifest, Snapshots},
@@ -14,13 +15,13 @@ pub(super) struct Printing<W = Stdout> {
 }
 
 impl Printing {
-    pub(super) fn begin(manifest: &Manifest) -> Result<Self, String> {
+    pub(super) fn begin(manifest: &Manifest) -> anyhow::Result<Self> {
         Self::to(io::stdout(), manifest)
     }
 }
 
 impl<W: Write> Printing<W> {
-    fn to(output: W, manifest: &Manifest) -> Result<Self, String> {
+    fn to(output: W, manifest: &Manifest) -> anyhow::Result<Self> {
         let mut pipe = Pipe { output, written: 0 };
         let (mut snapshots, _) = Snapshots::open(&mut pipe).map_err(incomplete)?;
         // The header contains the announced length and CRC, so that it needs no change at the end.
@@ -29,20 +30,20 @@ impl<W: Write> Printing<W> {
     }
 
     /// Takes the next data, in order and without gaps.
-    pub(super) fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), String> {
+    pub(super) fn receive(&mut self, offset: u64, data: &[u8]) -> anyhow::Result<()> {
         self.snapshots.receive(offset, data).map_err(incomplete)?;
         self.snapshots.write_now(&mut self.pipe).map_err(incomplete)
     }
 
     /// Checks and writes the end, after all data were received.
-    pub(super) fn finish(mut self) -> Result<(), String> {
+    pub(super) fn finish(mut self) -> anyhow::Result<()> {
         self.snapshots.finish().map_err(incomplete)?;
         self.snapshots.write_now(&mut self.pipe).map_err(incomplete)
     }
 }
 
-fn incomplete(error: impl std::fmt::Display) -> String {
-    format!("cannot write the snapshot to standard output: {error}; delete the incomplete output")
+fn incomplete(error: impl std::fmt::Display) -> anyhow::Error {
+    anyhow!("cannot write the snapshot to standard output: {error}; delete the incomplete output")
 }
 
 /// A disk with a single file that can only grow.

@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
+use anyhow::bail;
+
 use super::{
     TestArgs,
     input::Input,
-    instance::{Instance, Instances},
+    instance::Instances,
     kills::{self, State},
     reference::{Reference, is_alike, quote},
     report::{Blame as _, Broken, Report, Rule},
@@ -55,7 +57,7 @@ async fn basics<'a>(
     report: &mut Report,
 ) -> Option<Reference<'a>> {
     report.doing("starting");
-    let first = report.record(Rule::Start, start(instances).await)?;
+    let first = report.record(Rule::Start, instances.start().await)?;
     report.doing("applying the operations");
     let mut reference = report.record(Rule::Apply, Reference::record(first, input).await)?;
     report.operations = reference.last();
@@ -78,17 +80,13 @@ async fn basics<'a>(
     Some(reference)
 }
 
-pub(super) async fn start(instances: &Instances) -> Result<Instance<'_>, Broken> {
-    instances.start().await.blame(Rule::Start)
-}
-
 /// Applies the log as to the first instance, later and on another member. Returns whether the snapshots are alike, if they are text.
 async fn determinism(
     instances: &Instances,
     reference: &Reference<'_>,
     is_text: bool,
 ) -> Result<bool, Broken> {
-    let mut second = start(instances).await?;
+    let mut second = instances.start().await?;
     tokio::time::sleep_until((reference.finished + LATER).into()).await;
     let compare = async {
         for checkpoint in reference.checkpoints.iter().filter(|_| is_text) {
@@ -112,12 +110,12 @@ async fn determinism(
             return Ok(None);
         }
         reference.follow(&mut second, reference.last(), 1).await?;
-        Ok(Some(is_text))
+        anyhow::Ok(Some(is_text))
     };
-    let compared = compare
+    match compare
         .await
-        .map_err(|error: String| format!("on a second instance, {error}"));
-    match compared.blame(Rule::Determinism)? {
+        .blame_when(Rule::Determinism, "on a second instance,")?
+    {
         Some(is_alike) => Ok(is_alike),
         // The restore has ended the comparison of results.
         None => Box::pin(determinism(instances, reference, false)).await,
@@ -130,7 +128,7 @@ async fn batches(
     reference: &Reference<'_>,
     mut are_alike: bool,
 ) -> Result<bool, Broken> {
-    let mut instance = start(instances).await?;
+    let mut instance = instances.start().await?;
     let compare = async {
         for checkpoint in &reference.checkpoints {
             reference
@@ -138,12 +136,9 @@ async fn batches(
                 .await?;
             are_alike = are_alike && is_alike(&instance.snapshot().await?, &checkpoint.snapshot);
         }
-        Ok(are_alike)
+        anyhow::Ok(are_alike)
     };
-    let compared = compare
-        .await
-        .map_err(|error: String| format!("in large batches, {error}"));
-    compared.blame(Rule::Batches)
+    compare.await.blame_when(Rule::Batches, "in large batches,")
 }
 
 /// Sends a query after each operation. Without a file of queries, the operations serve as queries, which it may refuse.
@@ -152,7 +147,7 @@ async fn queries(instances: &Instances, reference: &Reference<'_>, input: &Input
     let operations =
         operations.filter(|data| input.queries.is_empty() && data.len() <= raftlog_proto::QUERY_BYTES_MAX);
     let queries = input.queries.iter().chain(operations).cycle();
-    let mut instance = start(instances).await?;
+    let mut instance = instances.start().await?;
     let compare = async {
         for (query, index) in queries.zip(1..=reference.last().min(QUERIES_MAX)) {
             reference.follow(&mut instance, index, 1).await?;
@@ -160,39 +155,28 @@ async fn queries(instances: &Instances, reference: &Reference<'_>, input: &Input
                 && answer.applied_index != index
             {
                 let (query, reported) = (quote(query), answer.applied_index);
-                return Err(format!(
-                    "the answer to {query} after operation {index} has the index {reported}"
-                ));
+                bail!("the answer to {query} after operation {index} has the index {reported}");
             }
         }
         reference.finish(&mut instance).await
     };
-    let compared = compare
+    compare
         .await
-        .map_err(|error| format!("with queries between the operations, {error}"));
-    compared.blame(Rule::Queries)
+        .blame_when(Rule::Queries, "with queries between the operations,")
 }
 
 /// Opens a new stream at each checkpoint, while the old stream still looks alive.
 async fn reconnection(instances: &Instances, reference: &Reference<'_>) -> Result<(), Broken> {
-    let mut instance = start(instances).await?;
+    let mut instance = instances.start().await?;
     let compare = async {
         for checkpoint in &reference.checkpoints {
             reference
                 .follow(&mut instance, checkpoint.index, LARGE_BATCH)
                 .await?;
             let _old = instance.attach().await?;
-            expect_position(&instance, checkpoint.index)?;
+            instance.expect_position(checkpoint.index)?;
         }
         reference.finish(&mut instance).await
     };
-    let compared = compare.await.map_err(|error| format!("on a new stream, {error}"));
-    compared.blame(Rule::Reconnection)
-}
-
-pub(super) fn expect_position(instance: &Instance<'_>, index: u64) -> Result<(), String> {
-    match instance.applied {
-        applied if applied == index => Ok(()),
-        applied => Err(format!("it reports position {applied} instead of {index}")),
-    }
+    compare.await.blame_when(Rule::Reconnection, "on a new stream,")
 }

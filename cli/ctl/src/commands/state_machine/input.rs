@@ -2,6 +2,7 @@
 
 use std::{fs::File, io::Read as _, path::Path};
 
+use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use raftlog_proto::{OPERATION_BYTES_MAX, QUERY_BYTES_MAX, v1::AppliedOperation};
 
@@ -37,9 +38,9 @@ pub(super) fn read(arguments: &TestArgs) -> Result<Input, Failure> {
 }
 
 /// The operations in a line, without ticks: the test makes its own.
-fn operations_of(line: &[u8], is_json: bool) -> Result<Vec<AppliedOperation>, String> {
+fn operations_of(line: &[u8], is_json: bool) -> anyhow::Result<Vec<AppliedOperation>> {
     let mut operations = if is_json {
-        json_line::operations(line).map_err(|error| error.to_string())?
+        json_line::operations(line).map_err(|error| anyhow!("{error}"))?
     } else {
         vec![AppliedOperation {
             data: Bytes::copy_from_slice(line),
@@ -53,27 +54,27 @@ fn operations_of(line: &[u8], is_json: bool) -> Result<Vec<AppliedOperation>, St
     Ok(operations)
 }
 
-fn check_length(data: &[u8], max: usize) -> Result<(), String> {
+fn check_length(data: &[u8], max: usize) -> anyhow::Result<()> {
     match data.len() {
         length if (1..=max).contains(&length) => Ok(()),
-        length => Err(format!("it has {length} bytes, and must have 1 to {max}")),
+        length => bail!("it has {length} bytes, and must have 1 to {max}"),
     }
 }
 
-fn read_lines<T>(file: &Path, parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<Vec<T>, Failure> {
+fn read_lines<T>(file: &Path, parse: impl Fn(&[u8]) -> anyhow::Result<T>) -> Result<Vec<T>, Failure> {
     let mut text = Vec::new();
     File::open(file)
         .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut text))
-        .map_err(|error| error.to_string())
+        .map_err(anyhow::Error::from)
         .and_then(|_| parse_lines(&text, parse))
         .map_err(|problem| Failure::usage(format!("cannot read {}: {problem}", file.display())))
 }
 
 /// Parses the lines that are not empty, without a byte-order mark and carriage returns at their ends. CR ends the lines of a file that
 /// has no LF within its text.
-fn parse_lines<T>(text: &[u8], parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<Vec<T>, String> {
+fn parse_lines<T>(text: &[u8], parse: impl Fn(&[u8]) -> anyhow::Result<T>) -> anyhow::Result<Vec<T>> {
     if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-        return Err("it is UTF-16: save it as UTF-8".to_owned());
+        bail!("it is UTF-16: save it as UTF-8");
     }
     let has_lf = text.trim_ascii_end().contains(&b'\n');
     let is_end = |byte: &u8| *byte == b'\n' || !has_lf && *byte == b'\r';
@@ -84,13 +85,13 @@ fn parse_lines<T>(text: &[u8], parse: impl Fn(&[u8]) -> Result<T, String>) -> Re
         .zip(1_u64..)
         .filter(|(line, _)| !line.is_empty());
     if text.len() > FILE_BYTES_MAX || lines.clone().nth(LINES_MAX).is_some() {
-        return Err(format!(
+        bail!(
             "it has more than {LINES_MAX} lines or {} MiB: use a part of it",
             FILE_BYTES_MAX >> 20
-        ));
+        );
     }
     lines
-        .map(|(line, number)| parse(line).map_err(|problem| format!("line {number}: {problem}")))
+        .map(|(line, number)| parse(line).map_err(|problem| anyhow!("line {number}: {problem}")))
         .collect()
 }
 
@@ -110,17 +111,18 @@ mod tests {
         ] {
             assert_eq!(lines(text).unwrap(), [&b"a b"[..], b"c"]);
         }
-        assert!(lines(b"\xff\xfea\0").unwrap_err().contains("UTF-16"));
+        assert!(lines(b"\xff\xfea\0").unwrap_err().to_string().contains("UTF-16"));
         assert!(
             lines(&b"a\n".repeat(LINES_MAX + 1))
                 .unwrap_err()
+                .to_string()
                 .contains("more than")
         );
     }
 
     #[test]
     fn a_line_of_spaces_is_an_operation_unless_lines_are_json() {
-        assert_eq!(operations_of(b" \t", true), Ok(Vec::new()));
+        assert_eq!(operations_of(b" \t", true).unwrap(), Vec::new());
         assert_eq!(operations_of(b" \t", false).unwrap()[0].data, " \t");
     }
 
@@ -128,9 +130,9 @@ mod tests {
     fn ticks_are_left_out_and_errors_name_their_line() {
         let read = |text: &[u8]| parse_lines(text, |line| operations_of(line, true));
         assert_eq!(
-            read(br#"{"subject":"$tick","data":"tick"}"#),
-            Ok(vec![Vec::new()])
+            read(br#"{"subject":"$tick","data":"tick"}"#).unwrap(),
+            vec![Vec::new()]
         );
-        assert!(read(b"\n{}").unwrap_err().starts_with("line 2: "));
+        assert!(read(b"\n{}").unwrap_err().to_string().starts_with("line 2: "));
     }
 }

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use raftlog_proto::{
     MESSAGE_BYTES_MAX,
@@ -28,6 +29,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
+use super::report::{Blame as _, Broken, Rule};
 use crate::{
     failure::Failure,
     text,
@@ -77,7 +79,7 @@ impl Instances {
     }
 
     /// Starts another member with an empty directory, and opens its Apply stream.
-    pub(super) async fn start(&self) -> Result<Instance<'_>, String> {
+    pub(super) async fn start(&self) -> Result<Instance<'_>, Broken> {
         let node = self.started.get() + 1;
         self.started.set(node);
         let launch = Launch {
@@ -85,11 +87,14 @@ impl Instances {
             socket: self.sockets.path().join(format!("{node}.sock")),
             data: self.data.path().join(format!("machine{node}")),
         };
-        let instance = Instance::start(self, launch, node).await?;
+        let instance = Instance::start(self, launch, node).await.blame(Rule::Start)?;
         match instance.applied {
             0 => Ok(instance),
-            index => Err(format!(
-                "instance {node} reports position {index} with an empty directory, as if it stored its state elsewhere"
+            index => Err(Broken(
+                Rule::Start,
+                format!(
+                    "instance {node} reports position {index} with an empty directory, as if it stored its state elsewhere"
+                ),
             )),
         }
     }
@@ -97,14 +102,14 @@ impl Instances {
     async fn in_time<T>(
         &self,
         what: &str,
-        work: impl Future<Output = Result<T, String>>,
-    ) -> Result<T, String> {
+        work: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
         tokio::time::timeout(self.timeout, work)
             .await
             .unwrap_or_else(|_| {
                 self.has_timed_out.set(true);
                 let limit = humantime::format_duration(self.timeout);
-                Err(format!("it did not {what} within {limit} (--timeout)"))
+                Err(anyhow!("it did not {what} within {limit} (--timeout)"))
             })
     }
 }
@@ -135,10 +140,10 @@ pub(super) struct Instance<'a> {
 }
 
 impl<'a> Instance<'a> {
-    async fn start(instances: &'a Instances, launch: Launch, node: u32) -> Result<Self, String> {
+    async fn start(instances: &'a Instances, launch: Launch, node: u32) -> anyhow::Result<Self> {
         let (child, group) = File::create(log_of(&launch))
             .and_then(|log| launch.spawn(log.try_clone()?.into(), log.into()))
-            .map_err(|error| format!("cannot start {}: {error}", launch.binary()))?;
+            .map_err(|error| anyhow!("cannot start {}: {error}", launch.binary()))?;
         let mut instance = Self {
             instances,
             launch,
@@ -156,7 +161,7 @@ impl<'a> Instance<'a> {
         let listening = async {
             while !instance.launch.is_listening().await {
                 if !matches!(instance.child.try_wait(), Ok(None)) {
-                    return Err("it did not listen".to_owned());
+                    bail!("it did not listen");
                 }
                 tokio::time::sleep(START_POLL).await;
             }
@@ -172,40 +177,48 @@ impl<'a> Instance<'a> {
         &self.launch.data
     }
 
+    pub(super) fn expect_position(&self, index: u64) -> anyhow::Result<()> {
+        match self.applied {
+            applied if applied == index => Ok(()),
+            applied => bail!("it reports position {applied} instead of {index}"),
+        }
+    }
+
     pub(super) fn kill(&self) {
         self.group.signal(Signal::KILL);
     }
 
     /// Kills it, and starts it again with the same directory.
-    pub(super) async fn restart(self) -> Result<Self, String> {
+    pub(super) async fn restart(self) -> anyhow::Result<Self> {
         self.kill();
         let (instances, launch, node) = (self.instances, self.launch.clone(), self.node);
         drop(self);
         let started = Self::start(instances, launch, node).await;
-        started.map_err(|error| format!("at the start after a kill, {error}"))
+        started.map_err(|error| anyhow!("at the start after a kill, {error}"))
     }
 
     /// Adds to an error that the process has ended, and its last line.
-    async fn explain<T>(&mut self, outcome: Result<T, String>) -> Result<T, String> {
-        let Err(mut error) = outcome else { return outcome };
+    async fn explain<T>(&mut self, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
+        let Err(error) = outcome else { return outcome };
+        let mut error = format!("{error:#}");
         if let Ok(Ok(status)) = tokio::time::timeout(EXIT_WAIT, self.child.wait()).await {
             error += &format!("; it ended with {status}");
         }
         if let Some(line) = last_line(&log_of(&self.launch)) {
             error += &format!("; its last line: {line}");
         }
-        Err(error)
+        bail!(error)
     }
 
     /// `window` is the number of bytes that a stream may send ahead of its reader.
-    async fn connect(&self, window: Option<u32>) -> Result<StateMachineClient<Channel>, String> {
+    async fn connect(&self, window: Option<u32>) -> anyhow::Result<StateMachineClient<Channel>> {
         let channel = async {
             let endpoint = Endpoint::from_shared(self.launch.url())?;
             raftlog_net::names::open(endpoint.initial_stream_window_size(window)).await
         };
         let channel = channel
             .await
-            .map_err(|error| format!("it refuses connections: {error}"))?;
+            .map_err(|error| anyhow!("it refuses connections: {error}"))?;
         Ok(StateMachineClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
@@ -214,7 +227,7 @@ impl<'a> Instance<'a> {
     }
 
     /// Opens an Apply stream on a new connection, and takes the position. Returns the previous stream, which is still open.
-    pub(super) async fn attach(&mut self) -> Result<Option<Stream>, String> {
+    pub(super) async fn attach(&mut self) -> anyhow::Result<Option<Stream>> {
         let (requests, outgoing) = mpsc::channel(1);
         let hello = apply_request::Message::Hello(ApplyHello {
             protocol_version: PROTOCOL_VERSION,
@@ -229,19 +242,17 @@ impl<'a> Instance<'a> {
             let first = responses.message().await.map_err(failed("Apply"))?;
             match first.and_then(|first| first.message) {
                 Some(Message::Position(position)) => Ok((client, responses, position)),
-                _ => Err("its first answer on Apply is not its position".to_owned()),
+                _ => bail!("its first answer on Apply is not its position"),
             }
         };
         let greeted = self.instances.in_time("answer the hello", greeting).await;
         let (client, responses, position) = self.explain(greeted).await?;
         let (version, cluster) = (position.protocol_version, position.cluster_id);
         if !(1..=PROTOCOL_VERSION).contains(&version) {
-            return Err(format!("it reports protocol version {version}, and not 1 or 2"));
+            bail!("it reports protocol version {version}, and not 1 or 2");
         }
         if position.applied_index > 0 && cluster != CLUSTER {
-            return Err(format!(
-                "it reports the cluster ID {cluster} instead of {CLUSTER}"
-            ));
+            bail!("it reports the cluster ID {cluster} instead of {CLUSTER}");
         }
         self.client = Some(client);
         self.applied = position.applied_index;
@@ -265,13 +276,13 @@ impl<'a> Instance<'a> {
     }
 
     /// Waits until the operations up to `last` are acknowledged, and returns their indexes and results, as far as it gives any.
-    pub(super) async fn receive(&mut self, last: u64) -> Result<Vec<(u64, Bytes)>, String> {
+    pub(super) async fn receive(&mut self, last: u64) -> anyhow::Result<Vec<(u64, Bytes)>> {
         let what = format!("acknowledge operation {last}");
         let received = self.instances.in_time(&what, self.results_through(last)).await;
         self.explain(received).await
     }
 
-    async fn results_through(&mut self, last: u64) -> Result<Vec<(u64, Bytes)>, String> {
+    async fn results_through(&mut self, last: u64) -> anyhow::Result<Vec<(u64, Bytes)>> {
         let stream = self.stream.as_mut().expect("operations follow a hello");
         let mut all = Vec::new();
         while self.applied < last {
@@ -280,20 +291,17 @@ impl<'a> Instance<'a> {
                 Some(Message::Results(answer)) => answer,
                 Some(Message::Failed(failure)) => {
                     let message = text::printable(failure.message.as_bytes());
-                    return Err(format!("it answered ApplyFailed: {message}"));
+                    bail!("it answered ApplyFailed: {message}");
                 }
-                _ => return Err("it ended the Apply stream, or answered without results".to_owned()),
+                _ => bail!("it ended the Apply stream, or answered without results"),
             };
             let (index, count) = (answer.applied_index, answer.results.len() as u64);
             if !(self.applied..=last).contains(&index) {
-                return Err(format!("it acknowledged operation {index} instead of {last}"));
+                bail!("it acknowledged operation {index} instead of {last}");
             }
             if count != 0 && count != index - self.applied {
                 let operations = text::count(index - self.applied, "operation");
-                return Err(format!(
-                    "it gave {} for {operations}",
-                    text::count(count, "result")
-                ));
+                bail!("it gave {} for {operations}", text::count(count, "result"));
             }
             all.extend((self.applied + 1..).zip(answer.results));
             (self.applied, self.is_compared) = (index, false);
@@ -306,7 +314,7 @@ impl<'a> Instance<'a> {
     pub(super) async fn query(
         &self,
         query: &Bytes,
-    ) -> Result<Result<StateMachineQueryResponse, Code>, String> {
+    ) -> anyhow::Result<Result<StateMachineQueryResponse, Code>> {
         let request = StateMachineQueryRequest { query: query.clone() };
         let answer = async {
             let answer = self.client().query(request).await;
@@ -318,20 +326,20 @@ impl<'a> Instance<'a> {
     }
 
     /// A snapshot of the current state.
-    pub(super) async fn snapshot(&self) -> Result<Bytes, String> {
+    pub(super) async fn snapshot(&self) -> anyhow::Result<Bytes> {
         let (index, data) = self.begin_snapshot(None).await?.read().await?;
         if index == self.applied {
             Ok(data)
         } else {
-            Err(format!(
+            bail!(
                 "its snapshot after operation {} has the index {index}",
                 self.applied
-            ))
+            )
         }
     }
 
     /// Returns when the response begins. The state machine can send only `window` bytes of it before it is read.
-    pub(super) async fn begin_snapshot(&self, window: Option<u32>) -> Result<Copying<'a>, String> {
+    pub(super) async fn begin_snapshot(&self, window: Option<u32>) -> anyhow::Result<Copying<'a>> {
         let opening = async {
             let mut client = self.connect(window).await?;
             let response = client.snapshot(StateMachineSnapshotRequest {}).await;
@@ -346,7 +354,7 @@ impl<'a> Instance<'a> {
     }
 
     /// Closes the Apply stream, announces a snapshot of `size` bytes, and sends `data`.
-    pub(super) async fn restore(&mut self, index: u64, size: usize, data: &Bytes) -> Result<(), String> {
+    pub(super) async fn restore(&mut self, index: u64, size: usize, data: &Bytes) -> anyhow::Result<()> {
         self.stream = None;
         let header = restore_request::Message::Header(RestoreHeader {
             applied_index: index,
@@ -386,7 +394,7 @@ pub(super) struct Copying<'a> {
 
 impl Copying<'_> {
     /// Reads a message; false at the end.
-    pub(super) async fn next(&mut self) -> Result<bool, String> {
+    pub(super) async fn next(&mut self) -> anyhow::Result<bool> {
         let message = async { self.messages.message().await.map_err(failed("Snapshot")) };
         let Some(message) = self.instances.in_time("continue its snapshot", message).await? else {
             return Ok(false);
@@ -395,25 +403,23 @@ impl Copying<'_> {
         self.data.extend_from_slice(&message.data);
         if self.data.len() > SNAPSHOT_BYTES_MAX {
             let limit = SNAPSHOT_BYTES_MAX >> 20;
-            return Err(format!(
-                "its snapshot exceeds {limit} MiB, the limit of this test"
-            ));
+            bail!("its snapshot exceeds {limit} MiB, the limit of this test");
         }
         Ok(true)
     }
 
     /// The index and all data.
-    pub(super) async fn read(mut self) -> Result<(u64, Bytes), String> {
+    pub(super) async fn read(mut self) -> anyhow::Result<(u64, Bytes)> {
         while self.next().await? {}
-        let index = self.index.ok_or("it ended Snapshot without a message")?;
+        let index = self.index.context("it ended Snapshot without a message")?;
         Ok((index, self.data.into()))
     }
 }
 
-fn failed(call: &str) -> impl Fn(Status) -> String {
+fn failed(call: &str) -> impl Fn(Status) -> anyhow::Error {
     move |status| {
         let message = text::printable(status.message().as_bytes());
-        format!("{call} failed with {:?}: {message}", status.code())
+        anyhow!("{call} failed with {:?}: {message}", status.code())
     }
 }
 

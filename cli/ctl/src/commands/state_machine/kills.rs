@@ -9,7 +9,6 @@ use std::{
 use rustix::event::{PollFd, PollFlags, Timespec};
 
 use super::{
-    checks::start,
     instance::{Instance, Instances},
     reference::Reference,
     report::{Blame as _, Broken, Rule},
@@ -34,9 +33,9 @@ pub(super) async fn check(
     reference: &Reference<'_>,
     kills: u16,
 ) -> Result<State, Broken> {
-    let after_kill = |error| Broken(Rule::Position, format!("after a kill, {error}"));
+    let after_kill = |done: anyhow::Result<()>| done.blame_when(Rule::Position, "after a kill,");
     let last = reference.last();
-    let mut instance = start(instances).await?;
+    let mut instance = instances.start().await?;
     // One by one, because it may store its state only after a number of batches.
     let applied = reference.follow(&mut instance, last.min(SINGLE_MAX), 1).await;
     applied.blame(Rule::Determinism)?;
@@ -44,31 +43,22 @@ pub(super) async fn check(
     instance = instance.restart().await.blame(Rule::Position)?;
     if instance.applied == 0 {
         let finished = reference.finish(&mut instance).await;
-        finished.map_err(|error| after_kill(format!("it reports position 0, but {error}")))?;
+        finished.blame_when(Rule::Position, "after a kill, it reports position 0, but")?;
         return Ok(State::InMemory);
     }
     check_position(&mut instance, reference, last, last).await?;
     for kill in 0..kills {
         if instance.applied + 1 + BATCH_MAX > last {
-            reference.finish(&mut instance).await.map_err(after_kill)?;
-            instance = start(instances).await?;
+            after_kill(reference.finish(&mut instance).await)?;
+            instance = instances.start().await?;
         }
         // This operation shows how long one takes.
         let acknowledged = instance.applied + 1;
-        reference
-            .follow(&mut instance, acknowledged - 1, 1)
-            .await
-            .map_err(after_kill)?;
+        after_kill(reference.follow(&mut instance, acknowledged - 1, 1).await)?;
         let began = Instant::now();
-        reference
-            .replay(&mut instance, acknowledged, 1)
-            .await
-            .map_err(after_kill)?;
+        after_kill(reference.replay(&mut instance, acknowledged, 1).await)?;
         let usual = began.elapsed();
-        reference
-            .follow(&mut instance, acknowledged, 1)
-            .await
-            .map_err(after_kill)?;
+        after_kill(reference.follow(&mut instance, acknowledged, 1).await)?;
 
         let size = if kill % 5 == 4 { BATCH_MAX } else { 1 };
         let changes = watch(instance.data()).filter(|_| kill % 2 == 0);
@@ -81,7 +71,7 @@ pub(super) async fn check(
         instance = instance.restart().await.blame(Rule::Position)?;
         check_position(&mut instance, reference, acknowledged, acknowledged + size).await?;
     }
-    reference.finish(&mut instance).await.map_err(after_kill)?;
+    after_kill(reference.finish(&mut instance).await)?;
     Ok(State::Stored)
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Instant, SystemTime};
 
+use anyhow::bail;
 use bytes::Bytes;
 use raftlog_proto::v1::AppliedOperation;
 use tonic::Code;
@@ -21,7 +22,7 @@ const STEP_MICROS: u64 = 100_000;
 /// The distance of the log's time from the clock.
 const OFFSET_MICROS: u64 = 300 * 1_000_000;
 /// The last three digits of the times of operations. A deadline that ends with them was computed from such a time.
-const MARK_MICROS: u64 = 457;
+const SUFFIX_MICROS: u64 = 457;
 /// Later deadlines stand for "never".
 const HORIZON_MICROS: u64 = 100 * 365 * 86_400 * 1_000_000;
 /// A timer may set itself again for ever.
@@ -129,16 +130,16 @@ impl<'a> Reference<'a> {
         self.time = time;
         self.instance.send(vec![operation.clone()]);
         let results = self.instance.receive(index).await;
-        let at = |error| format!("at {}: {error}", describe(&operation));
-        let result = results.map_err(at).blame(Rule::Apply)?.pop();
+        let at = format!("at {}:", describe(&operation));
+        let result = results.blame_when(Rule::Apply, &at)?.pop();
         let wake_at = self.instance.wake_at;
         // An ordinary operation may set a deadline of the past again, if its data contain that time.
         if due == Some(wake_at)
-            && (line.subject == "$tick" || wake_at < time && wake_at % 1_000 == MARK_MICROS)
+            && (line.subject == "$tick" || wake_at < time && wake_at % 1_000 == SUFFIX_MICROS)
         {
             let (deadline, time) = (deadline(wake_at), deadline(time));
-            let error = format!("it still reports the deadline {deadline}, although the time is {time}");
-            return Err(Broken(Rule::Timers, at(error)));
+            let error = format!("{at} it still reports the deadline {deadline}, although the time is {time}");
+            return Err(Broken(Rule::Timers, error));
         }
         self.steps.push(Step {
             operation,
@@ -158,7 +159,7 @@ impl<'a> Reference<'a> {
         Ok(())
     }
 
-    async fn answers(&self, instance: &Instance<'_>) -> Result<Vec<Result<Bytes, Code>>, String> {
+    async fn answers(&self, instance: &Instance<'_>) -> anyhow::Result<Vec<Result<Bytes, Code>>> {
         let mut answers = Vec::new();
         for query in self.queries {
             answers.push(instance.query(query).await?.map(|answer| answer.result));
@@ -217,7 +218,7 @@ impl<'a> Reference<'a> {
         instance: &mut Instance<'_>,
         through: u64,
         size: u64,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         while instance.applied < through {
             let batch = self.batch(instance.applied, through.min(instance.applied + size));
             let last = instance.applied + batch.len() as u64;
@@ -228,7 +229,7 @@ impl<'a> Reference<'a> {
                 {
                     let (operation, result, expected) =
                         (describe(&step.operation), quote(&result), quote(expected));
-                    return Err(format!("{operation} gave {result} instead of {expected}"));
+                    bail!("{operation} gave {result} instead of {expected}");
                 }
             }
             self.compare_deadline(instance)?;
@@ -242,7 +243,7 @@ impl<'a> Reference<'a> {
         instance: &mut Instance<'_>,
         through: u64,
         size: u64,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         self.compare_deadline(instance)?;
         for checkpoint in &self.checkpoints {
             if (instance.applied..=through).contains(&checkpoint.index) {
@@ -256,24 +257,24 @@ impl<'a> Reference<'a> {
     }
 
     /// Follows the log to its end.
-    pub(super) async fn finish(&self, instance: &mut Instance<'_>) -> Result<(), String> {
+    pub(super) async fn finish(&self, instance: &mut Instance<'_>) -> anyhow::Result<()> {
         const BATCH: u64 = 32;
         self.follow(instance, self.last(), BATCH).await
     }
 
-    fn compare_deadline(&self, instance: &Instance<'_>) -> Result<(), String> {
+    fn compare_deadline(&self, instance: &Instance<'_>) -> anyhow::Result<()> {
         match self.step(instance.applied) {
-            Some(step) if step.wake_at != instance.wake_at => Err(format!(
+            Some(step) if step.wake_at != instance.wake_at => bail!(
                 "after {}, its deadline is {} instead of {}",
                 describe(&step.operation),
                 deadline(instance.wake_at),
                 deadline(step.wake_at)
-            )),
+            ),
             _ => Ok(()),
         }
     }
 
-    async fn compare_state(&self, instance: &Instance<'_>, checkpoint: &Checkpoint) -> Result<(), String> {
+    async fn compare_state(&self, instance: &Instance<'_>, checkpoint: &Checkpoint) -> anyhow::Result<()> {
         let index = checkpoint.index;
         if self.compares_snapshots {
             self.compare_snapshot(&instance.snapshot().await?, checkpoint)
@@ -288,9 +289,7 @@ impl<'a> Reference<'a> {
         for ((query, answer), expected) in self.queries.iter().zip(&answers).zip(&checkpoint.answers) {
             if answer != expected {
                 let (query, answer, expected) = (quote(query), show(answer), show(expected));
-                return Err(format!(
-                    "after operation {index}, the query {query} gave {answer} instead of {expected}"
-                ));
+                bail!("after operation {index}, the query {query} gave {answer} instead of {expected}");
             }
         }
         Ok(())
@@ -301,7 +300,7 @@ impl<'a> Reference<'a> {
         &self,
         snapshot: &[u8],
         checkpoint: &Checkpoint,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         if is_alike(snapshot, &checkpoint.snapshot) || !self.repeats_snapshot().await {
             return Ok(());
         }
@@ -311,12 +310,12 @@ impl<'a> Reference<'a> {
             .take_while(|(one, other)| one == other);
         let from = same.count().saturating_sub(24);
         let part = |data: &[u8]| quote(&data.iter().skip(from).take(72).copied().collect::<Vec<u8>>());
-        Err(format!(
+        bail!(
             "after operation {}, its snapshot has {} instead of {}",
             checkpoint.index,
             part(snapshot),
             part(&checkpoint.snapshot)
-        ))
+        )
     }
 
     /// Whether the first instance still gives the same snapshot. Otherwise snapshots contain more than the state, such as their time.
@@ -351,7 +350,7 @@ pub(super) fn is_alike(one: &[u8], other: &[u8]) -> bool {
 
 fn now() -> u64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    now.as_secs() * 1_000_000 + MARK_MICROS
+    now.as_secs() * 1_000_000 + SUFFIX_MICROS
 }
 
 pub(super) fn quote(data: &[u8]) -> String {

@@ -53,11 +53,18 @@ pub(super) struct Broken(pub(super) Rule, pub(super) String);
 pub(super) trait Blame<T> {
     /// The error shows that this rule is broken.
     fn blame(self, rule: Rule) -> Result<T, Broken>;
+
+    /// Likewise. The evidence begins with the circumstances.
+    fn blame_when(self, rule: Rule, when: &str) -> Result<T, Broken>;
 }
 
-impl<T> Blame<T> for Result<T, String> {
+impl<T> Blame<T> for anyhow::Result<T> {
     fn blame(self, rule: Rule) -> Result<T, Broken> {
-        self.map_err(|evidence| Broken(rule, evidence))
+        self.map_err(|evidence| Broken(rule, format!("{evidence:#}")))
+    }
+
+    fn blame_when(self, rule: Rule, when: &str) -> Result<T, Broken> {
+        self.map_err(|evidence| Broken(rule, format!("{when} {evidence:#}")))
     }
 }
 

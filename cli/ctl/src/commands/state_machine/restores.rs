@@ -2,10 +2,10 @@
 
 use std::{pin::pin, time::Duration};
 
+use anyhow::anyhow;
 use bytes::Bytes;
 
 use super::{
-    checks::{expect_position, start},
     instance::{Instance, Instances},
     kills::State,
     reference::{Checkpoint, Reference},
@@ -35,16 +35,13 @@ pub(super) async fn check(
     };
     // The checkpoint before the end may have seen all timers fire.
     let middle = reference.checkpoints.get(1).unwrap_or(later);
-    let mut instance = report.record(Rule::Start, start(instances).await)?;
+    let mut instance = report.record(Rule::Start, instances.start().await)?;
     let restored = restore_and_finish(&mut instance, reference, middle.index, &middle.snapshot).await;
     report.record(Rule::Restore, restored.blame(Rule::Restore))?;
 
     let replaced = restore_and_finish(&mut instance, reference, first.index, &first.snapshot).await;
-    let replaced = replaced.map_err(|error| format!("over a later state, {error}"));
-    if report
-        .record(Rule::RestoreReplaces, replaced.blame(Rule::RestoreReplaces))
-        .is_some()
-    {
+    let replaced = replaced.blame_when(Rule::RestoreReplaces, "over a later state,");
+    if report.record(Rule::RestoreReplaces, replaced).is_some() {
         if later.snapshot.is_empty() {
             report.skip(Rule::RestoreIncomplete, "its snapshot is empty");
         } else {
@@ -54,7 +51,7 @@ pub(super) async fn check(
     }
     if state == Some(State::Stored) && !instances.has_timed_out() {
         let outcome = durable(
-            report.record(Rule::Start, start(instances).await)?,
+            report.record(Rule::Start, instances.start().await)?,
             reference,
             middle,
         )
@@ -68,10 +65,10 @@ pub(super) async fn check(
     report.record(Rule::SnapshotStable, stable(instances, reference).await)
 }
 
-async fn restore(instance: &mut Instance<'_>, index: u64, snapshot: &Bytes) -> Result<(), String> {
+async fn restore(instance: &mut Instance<'_>, index: u64, snapshot: &Bytes) -> anyhow::Result<()> {
     instance.restore(index, snapshot.len(), snapshot).await?;
     instance.attach().await?;
-    expect_position(instance, index)
+    instance.expect_position(index)
 }
 
 async fn restore_and_finish(
@@ -79,14 +76,14 @@ async fn restore_and_finish(
     reference: &Reference<'_>,
     index: u64,
     snapshot: &Bytes,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let compare = async {
         restore(instance, index, snapshot).await?;
         reference.finish(instance).await
     };
     compare
         .await
-        .map_err(|error| format!("after a restore at operation {index}, {error}"))
+        .map_err(|error| anyhow!("after a restore at operation {index}, {error}"))
 }
 
 /// Restores `first`, and then sends half of `later`.
@@ -95,7 +92,7 @@ async fn incomplete(
     reference: &Reference<'_>,
     first: &Checkpoint,
     later: &Checkpoint,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     restore(&mut instance, first.index, &first.snapshot).await?;
     let size = later.snapshot.len();
     // An error is the right answer, and the process may end.
@@ -107,43 +104,40 @@ async fn incomplete(
             instance = instance.restart().await?;
         }
         if instance.applied != 0 {
-            expect_position(&instance, first.index)?;
+            instance.expect_position(first.index)?;
         }
         reference.finish(&mut instance).await
     };
     compare
         .await
-        .map_err(|error| format!("after {} of {size} bytes, {error}", size / 2))
+        .map_err(|error| anyhow!("after {} of {size} bytes, {error}", size / 2))
 }
 
 async fn durable(
     mut instance: Instance<'_>,
     reference: &Reference<'_>,
     checkpoint: &Checkpoint,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let Checkpoint { index, snapshot, .. } = checkpoint;
     let compare = async {
         instance.restore(*index, snapshot.len(), snapshot).await?;
         let mut instance = instance.restart().await?;
-        expect_position(&instance, *index)?;
+        instance.expect_position(*index)?;
         reference.finish(&mut instance).await
     };
     compare
         .await
-        .map_err(|error| format!("after a restore and a kill, {error}"))
+        .map_err(|error| anyhow!("after a restore and a kill, {error}"))
 }
 
 /// Begins a snapshot at each checkpoint, and reads it only after further operations.
 async fn stable(instances: &Instances, reference: &Reference<'_>) -> Result<(), Broken> {
-    let mut instance = start(instances).await?;
+    let mut instance = instances.start().await?;
     for pair in reference.checkpoints.windows(2) {
         let [checkpoint, next] = pair else { continue };
         let index = checkpoint.index;
-        let broken = |error| {
-            let evidence =
-                format!("operations were applied while the snapshot of operation {index} was read; {error}");
-            Broken(Rule::SnapshotStable, evidence)
-        };
+        let when = format!("operations were applied while the snapshot of operation {index} was read;");
+        let broken = |error| Broken(Rule::SnapshotStable, format!("{when} {error:#}"));
         reference
             .replay(&mut instance, index, BATCH)
             .await
@@ -161,7 +155,7 @@ async fn stable(instances: &Instances, reference: &Reference<'_>) -> Result<(), 
                 .await
                 .map_err(broken)?;
         }
-        let mut other = start(instances).await?;
+        let mut other = instances.start().await?;
         restore_and_finish(&mut other, reference, index, &snapshot)
             .await
             .map_err(broken)?;
@@ -175,7 +169,7 @@ async fn read_late(
     reference: &Reference<'_>,
     checkpoint: &Checkpoint,
     through: u64,
-) -> Result<(u64, Bytes), String> {
+) -> anyhow::Result<(u64, Bytes)> {
     let is_short = checkpoint.snapshot.len() <= NARROW_BYTES_MAX;
     let window = if is_short { NARROW_WINDOW } else { WIDE_WINDOW };
     let mut copying = instance.begin_snapshot(Some(window)).await?;

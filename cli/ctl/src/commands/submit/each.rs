@@ -91,14 +91,14 @@ pub(super) async fn run(
         match commit(&session, operations, wait_for, options, timeout).await {
             Ok(answers) => {
                 for (answer, operation) in answers.iter().zip(operations) {
-                    print(&mut output, &mut records, answer, (operation, width))
+                    print(&mut output, &mut records, answer, operation, width)
                         .map_err(|failure| failure.with_note(&is_committed(answer.committed.index)))?;
                 }
             }
             Err(error) => {
                 let failure = failed_after(&error, appended, &format!("argument {appended}"));
-                let may_be_stuck = wait_for == WaitFor::Executed && matches!(error, Error::Unknown { .. });
-                return Err(if may_be_stuck {
+
+                return Err(if wait_for == WaitFor::Executed && may_be_stuck(&error) {
                     failure.with_note("`raftctl status` shows whether an executor fails at it")
                 } else {
                     failure
@@ -107,6 +107,11 @@ pub(super) async fn run(
         }
     }
     Ok(())
+}
+
+/// Whether the operation may still wait for an executor. Only the words of the node tell that it was dropped: [`Error`] has no field for it.
+fn may_be_stuck(error: &Error) -> bool {
+    matches!(error, Error::Unknown { message, .. } if !message.contains("will not be executed"))
 }
 
 /// Submits the operations as one submission. It repeats `DISK_FULL` briefly, so that it succeeds right after space was freed.
@@ -201,7 +206,8 @@ fn print(
     output: &mut Output,
     records: &mut Records,
     answer: &Answer,
-    (operation, width): (&[u8], usize),
+    operation: &[u8],
+    width: usize,
 ) -> Result<(), Failure> {
     let Committed {
         index,
@@ -249,4 +255,23 @@ fn print(
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_operation_waits_for_no_executor() {
+        for (why, expected) in [
+            ("was not executed in time: the executor fails", true),
+            ("it was parked and then dropped, and will not be executed", false),
+        ] {
+            let error = Error::Unknown {
+                reason: reason::NOT_EXECUTED.to_owned(),
+                message: format!("operation 7 is committed, but {why}"),
+            };
+            assert_eq!(may_be_stuck(&error), expected, "{why}");
+        }
+    }
 }

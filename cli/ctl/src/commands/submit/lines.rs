@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, Cursor, Read as _};
 
+use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use raftlog_proto::OPERATION_BYTES_MAX;
 
@@ -63,11 +64,11 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Reads the next operation; `None` at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<Line>, String> {
+    pub(crate) fn next(&mut self) -> anyhow::Result<Option<Line>> {
         loop {
             let Some(mut operation) = self
                 .read_line()
-                .map_err(|error| format!("cannot read standard input: {error}"))?
+                .map_err(|error| anyhow!("cannot read standard input: {error}"))?
             else {
                 return Ok(None);
             };
@@ -86,17 +87,17 @@ impl<R: BufRead> Lines<R> {
                     }));
                 }
                 _ => {
-                    return Err(format!(
+                    bail!(
                         "line {} is longer than {OPERATION_BYTES_MAX} bytes, the maximum for an operation: shorten it",
                         self.line
-                    ));
+                    );
                 }
             }
         }
     }
 
     /// Removes the bytes that do not belong to the text of a line.
-    fn clean(&mut self, line: &mut Vec<u8>, is_terminated: bool) -> Result<(), String> {
+    fn clean(&mut self, line: &mut Vec<u8>, is_terminated: bool) -> anyhow::Result<()> {
         if plain_text::remove_marks_of_files(line) {
             (self.has_marks, self.has_crlf) = (true, None);
         } else if self.line == 1 {
@@ -104,21 +105,21 @@ impl<R: BufRead> Lines<R> {
         }
         plain_text::check(line, &format!("line {}", self.line))?;
         if self.has_marks && plain_text::has_mark(line) {
-            return Err(format!(
+            bail!(
                 "line {} has a byte-order mark within it, as if a file without a final newline was joined with the next: join the files \
                  with `awk 1 FILE...`, or add --raw if the mark belongs to the operation",
                 self.line
-            ));
+            );
         }
         if !is_terminated && self.has_crlf == Some(true) {
             // A shell removes the last LF of a file.
             line.pop_if(|last| *last == b'\r');
         }
         if self.has_cr_ends() && line.contains(&b'\n') || !is_terminated && line.contains(&b'\r') {
-            return Err(format!(
+            bail!(
                 "line {} ends differently than the lines before it: {CR_ADVICE}",
                 self.line
-            ));
+            );
         }
         if !is_terminated {
             return Ok(());
@@ -130,11 +131,11 @@ impl<R: BufRead> Lines<R> {
             } else {
                 ("LF", "CRLF")
             };
-            return Err(format!(
+            bail!(
                 "line {} ends with {end}, and the lines before it with {before}: convert the file with `dos2unix`, or add --raw if \
                  carriage returns belong to the operations",
                 self.line
-            ));
+            );
         }
         if ends_with_cr {
             line.pop();
@@ -197,7 +198,7 @@ mod tests {
             match lines.next() {
                 Ok(Some(line)) => operations.push((line.number, line.operation.to_vec())),
                 Ok(None) => return (operations, lines.empty(), None),
-                Err(error) => return (operations, lines.empty(), Some(error)),
+                Err(error) => return (operations, lines.empty(), Some(error.to_string())),
             }
         }
     }

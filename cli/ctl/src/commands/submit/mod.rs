@@ -11,7 +11,7 @@ use std::{ffi::OsString, os::unix::ffi::OsStrExt as _, path::PathBuf, time::Dura
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use raftlog_client::{Client, Error, Options, Session};
+use raftlog_client::{Client, Error, Session};
 use raftlog_trace::OtlpEndpoint;
 
 use crate::{
@@ -84,7 +84,7 @@ async fn submit(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> 
     let operations = match &arguments.file {
         Some(file) => {
             let read = tokio::task::block_in_place(|| whole_file::read(file, arguments.raw));
-            vec![read.map_err(Error::Invalid)?]
+            vec![read.map_err(|error| Error::Invalid(format!("{error:#}")))?]
         }
         None => arguments
             .operations
@@ -93,11 +93,7 @@ async fn submit(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> 
             .collect(),
     };
     arguments.append.check(operations.len())?;
-    let options = Options {
-        timeout: arguments.timeout,
-        ..Options::default()
-    };
-    let client = common.client(options)?;
+    let client = common.client_within(arguments.timeout)?;
     if has_lines {
         piped::run(&client, common.output, arguments.raw, &arguments.append).await
     } else {
@@ -129,9 +125,9 @@ fn reads_stdin(operations: &[OsString]) -> Result<bool, Failure> {
     }
 }
 
-/// The failure of an operation after `appended` others, the last of them at `place`. Its exit code must not mean that nothing was
+/// The failure of an operation after `appended` others, the last of them at `last`. Its exit code must not mean that nothing was
 /// appended, even if this operation was not.
-fn failed_after(error: &Error, appended: u64, place: &str) -> Failure {
+fn failed_after(error: &Error, appended: u64, last: &str) -> Failure {
     let failure = Failure::from(error.clone());
     if appended == 0 {
         return failure;
@@ -147,7 +143,7 @@ fn failed_after(error: &Error, appended: u64, place: &str) -> Failure {
     let before = text::count(appended, "operation");
     Failure::Exit {
         code,
-        message: format!("{message}; {before} up to {place} are committed"),
+        message: format!("{message}; {before} up to {last} are committed"),
     }
 }
 

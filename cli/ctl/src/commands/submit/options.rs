@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use clap::{Args, builder::NonEmptyStringValueParser};
 use raftlog_client::{Append, NewOperation};
@@ -29,8 +30,8 @@ pub(super) struct AppendArgs {
     atomic: bool,
 }
 
-fn header(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write it as NAME=VALUE")?;
+fn header(text: &str) -> anyhow::Result<(String, String)> {
+    let (name, value) = text.split_once('=').context("write it as NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 

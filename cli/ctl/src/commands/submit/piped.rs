@@ -386,7 +386,7 @@ fn read_stdin(is_raw: bool, has_cr_ends: Arc<AtomicBool>) -> Result<mpsc::Receiv
                     },
                     false,
                 ),
-                Err(message) => (Input::Failed(message), false),
+                Err(error) => (Input::Failed(format!("{error:#}")), false),
             };
             has_cr_ends.store(lines.has_cr_ends(), Ordering::Relaxed);
             if sender.blocking_send(input).is_err() || !has_more {

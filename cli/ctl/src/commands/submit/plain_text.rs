@@ -1,5 +1,7 @@
 //! Removes the bytes that editors and other systems add to text files, and recognizes data that are not UTF-8 text.
 
+use anyhow::bail;
+
 /// Starts files that were saved as "UTF-8 with BOM".
 const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
 const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
@@ -7,9 +9,9 @@ const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 /// The most bytes that can be removed from a line with its end: a mark, and a carriage return.
 pub(super) const REMOVED_BYTES_MAX: usize = UTF_8_MARK.len() + 1;
 
-/// Removes the byte-order mark at the start of a text. `place` begins the error message.
-pub(super) fn remove_mark(text: &mut Vec<u8>, place: &str) -> Result<(), String> {
-    reject_utf_16(text, place)?;
+/// Removes the byte-order mark at the start of a text. `source` begins the error message.
+pub(super) fn remove_mark(text: &mut Vec<u8>, source: &str) -> anyhow::Result<()> {
+    reject_utf_16(text, source)?;
     if text.starts_with(UTF_8_MARK) {
         text.drain(..UTF_8_MARK.len());
     }
@@ -17,9 +19,9 @@ pub(super) fn remove_mark(text: &mut Vec<u8>, place: &str) -> Result<(), String>
 }
 
 /// Rejects a text that starts with a byte-order mark of UTF-16.
-pub(super) fn reject_utf_16(text: &[u8], place: &str) -> Result<(), String> {
+pub(super) fn reject_utf_16(text: &[u8], source: &str) -> anyhow::Result<()> {
     if UTF_16_MARKS.iter().any(|mark| text.starts_with(mark)) {
-        return Err(format!("{place} is UTF-16: {ADVICE}"));
+        bail!("{source} is UTF-16: {ADVICE}");
     }
     Ok(())
 }
@@ -40,11 +42,9 @@ pub(super) fn has_mark(text: &[u8]) -> bool {
 }
 
 /// Rejects NUL bytes, which also UTF-16 without a mark contains.
-pub(super) fn check(text: &[u8], place: &str) -> Result<(), String> {
+pub(super) fn check(text: &[u8], source: &str) -> anyhow::Result<()> {
     if text.contains(&0) {
-        return Err(format!(
-            "{place} contains a NUL byte, as UTF-16 and binary data do: {ADVICE}"
-        ));
+        bail!("{source} contains a NUL byte, as UTF-16 and binary data do: {ADVICE}");
     }
     Ok(())
 }

@@ -6,15 +6,16 @@ use std::{
     path::Path,
 };
 
+use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use raftlog_proto::OPERATION_BYTES_MAX;
 
 use super::plain_text::{self, REMOVED_BYTES_MAX};
 
 /// Reads the file; `-` is standard input.
-pub(super) fn read(path: &Path, is_raw: bool) -> Result<Bytes, String> {
+pub(super) fn read(path: &Path, is_raw: bool) -> anyhow::Result<Bytes> {
     let is_stdin = path == Path::new("-");
-    let place = if is_stdin {
+    let source = if is_stdin {
         "standard input".to_owned()
     } else {
         path.display().to_string()
@@ -26,18 +27,18 @@ pub(super) fn read(path: &Path, is_raw: bool) -> Result<Bytes, String> {
     } else {
         File::open(path).and_then(|file| file.take(limit).read_to_end(&mut content))
     };
-    read.map_err(|error| format!("cannot read {place}: {error}"))?;
+    read.map_err(|error| anyhow!("cannot read {source}: {error}"))?;
     if !is_raw {
-        plain_text::remove_mark(&mut content, &place)?;
-        plain_text::check(&content, &place)?;
+        plain_text::remove_mark(&mut content, &source)?;
+        plain_text::check(&content, &source)?;
     }
     match content.len() {
-        0 => Err(format!("{place} is empty, and an operation has at least 1 byte")),
+        0 => bail!("{source} is empty, and an operation has at least 1 byte"),
         1..=OPERATION_BYTES_MAX => Ok(content.into()),
-        _ => Err(format!(
-            "{place} is longer than {OPERATION_BYTES_MAX} bytes, the maximum for an operation: shorten it, or submit its lines with \
+        _ => bail!(
+            "{source} is longer than {OPERATION_BYTES_MAX} bytes, the maximum for an operation: shorten it, or submit its lines with \
              --stdin"
-        )),
+        ),
     }
 }
 
@@ -71,7 +72,7 @@ mod tests {
             let shown = content.get(..9).unwrap_or(content).escape_ascii();
             match (read(&path, is_raw), expected) {
                 (Ok(operation), Ok(expected)) => assert_eq!(operation, expected, "{shown}"),
-                (Err(error), Err(part)) => assert!(error.contains(part), "{shown}: {error}"),
+                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{shown}: {error}"),
                 (result, _) => panic!("{shown}: {result:?}"),
             }
         }
@@ -79,6 +80,7 @@ mod tests {
         assert!(
             read(&directory.path().join("none"), false)
                 .unwrap_err()
+                .to_string()
                 .contains("none")
         );
     }

@@ -199,7 +199,7 @@ impl<'a> Printer<'a> {
             }
             // The position is stored after the output, so that a crash in between repeats operations instead of losing them.
             if let Some(file) = &mut self.file {
-                self.output.sync()?;
+                self.output.fsync()?;
                 file.store(batch.resume_token.as_deref())?;
             }
             next = watch.next_or_progress().await?;
@@ -276,7 +276,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// The place in the log where a watch starts.
+/// The position in the log where a watch starts.
 enum Start {
     /// After the operations that were read with this token.
     After(String),

@@ -14,7 +14,7 @@ pub(super) struct MemoryFile {
     /// Its minimum length after a power failure.
     durable_length: usize,
     /// The durable content of the sectors that differ from `shown`.
-    unsynced: BTreeMap<usize, Vec<u8>>,
+    volatile: BTreeMap<usize, Vec<u8>>,
     /// The sectors whose write has failed. No later fsync writes them; they must be written again.
     given_up: BTreeSet<usize>,
     /// The directory contains the file even after a power failure.
@@ -34,7 +34,7 @@ impl MemoryFile {
         Self {
             durable_length: shown.len(),
             shown,
-            unsynced: BTreeMap::new(),
+            volatile: BTreeMap::new(),
             given_up: BTreeSet::new(),
             linked: true,
         }
@@ -51,7 +51,7 @@ impl MemoryFile {
                 .shown
                 .get(start..(start + SECTOR).min(self.shown.len()))
                 .unwrap_or_default();
-            self.unsynced.entry(sector).or_insert_with(|| before.to_vec());
+            self.volatile.entry(sector).or_insert_with(|| before.to_vec());
             self.given_up.remove(&sector);
         }
         if self.shown.len() < end {
@@ -62,15 +62,15 @@ impl MemoryFile {
         }
     }
 
-    pub(super) fn sync(&mut self) {
+    pub(super) fn fsync(&mut self) {
         let given_up = &self.given_up;
-        self.unsynced.retain(|sector, _| given_up.contains(sector));
+        self.volatile.retain(|sector, _| given_up.contains(sector));
         self.durable_length = self.shown.len();
     }
 
     /// The write of all sectors that are not fsynced has failed: no later fsync writes them.
     pub(super) fn give_up(&mut self) {
-        self.given_up = self.unsynced.keys().copied().collect();
+        self.given_up = self.volatile.keys().copied().collect();
     }
 
     /// Loses some of the sectors that are not fsynced, and possibly the length that is not fsynced. Returns whether a
@@ -85,7 +85,7 @@ impl MemoryFile {
         // It is as likely that no sector or all but one are written as any number between.
         let keeps = below(random, 5);
         let given_up = std::mem::take(&mut self.given_up);
-        for (sector, before) in std::mem::take(&mut self.unsynced) {
+        for (sector, before) in std::mem::take(&mut self.volatile) {
             let keep = if given_up.contains(&sector) {
                 false
             } else if keeps < 4 {
@@ -107,7 +107,7 @@ impl MemoryFile {
             }
         }
         self.shown.truncate(length);
-        self.sync();
+        self.fsync();
         self.linked = true;
         disordered
     }

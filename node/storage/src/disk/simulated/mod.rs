@@ -25,7 +25,7 @@ pub struct MemoryDisk {
     fail_next: Option<DiskErrorKind>,
     syncs: u64,
     /// Writes are reported as complete before they are fsynced.
-    skips_sync: bool,
+    skips_fsync: bool,
 }
 
 impl MemoryDisk {
@@ -37,13 +37,13 @@ impl MemoryDisk {
             files_bytes_max: volume_bytes,
             fail_next: None,
             syncs: 0,
-            skips_sync: false,
+            skips_fsync: false,
         }
     }
 
     /// From now on [`Op::Write`] does not fsync, as in code that forgets the fsync.
     pub fn skip_sync(&mut self) {
-        self.skips_sync = true;
+        self.skips_fsync = true;
     }
 
     /// The process is killed while these operations are in progress, in the order in which they were started. The
@@ -115,7 +115,7 @@ impl MemoryDisk {
     pub fn overwrite(&mut self, file: FileName, offset: usize, data: &[u8]) {
         let file = self.files.entry(file).or_default();
         file.write(offset, data);
-        file.sync();
+        file.fsync();
         file.linked = true;
     }
 
@@ -123,7 +123,7 @@ impl MemoryDisk {
     pub fn cut(&mut self, file: FileName, length: usize) {
         if let Some(file) = self.files.get_mut(&file) {
             file.shown.truncate(length);
-            file.sync();
+            file.fsync();
         }
     }
 
@@ -212,8 +212,8 @@ impl MemoryDisk {
                     .get_mut(file)
                     .ok_or_else(|| error(DiskErrorKind::Missing, op))?;
                 file.write(position(*offset), &whole);
-                if !self.skips_sync {
-                    file.sync();
+                if !self.skips_fsync {
+                    file.fsync();
                 }
             }
             Op::Create { file, head, length } => {
@@ -229,7 +229,7 @@ impl MemoryDisk {
                     .get_mut(file)
                     .ok_or_else(|| error(DiskErrorKind::Missing, op))?;
                 file.write(position(*from), &vec![0; position(to.saturating_sub(*from))]);
-                file.sync();
+                file.fsync();
             }
             Op::Replace { file, data } => {
                 self.reserve(*file, data.len(), op)?;
@@ -241,7 +241,7 @@ impl MemoryDisk {
                     .remove(file)
                     .ok_or_else(|| error(DiskErrorKind::Missing, op))?;
                 content.write(0, head);
-                content.sync();
+                content.fsync();
                 content.linked = true;
                 self.files.insert(*to, content);
             }
@@ -350,7 +350,7 @@ mod tests {
 
     /// A later fsync reports success for pages whose write has failed: only another write puts them on the disk.
     #[test]
-    fn later_sync_does_not_write_pages_whose_write_failed() {
+    fn later_fsync_does_not_write_pages_whose_write_failed() {
         for seed in 0..50 {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             let mut disk = MemoryDisk::new(1 << 20);

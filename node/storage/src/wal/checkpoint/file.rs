@@ -43,7 +43,7 @@ pub(crate) struct Checkpoint {
     /// Records up to this index are never truncated, and no later record precedes the resumption.
     pub(crate) through: u64,
     /// The sequence of a durable batch by which these records were written. A log that ends before it is corrupt.
-    pub(crate) synced: u64,
+    pub(crate) fsynced: u64,
     pub(crate) resumption: Resumption,
     /// The segments from the first through that of the resumption.
     pub(crate) segments: Vec<SealedSegment>,
@@ -87,7 +87,7 @@ impl Checkpoint {
     pub(crate) fn encode(&self, owner: u64, log_start: &LogStart) -> Bytes {
         let mut out = head(owner, log_start);
         let resumption = &self.resumption;
-        for field in [self.first_index, self.through, self.synced, resumption.offset] {
+        for field in [self.first_index, self.through, self.fsynced, resumption.offset] {
             out.put_u64_le(field);
         }
         put_before(resumption.link, resumption.state.as_ref(), &mut out);
@@ -115,7 +115,7 @@ impl Checkpoint {
             return None;
         }
         let from = &mut covered.strip_prefix(head(owner, log_start).as_slice())?;
-        let [first_index, through, synced, offset] = numbers(from)?;
+        let [first_index, through, fsynced, offset] = numbers(from)?;
         let (link, state) = take_before(from)?;
         let [count] = numbers(from)?;
         let mut segments = Vec::new();
@@ -148,7 +148,7 @@ impl Checkpoint {
         let is_consistent = log_start.through < first_index
             && (first_index..u64::MAX).contains(&through)
             && offset < OFFSET_MAX
-            && link.sequence < synced
+            && link.sequence < fsynced
             && segments
                 .iter()
                 .all(|segment| segment.summary.link.sequence <= link.sequence)
@@ -156,7 +156,7 @@ impl Checkpoint {
         is_consistent.then_some(Self {
             first_index,
             through,
-            synced,
+            fsynced,
             resumption,
             segments,
             stride_bytes,
@@ -184,7 +184,7 @@ fn numbers<const N: usize>(from: &mut &[u8]) -> Option<[u64; N]> {
     Some(numbers)
 }
 
-/// Appends the batch and the state before a place.
+/// Appends the batch and the state before a offset.
 fn put_before(link: Link, state: Option<&Bytes>, out: &mut Vec<u8>) {
     out.put_u64_le(link.sequence);
     out.put_u32_le(link.crc);
@@ -224,7 +224,7 @@ mod tests {
         Checkpoint {
             first_index: 1,
             through: 8,
-            synced: 12,
+            fsynced: 12,
             resumption: Resumption {
                 segment: 2,
                 offset: 1024,

@@ -46,7 +46,7 @@ struct Candidate {
 struct Request {
     candidate: Candidate,
     through: u64,
-    synced: u64,
+    fsynced: u64,
 }
 
 impl Checkpoints {
@@ -81,19 +81,19 @@ impl Checkpoints {
         self.log_bytes += bytes as u64;
     }
 
-    /// Chooses the last candidate that follows no record beyond `through`, and is on disk by the batch `synced`.
-    fn request(&mut self, through: u64, synced: u64) {
+    /// Chooses the last candidate that follows no record beyond `through`, and is on disk by the batch `fsynced`.
+    fn request(&mut self, through: u64, fsynced: u64) {
         if self.requested.is_some() || self.is_writing {
             return;
         }
-        let fits = |next: &mut Candidate| next.highest <= through && next.resumption.link.sequence < synced;
+        let fits = |next: &mut Candidate| next.highest <= through && next.resumption.link.sequence < fsynced;
         let last = std::iter::from_fn(|| self.candidates.pop_front_if(fits)).last();
         self.requested = last
             .filter(|candidate| candidate.log_bytes >= self.next_checkpoint)
             .map(|candidate| Request {
                 candidate,
                 through,
-                synced,
+                fsynced,
             });
     }
 
@@ -113,7 +113,7 @@ impl<R: Record> Wal<R> {
             && is_on_disk
             && through <= self.last_index
         {
-            checkpoints.request(through, self.synced.sequence);
+            checkpoints.request(through, self.fsynced.sequence);
         }
     }
 
@@ -121,11 +121,11 @@ impl<R: Record> Wal<R> {
         let checkpoints = self.checkpoints.as_mut()?;
         let may_write = self.disk_space == DiskSpace::Available && !self.compaction.is_waiting();
         // A corrupt final batch is dropped when the log is opened, so a checkpoint must not depend on it.
-        let is_due = |request: &mut Request| may_write && request.synced < self.synced.sequence;
+        let is_due = |request: &mut Request| may_write && request.fsynced < self.fsynced.sequence;
         let Request {
             candidate,
             through,
-            synced,
+            fsynced,
         } = checkpoints.requested.take_if(is_due)?;
         let (log_start, resumption) = (self.compaction.log_start(), candidate.resumption);
         if !(1..=through).contains(&self.first_index) || resumption.segment < log_start.segment {
@@ -141,7 +141,7 @@ impl<R: Record> Wal<R> {
         let checkpoint = Checkpoint {
             first_index: self.first_index,
             through,
-            synced,
+            fsynced,
             segments: segments.collect(),
             resumption,
             stride_bytes,

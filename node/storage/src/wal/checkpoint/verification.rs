@@ -2,7 +2,7 @@
 
 use super::Resumption;
 use crate::disk::{FileName, Op, SECTOR, SECTOR_BYTES};
-use crate::error::Fatal;
+use crate::error::{Fatal, Problem};
 use crate::record::Record;
 use crate::wal::format::{
     self, DecodedBatch, DecodedHeader, DecodedSegmentHeader, Link, SegmentHeader, SegmentId,
@@ -67,10 +67,10 @@ impl Verification {
     }
 
     /// Checks the data of a read. Returns whether everything is checked. The error is the problem at the current offset.
-    fn check(&mut self, mut data: &[u8], owner: u64, used: u64) -> Result<bool, String> {
+    fn check(&mut self, mut data: &[u8], owner: u64, used: u64) -> Result<bool, Problem> {
         if self.progress != Progress::Reading(data.len()) {
             self.offset += data.len() as u64;
-            return Err("the file ends here, but was longer".to_owned());
+            return Err(Problem::FileShortened);
         }
         self.progress = Progress::Ready;
         self.needed = SECTOR;
@@ -94,14 +94,18 @@ impl Verification {
             return Ok(false);
         }
         if self.link != self.end.link {
-            let next = self.end.link.sequence + 1;
-            return Err(format!("batch {next} does not follow the batch before"));
+            return Err(Problem::BatchUnlinked(self.end.link.sequence + 1));
         }
         Ok(true)
     }
 
     /// Checks the header of the segment, or a batch. Returns its size; `None` if it is not complete in `data`.
-    fn check_next(&mut self, segment_id: SegmentId, data: &[u8], used: u64) -> Result<Option<usize>, String> {
+    fn check_next(
+        &mut self,
+        segment_id: SegmentId,
+        data: &[u8],
+        used: u64,
+    ) -> Result<Option<usize>, Problem> {
         if self.offset < SECTOR_BYTES {
             return match SegmentHeader::decode(data) {
                 DecodedSegmentHeader::Good(head)
@@ -109,10 +113,10 @@ impl Verification {
                 {
                     Ok(Some(SECTOR))
                 }
-                _ => Err("the segment's header is corrupt".to_owned()),
+                _ => Err(Problem::SegmentHeader),
             };
         }
-        let corrupt = || format!("batch {} is corrupt or missing", self.link.sequence + 1);
+        let corrupt = || Problem::BatchLost(self.link.sequence + 1);
         let head = match format::decode_header(segment_id, data) {
             DecodedHeader::Good(head)
                 if head.follows(self.link) && head.encoded_bytes() <= self.left(used) =>

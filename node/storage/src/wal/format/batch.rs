@@ -47,7 +47,7 @@ pub(crate) struct SegmentId {
 
 /// The lengths of segments that were durable when a batch was written. If the files are shorter, the log was truncated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct SyncedLengths {
+pub(crate) struct FsyncedLengths {
     /// The length of the batch's segment.
     pub(crate) segment_bytes: u64,
     /// The sequence of the last segment: that of the batch, or the next.
@@ -60,7 +60,7 @@ pub(crate) struct SyncedLengths {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
     pub(crate) link: Link,
-    pub(crate) synced: SyncedLengths,
+    pub(crate) fsynced: FsyncedLengths,
     pub(crate) previous_crc: u32,
     pub(crate) payload_bytes: u32,
 }
@@ -138,7 +138,7 @@ pub(crate) fn decode_header(segment_id: SegmentId, sector: &[u8]) -> DecodedHead
     };
     let segment = fields.get_u64_le();
     let head = BatchHeader {
-        synced: SyncedLengths {
+        fsynced: FsyncedLengths {
             segment_bytes: fields.get_u64_le(),
             last_segment: fields.get_u64_le(),
             last_segment_bytes: fields.get_u64_le(),
@@ -169,7 +169,7 @@ pub(crate) struct EncodedBatch {
 pub(crate) fn encode_batch(
     segment_id: SegmentId,
     previous: Link,
-    synced: SyncedLengths,
+    fsynced: FsyncedLengths,
     payload: &[Bytes],
 ) -> EncodedBatch {
     let length: usize = payload.iter().map(Bytes::len).sum();
@@ -177,7 +177,7 @@ pub(crate) fn encode_batch(
     let sequence = previous.sequence + 1;
     let mut head = BatchHeader {
         link: Link { sequence, crc: 0 },
-        synced,
+        fsynced,
         previous_crc: previous.crc,
         payload_bytes,
     };
@@ -189,9 +189,9 @@ pub(crate) fn encode_batch(
     let mut out = Vec::with_capacity(head.encoded_bytes());
     out.put_u64_le(sequence | FIRST_SECTOR_FLAG);
     out.put_u64_le(segment_id.sequence);
-    out.put_u64_le(synced.segment_bytes);
-    out.put_u64_le(synced.last_segment);
-    out.put_u64_le(synced.last_segment_bytes);
+    out.put_u64_le(fsynced.segment_bytes);
+    out.put_u64_le(fsynced.last_segment);
+    out.put_u64_le(fsynced.last_segment_bytes);
     out.put_u32_le(head.previous_crc);
     out.put_u32_le(head.payload_bytes);
     out.put_u32_le(head.link.crc);
@@ -284,14 +284,14 @@ pub(crate) fn without_stamps(offset: usize, part: &[u8]) -> Bytes {
 /// Covers all fields except the CRC itself.
 fn batch_crc(segment_id: SegmentId, head: &BatchHeader) -> crc32fast::Hasher {
     let mut crc = crc32fast::Hasher::new();
-    let synced = head.synced;
+    let fsynced = head.fsynced;
     for field in [
         segment_id.owner,
         segment_id.sequence,
         head.link.sequence,
-        synced.segment_bytes,
-        synced.last_segment,
-        synced.last_segment_bytes,
+        fsynced.segment_bytes,
+        fsynced.last_segment,
+        fsynced.last_segment_bytes,
     ] {
         crc.update(&field.to_le_bytes());
     }
@@ -318,7 +318,7 @@ mod tests {
         sequence: 41,
         crc: 0xfeed,
     };
-    const SYNCED_LENGTHS: SyncedLengths = SyncedLengths {
+    const FSYNCED_LENGTHS: FsyncedLengths = FsyncedLengths {
         segment_bytes: 1 << 20,
         last_segment: 4,
         last_segment_bytes: 512,
@@ -352,7 +352,7 @@ mod tests {
         ] {
             let payload = payload(length);
             let (a, b) = (payload.slice(..length / 3), payload.slice(length / 3..));
-            let encoded = encode_batch(SEGMENT, PREVIOUS, SYNCED_LENGTHS, &[a, b]);
+            let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[a, b]);
             assert_eq!(encoded.bytes.len(), encoded_bytes(length));
             assert!(payload_capacity(encoded.bytes.len() as u64).unwrap() >= length);
             for (number, sector) in encoded.bytes.chunks(SECTOR).enumerate() {
@@ -366,7 +366,7 @@ mod tests {
     #[test]
     fn batch_beyond_the_maximum_length_is_refused_despite_a_valid_crc() {
         for (length, good) in [(BATCH_BYTES_MAX, true), (BATCH_BYTES_MAX + 1, false)] {
-            let encoded = encode_batch(SEGMENT, PREVIOUS, SYNCED_LENGTHS, &[payload(length)]);
+            let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[payload(length)]);
             let head = decode_header(SEGMENT, &encoded.bytes[..SECTOR]);
             assert_eq!(matches!(head, DecodedHeader::Good(_)), good, "{length}: {head:?}");
             assert_eq!(head == DecodedHeader::Bad { sequence: 42 }, !good);
@@ -375,7 +375,7 @@ mod tests {
 
     #[test]
     fn batch_is_valid_only_in_its_segment_and_chain() {
-        let encoded = encode_batch(SEGMENT, PREVIOUS, SYNCED_LENGTHS, &[payload(1000)]);
+        let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[payload(1000)]);
         for segment_id in [
             SegmentId { owner: 8, ..SEGMENT },
             SegmentId {
@@ -389,7 +389,7 @@ mod tests {
             panic!("it is good")
         };
         assert!(head.follows(PREVIOUS));
-        assert_eq!(head.synced, SYNCED_LENGTHS);
+        assert_eq!(head.fsynced, FSYNCED_LENGTHS);
         for link in [
             Link { crc: 1, ..PREVIOUS },
             Link {
@@ -403,7 +403,7 @@ mod tests {
         let other = encode_batch(
             SEGMENT,
             Link { crc: 1, ..PREVIOUS },
-            SYNCED_LENGTHS,
+            FSYNCED_LENGTHS,
             &[payload(1000)],
         );
         assert_ne!(other.link.crc, encoded.link.crc, "the chain goes into the CRC");
@@ -412,7 +412,7 @@ mod tests {
     #[test]
     fn corruption_is_detected_everywhere_except_in_the_padding() {
         let length = FIRST_SECTOR_PAYLOAD + SECTOR_PAYLOAD + 100;
-        let encoded = encode_batch(SEGMENT, PREVIOUS, SYNCED_LENGTHS, &[payload(length)]).bytes;
+        let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[payload(length)]).bytes;
         let padding = 2 * SECTOR + STAMP_BYTES + 100;
         for at in 0..encoded.len() {
             let mut bytes = encoded.to_vec();
@@ -423,7 +423,7 @@ mod tests {
 
     #[test]
     fn unwritten_sectors_are_distinguished_from_corrupt_sectors() {
-        let encoded = encode_batch(SEGMENT, PREVIOUS, SYNCED_LENGTHS, &[payload(2000)]).bytes;
+        let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[payload(2000)]).bytes;
         let DecodedHeader::Good(head) = decode_header(SEGMENT, &encoded) else {
             panic!("it is good")
         };
@@ -454,14 +454,14 @@ mod tests {
         let inner = encode_batch(
             SEGMENT,
             Link { sequence: 42, crc: 5 },
-            SYNCED_LENGTHS,
+            FSYNCED_LENGTHS,
             &[payload(400)],
         )
         .bytes;
         // Wherever the copies are, only the first sector of the outer batch has a valid header.
         for shift in 0..SECTOR {
             let payload = [vec![0; shift], inner.to_vec(), inner.to_vec()].concat();
-            let encoded = encode_batch(SEGMENT, PREVIOUS, SYNCED_LENGTHS, &[payload.into()]).bytes;
+            let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[payload.into()]).bytes;
             let heads = encoded
                 .chunks(SECTOR)
                 .filter(|sector| decode_header(SEGMENT, sector) != DecodedHeader::None);

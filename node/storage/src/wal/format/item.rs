@@ -2,6 +2,8 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
+use crate::error::Problem;
+
 // The kinds of items.
 const ITEM_STATE: u8 = 1;
 const ITEM_TRUNCATE: u8 = 2;
@@ -49,7 +51,7 @@ pub(crate) fn items(payload: Bytes) -> Items {
     Items { rest: payload }
 }
 
-/// An iterator over the items of a payload. It ends after the first error, which is a phrase.
+/// An iterator over the items of a payload. It ends after the first error.
 #[derive(Debug)]
 pub(crate) struct Items {
     rest: Bytes,
@@ -63,7 +65,7 @@ impl Items {
 }
 
 impl Iterator for Items {
-    type Item = Result<Item, String>;
+    type Item = Result<Item, Problem>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
@@ -77,8 +79,8 @@ impl Iterator for Items {
     }
 }
 
-fn take_item(from: &mut Bytes) -> Result<Item, String> {
-    let short = |_| "an item is cut short".to_owned();
+fn take_item(from: &mut Bytes) -> Result<Item, Problem> {
+    let short = |_| Problem::ItemCutShort;
     match from.get_u8() {
         ITEM_STATE => {
             let length = from.try_get_u32_le().map_err(short)?;
@@ -93,14 +95,14 @@ fn take_item(from: &mut Bytes) -> Result<Item, String> {
                 body: take_bytes(from, length)?,
             })
         }
-        kind => Err(format!("unknown item kind {kind}")),
+        kind => Err(Problem::ItemKind(kind)),
     }
 }
 
-fn take_bytes(from: &mut Bytes, length: u32) -> Result<Bytes, String> {
-    let length = usize::try_from(length).map_err(|e| e.to_string())?;
+fn take_bytes(from: &mut Bytes, length: u32) -> Result<Bytes, Problem> {
+    let length = usize::try_from(length).unwrap_or(usize::MAX);
     if from.len() < length {
-        return Err("an item is cut short".to_owned());
+        return Err(Problem::ItemCutShort);
     }
     Ok(from.split_to(length))
 }
@@ -116,14 +118,15 @@ mod tests {
         put_truncate(9, &mut bytes);
         assert_eq!(put_record(9, &mut bytes, |out| out.extend_from_slice(b"body")), 4);
         let expected = vec![
-            Ok(Item::State(Bytes::from_static(b"state"))),
-            Ok(Item::Truncate(9)),
-            Ok(Item::Record {
+            Item::State(Bytes::from_static(b"state")),
+            Item::Truncate(9),
+            Item::Record {
                 index: 9,
                 body: Bytes::from_static(b"body"),
-            }),
+            },
         ];
-        assert_eq!(items(bytes.clone().into()).collect::<Vec<_>>(), expected);
+        let read: Result<Vec<_>, _> = items(bytes.clone().into()).collect();
+        assert_eq!(read.unwrap(), expected);
         for length in 0..bytes.len() {
             let read: Vec<_> = items(Bytes::copy_from_slice(&bytes[..length])).collect();
             assert!(read.len() <= 3 && read.iter().filter(|item| item.is_err()).count() <= 1);

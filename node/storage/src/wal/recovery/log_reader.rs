@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::segment_files::{FoundFiles, SegmentFiles};
 use crate::disk::SECTOR_BYTES;
-use crate::error::OpenError;
+use crate::error::{OpenError, Problem, Refusal};
 use crate::record::{Record, decode_stored};
 use crate::wal::api::{Recovery, Visit};
 use crate::wal::checkpoint::{Checkpoint, Checkpoints, SealedSegment, Verification};
 use crate::wal::format::{
-    self, BatchHeader, DecodedBatch, DecodedHeader, Item, Link, SegmentHeader, SyncedLengths,
+    self, BatchHeader, DecodedBatch, DecodedHeader, FsyncedLengths, Item, Link, SegmentHeader,
 };
 use crate::wal::log_start::LogStart;
 use crate::wal::segment_allocator::Segment;
@@ -31,8 +31,8 @@ pub(super) struct LogReader<'a, R: Record> {
     /// The sequence of the first batch in the last segment.
     pub(super) first: u64,
     /// The lengths that were durable when the last batch was written.
-    pub(super) synced: SyncedLengths,
-    visit: &'a mut dyn FnMut(Visit<R>) -> Result<(), String>,
+    pub(super) fsynced: FsyncedLengths,
+    visit: &'a mut dyn FnMut(Visit<R>) -> Result<(), Refusal>,
 }
 
 impl<'a, R: Record> LogReader<'a, R> {
@@ -40,7 +40,7 @@ impl<'a, R: Record> LogReader<'a, R> {
         index_stride_bytes: u64,
         log_start: &LogStart,
         checkpoints: Option<Checkpoints>,
-        visit: &'a mut dyn FnMut(Visit<R>) -> Result<(), String>,
+        visit: &'a mut dyn FnMut(Visit<R>) -> Result<(), Refusal>,
     ) -> Self {
         let recovery = Recovery {
             compacted_through: log_start.through,
@@ -58,7 +58,7 @@ impl<'a, R: Record> LogReader<'a, R> {
             recovery,
             last: None,
             first: 0,
-            synced: SyncedLengths::default(),
+            fsynced: FsyncedLengths::default(),
             visit,
         }
     }
@@ -113,27 +113,28 @@ impl<'a, R: Record> LogReader<'a, R> {
     }
 
     /// Passes on the last state from before the first batch that is read.
-    pub(super) fn visit_first_state(&mut self) -> Result<(), String> {
+    pub(super) fn visit_first_state(&mut self) -> Result<(), Refusal> {
         let state = self.recovery.state.clone();
         state.map_or(Ok(()), |state| (self.visit)(Visit::State(state)))
     }
 
-    /// Returns an error if the log ends before the batch `synced`, which was durable `when` something happened. Reading has begun at the
-    /// segment and offset `begin`.
+    /// Returns an error if the log ends before the batch `fsynced`, which was durable `when` something happened. Reading has begun at
+    /// `offset` of `segment`.
     pub(super) fn check_end(
         &self,
         files: &SegmentFiles<'_>,
-        begin: (u64, u64),
-        synced: u64,
+        segment: u64,
+        offset: u64,
+        fsynced: u64,
         when: impl FnOnce() -> String,
     ) -> Result<(), OpenError> {
-        if self.link.sequence >= synced {
+        if self.link.sequence >= fsynced {
             return Ok(());
         }
         let end = |(at, bytes): (Position, usize)| (at.segment, at.offset + bytes as u64);
-        let (segment, offset) = self.last.map_or(begin, end);
+        let (segment, offset) = self.last.map_or((segment, offset), end);
         let problem = format!(
-            "batch {} is corrupt or missing, but batch {synced} was on disk when {}",
+            "batch {} is corrupt or missing, but batch {fsynced} was on disk when {}",
             self.link.sequence + 1,
             when()
         );
@@ -150,7 +151,7 @@ impl<'a, R: Record> LogReader<'a, R> {
     ) -> Result<bool, OpenError> {
         match files.batch_header(segment, offset)? {
             DecodedHeader::Good(head) if files.follows(&head, self.link) => {
-                files.check_synced_lengths(found, segment, &head)?;
+                files.check_fsynced_lengths(found, segment, &head)?;
                 // An incomplete batch is the end of the log. It belongs to the tail after the previous segment.
                 Ok(matches!(
                     files.batch(segment, offset, &head)?,
@@ -179,7 +180,7 @@ impl<'a, R: Record> LogReader<'a, R> {
             if !files.follows(&head, self.link) {
                 break;
             }
-            files.check_synced_lengths(found, sequence, &head)?;
+            files.check_fsynced_lengths(found, sequence, &head)?;
             let DecodedBatch::Good(payload) = files.batch(sequence, at.offset, &head)? else {
                 break;
             };
@@ -188,7 +189,7 @@ impl<'a, R: Record> LogReader<'a, R> {
                 self.first = at.sequence;
             }
             self.read_batch(at, &head, payload)
-                .map_err(|problem| files.corrupt(sequence, at.offset, problem))?;
+                .map_err(|problem| files.corrupt(sequence, at.offset, problem.to_string()))?;
             at.offset += head.encoded_bytes() as u64;
         }
         let bytes = found.segments.get(&sequence).map_or(0, |&(bytes, _)| bytes);
@@ -206,7 +207,7 @@ impl<'a, R: Record> LogReader<'a, R> {
         Ok(())
     }
 
-    fn read_batch(&mut self, at: Position, head: &BatchHeader, payload: Bytes) -> Result<(), String> {
+    fn read_batch(&mut self, at: Position, head: &BatchHeader, payload: Bytes) -> Result<(), Problem> {
         self.summaries.batch(at.segment, self.link);
         if let Some(checkpoints) = &mut self.checkpoints {
             checkpoints.batch(at, head.encoded_bytes(), self.link, &self.summaries);
@@ -217,24 +218,22 @@ impl<'a, R: Record> LogReader<'a, R> {
         }
         self.link = head.link;
         self.last = Some((at, head.encoded_bytes()));
-        self.synced = head.synced;
+        self.fsynced = head.fsynced;
         Ok(())
     }
 
-    fn read_item(&mut self, at: Position, item: Item) -> Result<(), String> {
+    fn read_item(&mut self, at: Position, item: Item) -> Result<(), Problem> {
         let recovery = &mut self.recovery;
-        match item {
+        let visit = match item {
             Item::State(state) => {
                 recovery.state = Some(state.clone());
                 self.summaries.state(&state);
-                (self.visit)(Visit::State(state))
+                Visit::State(state)
             }
             Item::Truncate(from) => {
                 if from > recovery.last_index {
-                    return Err(format!(
-                        "it ends at record {}, but is truncated at {from}",
-                        recovery.last_index
-                    ));
+                    let last = recovery.last_index;
+                    return Err(Problem::TruncatedAfterEnd { last, from });
                 }
                 // Records that were skipped are compacted, or known in their final form.
                 let from = from.max(recovery.skipped_through + 1);
@@ -246,7 +245,7 @@ impl<'a, R: Record> LogReader<'a, R> {
                     recovery.first_index = 0;
                 }
                 self.sparse_index.truncate(from);
-                (self.visit)(Visit::Truncate(from.into()))
+                Visit::Truncate(from.into())
             }
             Item::Record { index, body } => {
                 self.summaries.record(index);
@@ -256,15 +255,17 @@ impl<'a, R: Record> LogReader<'a, R> {
                 let first = recovery.first_index == 0;
                 let begins = first && recovery.compacted_through == 0;
                 if !begins && Some(index) != recovery.last_index.checked_add(1) || index == 0 {
-                    return Err(format!("record {index} does not follow {}", recovery.last_index));
+                    let last = recovery.last_index;
+                    return Err(Problem::RecordOutOfOrder { index, last });
                 }
                 if first {
                     recovery.first_index = index;
                 }
                 recovery.last_index = index;
                 self.sparse_index.record(index, at);
-                (self.visit)(Visit::Record(decode_stored(index, body)?))
+                Visit::Record(decode_stored(index, body)?)
             }
-        }
+        };
+        (self.visit)(visit).map_err(Problem::Refused)
     }
 }

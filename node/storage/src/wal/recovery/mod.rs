@@ -19,7 +19,7 @@ use super::options::WalOptions;
 use super::segment_allocator::Segment;
 use super::sparse_index::SparseIndex;
 use crate::disk::{Disk, FileName, Op, SECTOR_BYTES};
-use crate::error::OpenError;
+use crate::error::{OpenError, Refusal};
 use crate::record::Record;
 use log_reader::LogReader;
 use segment_files::{FoundFiles, SegmentFiles};
@@ -54,7 +54,7 @@ pub(crate) fn recover<R: Record>(
     disk: &mut dyn Disk,
     options: WalOptions,
     segment_bytes: u64,
-    visit: &mut dyn FnMut(Visit<R>) -> Result<(), String>,
+    visit: &mut dyn FnMut(Visit<R>) -> Result<(), Refusal>,
 ) -> Result<Recovered, OpenError> {
     let directory = disk.directory();
     let mut files = SegmentFiles {
@@ -78,7 +78,7 @@ pub(crate) fn recover<R: Record>(
         mut recovery,
         last,
         first,
-        synced,
+        fsynced,
         ..
     } = reader;
     let end = LogEnd {
@@ -98,7 +98,7 @@ pub(crate) fn recover<R: Record>(
     // Clears the dropped batch first: it may refer to segments that are removed next. If the start dies in between, the
     // next start would report these segments as missing.
     for (&sequence, &(from, to)) in &tail.stale {
-        if sequence <= end.current.max(synced.last_segment) {
+        if sequence <= end.current.max(fsynced.last_segment) {
             files.execute(&Op::Fill {
                 file: FileName::segment(sequence),
                 from,
@@ -111,7 +111,7 @@ pub(crate) fn recover<R: Record>(
         .segments
         .keys()
         .rev()
-        .filter(|&&sequence| sequence > end.current.max(synced.last_segment))
+        .filter(|&&sequence| sequence > end.current.max(fsynced.last_segment))
     {
         files.execute(&Op::Remove {
             file: FileName::segment(sequence),
@@ -123,22 +123,22 @@ pub(crate) fn recover<R: Record>(
     }
     let spares = files.spares(&found)?;
     // After the removal of other files, which may free the space for this.
-    files.overwrite_in_place(end.current..=end.current.max(synced.last_segment))?;
+    files.overwrite_in_place(end.current..=end.current.max(fsynced.last_segment))?;
     if let Some((at, bytes)) = last.filter(|_| !options.planted.has(Bug::NoSyncAfterRecovery)) {
         files.rewrite(at, bytes)?;
     }
     recovery.batches = link.sequence;
     recovery.segments = segments.len();
     recovery.bytes = segments.values().map(|segment| segment.used).sum();
-    if synced.last_segment > end.current {
+    if fsynced.last_segment > end.current {
         let (bytes, _) = found
             .segments
-            .get(&synced.last_segment)
+            .get(&fsynced.last_segment)
             .copied()
             .unwrap_or_default();
         segments.insert(
-            synced.last_segment,
-            files.make_durable(synced.last_segment, bytes, segment_bytes)?,
+            fsynced.last_segment,
+            files.make_durable(fsynced.last_segment, bytes, segment_bytes)?,
         );
     }
     Ok(Recovered {
@@ -169,10 +169,10 @@ fn read<R: Record>(
             .filter(|checkpoint| checkpoint.through <= through),
         None => None,
     };
-    let (first, mut offset, synced, source) = match &checkpoint {
+    let (first, mut offset, fsynced, source) = match &checkpoint {
         Some(Checkpoint {
-            resumption, synced, ..
-        }) => (resumption.segment, resumption.offset, *synced, checkpoint::FILE),
+            resumption, fsynced, ..
+        }) => (resumption.segment, resumption.offset, *fsynced, checkpoint::FILE),
         None => (log_start.segment, SECTOR_BYTES, 0, log_start::FILE),
     };
     let found = files.list(log_start.segment, first)?;
@@ -182,9 +182,10 @@ fn read<R: Record>(
     reader.visit_first_state().map_err(|problem| OpenError::Corrupt {
         file: format!("{}/{source}", files.directory),
         offset: 0,
-        problem,
+        problem: format!("{problem:#}"),
     })?;
-    let begin = (first, offset);
+
+    let begin = offset;
     for (&sequence, &(_, head)) in found.segments.range(first..) {
         if !reader.continues_in(files, &found, sequence, offset)? {
             break;
@@ -201,7 +202,9 @@ fn read<R: Record>(
             FileName::segment(log_start.segment)
         )
     };
-    reader.check_end(files, begin, log_start.synced, dropped)?;
-    reader.check_end(files, begin, synced, || "the checkpoint was written".to_owned())?;
+    reader.check_end(files, first, begin, log_start.fsynced, dropped)?;
+    reader.check_end(files, first, begin, fsynced, || {
+        "the checkpoint was written".to_owned()
+    })?;
     Ok((found, verification))
 }

@@ -10,8 +10,8 @@ use super::SUSPECT_TAIL_FILE;
 use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome, SECTOR, SECTOR_BYTES};
 use crate::error::OpenError;
 use crate::wal::format::{
-    self, BatchHeader, DecodedBatch, DecodedHeader, DecodedSegmentHeader, FORMAT_VERSION, Link,
-    SegmentHeader, SegmentId, SyncedLengths,
+    self, BatchHeader, DecodedBatch, DecodedHeader, DecodedSegmentHeader, FORMAT_VERSION, FsyncedLengths,
+    Link, SegmentHeader, SegmentId,
 };
 use crate::wal::segment_allocator::{SPARES_MAX, Segment};
 use crate::wal::sparse_index::Position;
@@ -19,7 +19,7 @@ use crate::wal::sparse_index::Position;
 /// The number of bytes to read from a file at a time, unless a batch is longer.
 const READ_BYTES: usize = 1 << 20;
 
-/// The existing segments with their lengths and headers, and whether the directory contains the mark of a suspect tail.
+/// The existing segments with their lengths and headers, and whether the directory contains the marker of a suspect tail.
 #[derive(Debug)]
 pub(super) struct FoundFiles {
     pub(super) segments: BTreeMap<u64, (u64, Option<SegmentHeader>)>,
@@ -126,15 +126,15 @@ impl SegmentFiles<'_> {
             .collect()
     }
 
-    /// Creates the mark of a suspect tail.
+    /// Creates the marker of a suspect tail.
     pub(super) fn mark_suspect(&mut self, problem: &str) -> Result<(), OpenError> {
-        let mark = |text: &str| Op::Replace {
+        let marker = |text: &str| Op::Replace {
             file: SUSPECT_TAIL_FILE,
             data: Bytes::copy_from_slice(text.as_bytes()),
         };
-        match self.execute(&mark(problem)) {
+        match self.execute(&marker(problem)) {
             // The text only helps people.
-            Err(error) if error.kind == DiskErrorKind::Full => self.execute(&mark(""))?,
+            Err(error) if error.kind == DiskErrorKind::Full => self.execute(&marker(""))?,
             marked => marked?,
         };
         Ok(())
@@ -249,17 +249,17 @@ impl SegmentFiles<'_> {
     }
 
     /// Returns an error if the files are shorter than they were when this batch was written.
-    pub(super) fn check_synced_lengths(
+    pub(super) fn check_fsynced_lengths(
         &self,
         found: &FoundFiles,
         segment: u64,
         head: &BatchHeader,
     ) -> Result<(), OpenError> {
-        let SyncedLengths {
+        let FsyncedLengths {
             segment_bytes,
             last_segment,
             last_segment_bytes,
-        } = head.synced;
+        } = head.fsynced;
         for (sequence, expected) in [(segment, segment_bytes), (last_segment, last_segment_bytes)] {
             let there = found.segments.get(&sequence).map(|&(bytes, _)| bytes);
             if there.is_some_and(|there| there >= expected) {

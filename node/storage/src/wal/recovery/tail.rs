@@ -7,6 +7,7 @@ use super::segment_files::{FoundFiles, SegmentFiles};
 use crate::disk::{FileName, SECTOR, SECTOR_BYTES};
 use crate::error::OpenError;
 use crate::wal::format::{self, DecodedBatch, DecodedHeader, Link};
+use crate::wal::sparse_index::Position;
 
 /// The position where the log ends.
 #[derive(Debug, Clone, Copy)]
@@ -73,7 +74,7 @@ impl LogEnd {
         }
     }
 
-    /// Checks whether a corrupt batch that may have been fsynced is at the place of the next batch. Returns the problem,
+    /// Checks whether a corrupt batch that may have been fsynced is at the offset of the next batch. Returns the problem,
     /// and the number of bytes that certainly belong to that batch.
     fn check_next_batch(
         &self,
@@ -133,7 +134,12 @@ impl LogEnd {
                 if let Some((_, sequence)) = format::stamp(&sector) {
                     let whole = matches!(files.batch_header(segment, at)?, DecodedHeader::Good(_));
                     if sequence == self.link.sequence + 2 || whole {
-                        self.check_later(files, (segment, at), sequence, end, stale_in_current)?;
+                        let found = Position {
+                            segment,
+                            offset: at,
+                            sequence,
+                        };
+                        self.check_later(files, found, end, stale_in_current)?;
                     }
                 }
                 stale = Some((stale.map_or(at, |(from, _)| from), at + SECTOR_BYTES));
@@ -148,18 +154,17 @@ impl LogEnd {
     fn check_later(
         &self,
         files: &SegmentFiles<'_>,
-        at: (u64, u64),
-        sequence: u64,
+        at: Position,
         end: u64,
         stale_in_current: bool,
     ) -> Result<(), OpenError> {
-        let next = self.link.sequence + 1;
+        let (next, sequence) = (self.link.sequence + 1, at.sequence);
         if sequence <= next {
             return Ok(());
         }
         // The next batch was in the current segment, or was the first batch of the following segment.
         let after = (self.current + 1, SECTOR_BYTES);
-        let in_current = at.0 == self.current || at == after || stale_in_current;
+        let in_current = at.segment == self.current || (at.segment, at.offset) == after || stale_in_current;
         let (segment, offset) = if in_current && self.current > 0 {
             (self.current, end)
         } else {
@@ -167,8 +172,8 @@ impl LogEnd {
         };
         let problem = format!(
             "batch {next} is corrupt or missing, but batch {sequence} follows at offset {} of {}",
-            at.1,
-            FileName::segment(at.0)
+            at.offset,
+            FileName::segment(at.segment)
         );
         Err(files.corrupt(segment, offset, problem))
     }

@@ -247,8 +247,8 @@ impl Run {
     }
 
     fn fill_up(&mut self) {
-        let room = self.random.random_range(0..200_000);
-        self.disk.limit_to(self.disk.used_bytes() + room);
+        let space = self.random.random_range(0..200_000);
+        self.disk.limit_to(self.disk.used_bytes() + space);
         for _ in 0..self.random.random_range(0..100) {
             match self.random.random_range(0..10) {
                 0..3 => self.append(),

@@ -131,7 +131,7 @@ fn full_disk_is_reported_before_the_preallocated_space_is_used_up() {
 }
 
 #[test_support::test]
-fn write_that_fails_on_a_full_disk_is_repeated_at_the_same_place() {
+fn write_that_fails_on_a_full_disk_is_repeated_at_the_same_offset() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
     drive(&mut wal, &mut disk);

@@ -147,6 +147,7 @@ struct Misplaced(Numbered);
 
 impl Record for Misplaced {
     type Index = u64;
+    type Error = &'static str;
 
     fn index(&self) -> u64 {
         self.0.index - 1
@@ -156,7 +157,7 @@ impl Record for Misplaced {
         self.0.encode(out);
     }
 
-    fn decode(from: Bytes) -> Result<Self, String> {
+    fn decode(from: Bytes) -> Result<Self, Self::Error> {
         Numbered::decode(from).map(Self)
     }
 }

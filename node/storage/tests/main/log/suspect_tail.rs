@@ -30,7 +30,7 @@ fn suspect_tail_is_remembered_until_it_is_repaired() {
         assert!(recovery.suspect_tail, "start {start}");
         assert_eq!((recovery.last_index, recovery.dropped_tail), (2, false));
     }
-    // The tail is remembered even if the process dies while it creates the mark or clears the batch.
+    // The tail is remembered even if the process dies while it creates the marker or clears the batch.
     let mut random = ChaCha8Rng::seed_from_u64(5);
     for seed in 0..100 {
         let mut again = corrupt.clone();
@@ -114,7 +114,7 @@ fn suspect_tail_in_its_own_segment_is_repaired() {
     assert!(recovery.suspect_tail && recovery.segments == 1);
     wal.repaired();
     while let Some((id, op)) = wal.next_op() {
-        // Only the mark is removed. No new segment has replaced the corrupt segment yet.
+        // Only the marker is removed. No new segment has replaced the corrupt segment yet.
         if matches!(op, Op::Remove { .. }) {
             assert_eq!(
                 wal.complete(id, disk.execute(&op)).unwrap(),

@@ -53,7 +53,7 @@ struct Run {
     made: BTreeMap<u64, Made>,
     incoming: Option<Made>,
     /// The number of its data bytes on disk.
-    synced: u64,
+    fsynced: u64,
     finished: bool,
     newest_saved: u64,
     in_flight: Vec<(OpId, Op)>,
@@ -75,7 +75,7 @@ impl Run {
             snapshots,
             made: BTreeMap::new(),
             incoming: None,
-            synced: 0,
+            fsynced: 0,
             finished: false,
             newest_saved: 0,
             in_flight: Vec::new(),
@@ -119,7 +119,7 @@ impl Run {
         assert_eq!(self.snapshots.begin(made.manifest.clone(), announced), Ok(0));
         self.made.insert(made.manifest.index.0, made.clone());
         self.incoming = Some(made);
-        self.synced = 0;
+        self.fsynced = 0;
         self.finished = false;
     }
 
@@ -199,8 +199,8 @@ impl Run {
     fn handle(&mut self, event: SnapshotEvent) {
         match event {
             SnapshotEvent::Synced(bytes) => {
-                assert!(bytes > self.synced);
-                self.synced = bytes;
+                assert!(bytes > self.fsynced);
+                self.fsynced = bytes;
             }
             SnapshotEvent::Saved(index) => {
                 assert!(index > LogIndex(self.newest_saved));
@@ -230,8 +230,8 @@ impl Run {
     }
 
     fn fill_up(&mut self) {
-        let room = self.random.random_range(0..500_000);
-        self.disk.limit_to(self.disk.used_bytes() + room);
+        let space = self.random.random_range(0..500_000);
+        self.disk.limit_to(self.disk.used_bytes() + space);
         for _ in 0..self.random.random_range(0..40) {
             match self.random.random_range(0..4) {
                 0 => self.receive(),
@@ -315,7 +315,7 @@ impl Run {
         match incoming.filter(|(index, _)| *index == made.manifest.index) {
             Some((_, received)) => {
                 let chunk = CHUNK_BYTES as u64;
-                assert!(received > 0 && received % chunk == 0 && received + chunk >= self.synced);
+                assert!(received > 0 && received % chunk == 0 && received + chunk >= self.fsynced);
                 assert!(
                     made.announced || self.finished,
                     "only announced snapshots continue"
@@ -323,9 +323,9 @@ impl Run {
                 self.resumed += 1;
             }
             None => assert!(
-                !made.announced || self.synced <= CHUNK_BYTES as u64,
+                !made.announced || self.fsynced <= CHUNK_BYTES as u64,
                 "{} of {made:?}",
-                self.synced
+                self.fsynced
             ),
         }
         // A sender offers the snapshot again.
@@ -333,7 +333,7 @@ impl Run {
         let at = self.snapshots.begin(made.manifest.clone(), announced);
         let received = incoming.filter(|(index, _)| *index == made.manifest.index);
         assert_eq!(at, Ok(received.map_or(0, |(_, received)| received)));
-        self.synced = at.unwrap_or(0);
+        self.fsynced = at.unwrap_or(0);
         self.finished = false;
         self.incoming = Some(Made { announced, ..made });
     }

@@ -10,11 +10,12 @@ use tonic::{Request, Response, Status};
 
 use super::{Append, AppendError, Appended, outcome};
 use crate::{
-    batches::{Answer, Content as _, Earlier, SUBMISSION_BYTES_MAX, Shareable as _},
+    client::batches::{Answer, Content as _, Earlier, SUBMISSION_BYTES_MAX, Shareable as _},
     client::{Call, Client, FailedAttempt, Writes},
     error::Error,
     retry::Verdict,
-    session::{Session, Stamp},
+    sequences::Stamp,
+    session::Session,
     traced,
 };
 

@@ -10,8 +10,8 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{AppendError, Appended, Execution};
 use crate::{
-    client::{operations, status_through},
     connection::Connection,
+    connection::{operations, status_through},
     error::MESSAGE_CHARS_MAX,
 };
 

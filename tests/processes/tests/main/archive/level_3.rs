@@ -144,15 +144,15 @@ async fn cluster_that_retains_all_operations_gets_them_back_despite_keep() {
 /// Writes the object that an archiver without feature level 3 writes for the operations after the first `archived`.
 async fn archive_without_attributes(cluster: &Cluster, archived: usize) {
     let id = cluster.status(1).await.expect("it runs").cluster_id;
-    let mut places = vec![ArchivePosition::default()];
+    let mut positions = vec![ArchivePosition::default()];
     let mut log = Vec::new();
     for operation in watched(cluster).await {
         let term = operation["term"].as_u64().expect("a term");
         let data = operation["operation"].as_str().expect("text").to_owned();
-        let place = segment::next(places[log.len()], term, data.as_bytes());
-        places.push(place);
+        let position = segment::next(positions[log.len()], term, data.as_bytes());
+        positions.push(position);
         log.push(segment::Operation {
-            place,
+            position,
             term,
             received: 1,
             data: data.into(),
@@ -164,7 +164,7 @@ async fn archive_without_attributes(cluster: &Cluster, archived: usize) {
         .join("archive")
         .join(names::log(id, archived as u64 + 1));
     fs::create_dir_all(file.parent().expect("a directory")).expect("it can be created");
-    let object = segment::encode(id, places[archived], &log[archived..]).expect("there are operations");
+    let object = segment::encode(id, positions[archived], &log[archived..]).expect("there are operations");
     fs::write(file, object).expect("it can be written");
 }
 

@@ -1,5 +1,7 @@
 //! Calls to a cluster, retried at different nodes until an answer or the timeout.
 
+pub(crate) mod batches;
+
 use std::{
     future::Future,
     pin::Pin,
@@ -10,31 +12,30 @@ use std::{
 use bytes::Bytes;
 use raftlog_net::names::Names;
 use raftlog_proto::{
-    CLIENT_ID_BYTES_MAX, MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, QUERY_BYTES_MAX, reason,
+    CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, QUERY_BYTES_MAX, reason,
     v1::{
-        self, GetStatusRequest, NodeStatus, OpenSessionRequest, QueryRequest, QueryResponse,
-        SubmitClientRequestRequest, TransferLeadershipRequest, cluster_client::ClusterClient,
-        operations_client::OperationsClient,
+        self, NodeStatus, QueryRequest, QueryResponse, SubmitClientRequestRequest, TransferLeadershipRequest,
+        cluster_client::ClusterClient,
     },
 };
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    batches::{Answer, Batches, Deduplication, Earlier, SUBMISSION_BYTES_MAX},
+    cause::{Cause, ProbeError},
     channels::Channels,
-    connection::Connection,
+    connection::{Connection, operations, status_through},
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, classify_status, describe, is_denied, reason_of, reason_of_denial},
     operation_log::OperationLog,
     options::Options,
-    probe::{Cause, ProbeError},
     retry::{Attempts, Failure, Step, Verdict},
     security::{Identity, Security},
-    session::Session,
+    sequences::Stamp,
     targets::Targets,
     traced,
 };
+use batches::{Answer, Batches, Deduplication, Earlier, SUBMISSION_BYTES_MAX};
 
 /// An attempt of a query may take the remaining time divided by this.
 const QUERY_ATTEMPTS: u32 = 3;
@@ -67,6 +68,18 @@ pub struct Submission {
     pub acknowledged_through: u64,
     /// The state to wait for.
     pub wait_for: WaitFor,
+}
+
+impl Stamp {
+    pub(crate) fn submission(self, operation: Bytes, wait_for: WaitFor) -> Submission {
+        Submission {
+            operation,
+            client_id: self.client_id,
+            sequence: self.sequence,
+            acknowledged_through: self.acknowledged_through,
+            wait_for,
+        }
+    }
 }
 
 impl Submission {
@@ -183,7 +196,7 @@ impl Client {
                 "a client needs at least one endpoint: give the HOST:PORT of a node".to_owned(),
             ));
         }
-        let security = Security::new(credentials, &endpoints).map_err(Error::Invalid)?;
+        let security = Security::new(credentials, &endpoints)?;
         let names = Names::of_process().clone();
         let channels = Arc::new(Channels::new(&endpoints, security, names, Arc::new(cluster_of)));
         let targets = Mutex::new(Targets::new(endpoints, options.follow_leader));
@@ -229,40 +242,6 @@ impl Client {
     /// Selects the next endpoint in turn for the next call.
     pub fn advance(&self) {
         self.targets().advance();
-    }
-
-    /// Opens a session. The cluster chooses its `client_id`.
-    ///
-    /// If the cluster evicts the session because there are too many, it rejects further operations, so an operation is never
-    /// appended twice.
-    pub async fn open_session(&self) -> Result<Session, Error> {
-        let call = Call {
-            action: "open a session",
-            timeout: self.options().timeout,
-            writes: Writes::Nothing,
-            repeatable: true,
-        };
-        let response = self
-            .call(call, |channel, remaining| async move {
-                let mut request = Request::new(OpenSessionRequest {});
-                request.set_timeout(remaining);
-                operations(channel).open_session(request).await
-            })
-            .await?
-            .0;
-        Ok(Session::new(self.clone(), response.client_id, 1))
-    }
-
-    /// Opens or continues a session with a `client_id` of the caller's choice. The caller has to know the next sequence.
-    pub fn session(&self, client_id: impl Into<String>, next_sequence: u64) -> Result<Session, Error> {
-        let client_id = client_id.into();
-        if client_id.is_empty() {
-            return Err(Error::Invalid(
-                "the client_id of a session must not be empty".to_owned(),
-            ));
-        }
-        check_client_id(&client_id)?;
-        Ok(Session::new(self.clone(), client_id, next_sequence))
     }
 
     /// Submits an operation and waits for the state in [`Submission::wait_for`].
@@ -588,7 +567,7 @@ impl Client {
 
     /// Calls the endpoints in turn until an answer or the timeout. `attempt` receives a connection and the remaining time.
     /// Returns the response and the endpoint that it is from.
-    async fn call<T, F, A>(&self, call: Call, attempt: A) -> Result<(T, Endpoint), Error>
+    pub(crate) async fn call<T, F, A>(&self, call: Call, attempt: A) -> Result<(T, Endpoint), Error>
     where
         A: Fn(Connection, Duration) -> F,
         F: Future<Output = Result<Response<T>, Status>>,
@@ -620,7 +599,7 @@ impl Client {
         }
         // An earlier failure that tells more than the last: that a submitted operation is committed, or what a read waits for. The last
         // attempt may have had too little time for an answer.
-        let mut telling = None;
+        let mut best_error = None;
         loop {
             let target = self.targets().current();
             let remaining = deadline.saturating_duration_since(Instant::now());
@@ -638,7 +617,7 @@ impl Client {
             };
             self.targets().failed(&target);
             if failed.reason == reason::NOT_EXECUTED {
-                telling = Some((target.clone(), failed.clone()));
+                best_error = Some((target.clone(), failed.clone()));
             }
             let remaining = deadline.saturating_duration_since(Instant::now());
             let failure = match (call.writes, failed.reason.as_str()) {
@@ -649,8 +628,9 @@ impl Client {
             match attempts.failed(failure, remaining, rand::random()) {
                 Step::Retry(delay) => tokio::time::sleep(delay).await,
                 Step::Stop(verdict) => {
-                    let telling = telling.filter(|_| call.writes == Writes::Log || failed.reason.is_empty());
-                    let (target, failed) = telling.unwrap_or((target, failed));
+                    let best_error =
+                        best_error.filter(|_| call.writes == Writes::Log || failed.reason.is_empty());
+                    let (target, failed) = best_error.unwrap_or((target, failed));
                     return Err(call.error_for(verdict, &target, failed));
                 }
             }
@@ -940,12 +920,14 @@ impl Call {
                     reason,
                 };
             }
-            Writes::Log => "it may have been appended, check the log before you submit it again",
-            Writes::Membership => "it may have been changed, see `raftctl member list`",
-            Writes::Execution => "it may have taken effect, see `raftctl parked list` and `raftctl status`",
+            Writes::Log => "; it may have been appended, check the log before you submit it again",
+            Writes::Membership => "; it may have been changed, see `raftctl member list`",
+            // The node has given the same advice.
+            Writes::Execution if message.contains("raftctl parked list") => "",
+            Writes::Execution => "; it may have taken effect, see `raftctl parked list` and `raftctl status`",
         };
         Error::Unknown {
-            message: format!("cannot {action}: outcome unknown; last {target}: {message}; {advice}"),
+            message: format!("cannot {action}: outcome unknown; last {target}: {message}{advice}"),
             reason,
         }
     }
@@ -992,7 +974,7 @@ pub(crate) fn check_operation(operation: &Bytes) -> Result<(), Error> {
     }
 }
 
-fn check_client_id(client_id: &str) -> Result<(), Error> {
+pub(crate) fn check_client_id(client_id: &str) -> Result<(), Error> {
     if client_id.len() <= CLIENT_ID_BYTES_MAX {
         return Ok(());
     }
@@ -1009,10 +991,6 @@ pub(crate) fn wire_wait_for(wait_for: WaitFor) -> v1::WaitFor {
     }
 }
 
-pub(crate) fn operations(channel: Connection) -> OperationsClient<Connection> {
-    OperationsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
-}
-
 /// The cluster that a node belongs to.
 fn cluster_of(channel: Connection) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>> {
     Box::pin(async {
@@ -1021,13 +999,25 @@ fn cluster_of(channel: Connection) -> Pin<Box<dyn Future<Output = Option<u64>> +
     })
 }
 
-/// Sends no token: the status needs none, and is also requested from hosts that may not belong to this cluster.
-pub(crate) async fn status_through(channel: Connection) -> Result<NodeStatus, Status> {
-    let response = operations(channel.without_token())
-        .get_status(GetStatusRequest {})
-        .await?
-        .into_inner();
-    response.status.ok_or_else(|| {
-        Status::internal("the node answered without a status: check that it is a raft-node of this version")
-    })
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_of_the_node_is_not_repeated() {
+        let call = Call {
+            action: "skip the operation",
+            timeout: Duration::from_secs(1),
+            writes: Writes::Execution,
+            repeatable: false,
+        };
+        let node = Endpoint::parse("node:5001").unwrap();
+        for message in [
+            "no answer in time",
+            "it may still take effect; see 'raftctl parked list' and 'raftctl status'",
+        ] {
+            let error = call.unknown(&node, message, String::new()).to_string();
+            assert_eq!(error.matches("raftctl parked list").count(), 1, "{error}");
+        }
+    }
 }

@@ -27,8 +27,8 @@ const PARTIAL_MESSAGES_MAX: usize = 2;
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(25);
 /// After its transfer, a message waits this long for executions, so that a slow operation does not hold up the others. Its caller then waits by itself.
 const EXECUTION_MAX: Duration = Duration::from_secs(1);
-/// A message waits for at most this many turns of the runtime's other tasks.
-const GATHERING_TURNS_MAX: usize = 16;
+/// A message yields to the runtime's other tasks at most this often.
+const GATHERING_YIELDS_MAX: usize = 16;
 /// Time limit for opening the session.
 const OPEN_MAX: Duration = Duration::from_secs(1);
 /// If the session cannot be opened, submissions are sent by themselves for this time.
@@ -82,10 +82,10 @@ impl<T: Shareable> Sender<T> {
         if let Some(session) = self.session().await {
             let target = self.client.target();
             if let Ok(channel) = self.client.connect(&target, self.client.options().timeout).await {
-                let message = self.take(&session);
+                let (message, batch) = self.take(&session);
                 self.hand_over(Self::stop_gathering);
                 let (client, batches) = (self.client.clone(), Arc::clone(&self.batches));
-                let mut sending = pin!(batches.send(&client, message, (&target, channel)));
+                let mut sending = pin!(batches.send(&client, message, batch, &target, channel));
                 if batches.wait_for == WaitFor::Executed {
                     if tokio::time::timeout(LONG_ROUND_TRIP, &mut sending).await.is_err() {
                         // Later submissions do not wait for a slow execution.
@@ -105,11 +105,11 @@ impl<T: Shareable> Sender<T> {
         self.hand_over(Self::leave);
     }
 
-    /// Makes room for another task, and starts it if submissions wait.
-    fn hand_over(&mut self, make_room: fn(&mut Self, &mut State<T>)) {
+    /// Frees a slot for another task, and starts it if submissions wait.
+    fn hand_over(&mut self, free_slot: fn(&mut Self, &mut State<T>)) {
         let batches = Arc::clone(&self.batches);
         let mut state = batches.lock();
-        make_room(self, &mut state);
+        free_slot(self, &mut state);
         let next = Self::if_needed(&self.client, &batches, &mut state);
         drop(state);
         if let Some(next) = next {
@@ -129,7 +129,7 @@ impl<T: Shareable> Sender<T> {
     /// Lets other tasks run for as long as they add submissions: the callers that an answer has woken share the next message.
     async fn gather(&self) {
         let waiting = || self.batches.lock().queue.next_message_len();
-        for _ in 0..GATHERING_TURNS_MAX {
+        for _ in 0..GATHERING_YIELDS_MAX {
             let before = waiting();
             tokio::task::yield_now().await;
             if waiting() == before {
@@ -161,7 +161,7 @@ impl<T: Shareable> Sender<T> {
     fn take(&self, session: &Arc<SharedSession>) -> (Message<T>, Batch<T>) {
         let (taken, acknowledged_through) = {
             let (mut state, mut sequences) = (self.batches.lock(), session.sequences());
-            if sequences.room() == 0 {
+            if sequences.capacity() == 0 {
                 // A submission without an answer holds up all later sequences.
                 state.session = None;
             }
@@ -194,13 +194,15 @@ impl<T: Shareable> Batches<T> {
     async fn send(
         &self,
         client: &Client,
-        (message, batch): (Message<T>, Batch<T>),
-        to: (&Endpoint, Connection),
+        message: Message<T>,
+        batch: Batch<T>,
+        target: &Endpoint,
+        channel: Connection,
     ) {
         if batch.is_empty() {
             return;
         }
-        match self.call(client, to, message).await {
+        match self.call(client, target, channel, message).await {
             Ok(response) => self.distribute(batch, response),
             Err(earlier) => {
                 for (sequence, caller) in batch {
@@ -215,7 +217,8 @@ impl<T: Shareable> Batches<T> {
     async fn call(
         &self,
         client: &Client,
-        (target, channel): (&Endpoint, Connection),
+        target: &Endpoint,
+        channel: Connection,
         message: Message<T>,
     ) -> Result<T::Response, Earlier> {
         let timeout = match self.wait_for {

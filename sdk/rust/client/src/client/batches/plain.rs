@@ -6,8 +6,9 @@ use tonic::{Code, Request, Response, Status};
 
 use super::Shareable;
 use crate::{
-    client::{Committed, WaitFor, operations},
+    client::{Committed, WaitFor},
     connection::Connection,
+    connection::operations,
 };
 
 impl Shareable for Bytes {

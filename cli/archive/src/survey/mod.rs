@@ -2,19 +2,23 @@
 //!
 //! Names alone do not show a missing segment: only its head says where a segment ends.
 
+mod chains;
+
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use futures::TryStreamExt as _;
 
 use crate::{
     ahead,
+    contents::{Contents, Listed},
     error::{Error, unless_temporary},
-    inventory::chains_of,
     names::{self, LogName, SnapshotName},
     object::{ArchivePosition, Format, Head, Kind},
     snapshot::{self, Manifest, PART_BYTES},
-    store::{Contents, Listed, Store},
+    store::Store,
 };
+
+pub(crate) use chains::Chain;
 
 /// An archive that seems incomplete is listed at most this often: objects may be created or deleted during a survey.
 const LISTINGS_MAX: usize = 4;
@@ -93,17 +97,17 @@ impl Survey {
     /// Surveys these objects, without reading known heads again.
     async fn again(&self, store: &Store, cluster: u64, names: &[(String, u64)]) -> Result<Self, Error> {
         let mut survey = Self {
-            contents: Contents::of(store, cluster, names).await?,
+            contents: store.contents_of(cluster, names).await?,
             ..Self::default()
         };
-        survey.read_log(store, cluster, &self.heads).await?;
-        survey.read_snapshots(store, cluster, names).await?;
-        survey.check_end(store, cluster);
+        survey.read_log(store, &self.heads).await?;
+        survey.read_snapshots(store, names).await?;
+        survey.check_end(store);
         Ok(survey)
     }
 
-    async fn read_log(&mut self, store: &Store, cluster: u64, known: &[Head]) -> Result<(), Error> {
-        let log = &self.contents.log;
+    async fn read_log(&mut self, store: &Store, known: &[Head]) -> Result<(), Error> {
+        let Contents { cluster, ref log, .. } = self.contents;
         let reads = log.iter().map(|&listed| {
             let at = known.binary_search_by_key(&listed.first, Head::first);
             let known = at.ok().and_then(|at| known.get(at)).copied();
@@ -158,12 +162,8 @@ impl Survey {
         Ok(())
     }
 
-    async fn read_snapshots(
-        &mut self,
-        store: &Store,
-        cluster: u64,
-        names: &[(String, u64)],
-    ) -> Result<(), Error> {
+    async fn read_snapshots(&mut self, store: &Store, names: &[(String, u64)]) -> Result<(), Error> {
+        let cluster = self.contents.cluster;
         let lengths: BTreeMap<&str, u64> = names
             .iter()
             .map(|(name, bytes)| (name.as_str(), *bytes))
@@ -185,7 +185,7 @@ impl Survey {
         let mut manifests = ahead::read(ahead::HEADS, reads);
         while let Some((name, read)) = manifests.try_next().await? {
             let checked = read.and_then(|(head, manifest)| {
-                check_parts(store, (cluster, name), &manifest, &lengths).map(|()| (head, manifest))
+                check_parts(store, cluster, name, &manifest, &lengths).map(|()| (head, manifest))
             });
             match checked {
                 Ok(found) => {
@@ -203,7 +203,7 @@ impl Survey {
     }
 
     /// A snapshot may show that the log was longer.
-    fn check_end(&mut self, store: &Store, cluster: u64) {
+    fn check_end(&mut self, store: &Store) {
         let end = self.end();
         let mut snapshots = self.snapshots.iter();
         let was_longer = snapshots.any(|(name, (_, manifest))| manifest.is_in_log && name.index > end);
@@ -212,16 +212,14 @@ impl Survey {
                 Some(from) if from <= end + 1 => Format::Attributes,
                 _ => Format::Plain,
             };
+            let name = LogName {
+                format,
+                first: end + 1,
+            };
             let flaw = Flaw {
                 operations: end + 1..=u64::MAX,
                 is_in_log: true,
-                error: store.missing(
-                    cluster,
-                    LogName {
-                        format,
-                        first: end + 1,
-                    },
-                ),
+                error: store.missing(self.contents.cluster, name),
             };
             let at = self.flaws.partition_point(|flaw| flaw.is_in_log);
             self.flaws.insert(at, flaw);
@@ -259,7 +257,7 @@ impl Survey {
 
     /// Whether a restore without a target finds all that it needs.
     pub(crate) fn is_end_restorable(&self) -> bool {
-        chains_of(self).last().is_some_and(|chain| {
+        self.chains().last().is_some_and(|chain| {
             chain.restorable(&self.contents.snapshots).is_some()
                 && self.flaws.iter().all(|flaw| *flaw.operations.end() <= chain.last)
         })
@@ -318,7 +316,8 @@ async fn read_head(store: &Store, cluster: u64, listed: Listed) -> Result<Head, 
 /// Checks that all parts of a snapshot are listed with their lengths.
 fn check_parts(
     store: &Store,
-    (cluster, name): (u64, SnapshotName),
+    cluster: u64,
+    name: SnapshotName,
     manifest: &Manifest,
     lengths: &BTreeMap<&str, u64>,
 ) -> Result<(), Error> {

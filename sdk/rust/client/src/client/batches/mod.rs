@@ -27,7 +27,7 @@ use crate::{
     client::{Client, WaitFor},
     connection::Connection,
     error::Error,
-    session::{Sequences, Stamp},
+    sequences::{Sequences, Stamp},
 };
 pub use queue::{Content, Queue, Taken, Ticket};
 use sender::Sender;

@@ -12,13 +12,13 @@ const MESSAGE_BYTES: usize = 256 << 10;
 const MESSAGE_OPERATIONS: usize = 256;
 
 /// Until the first answer on a connection, messages are this many times smaller. A busy leader takes a message of each stream in turn, and
-/// thousands of streams would wait for their turn beyond their timeout. Each answer makes room for a message of its own size, so messages
+/// thousands of streams would wait for their turn beyond their timeout. Each answer frees capacity for a message of its own size, so messages
 /// grow where the leader answers several at once.
 const START_DIVISOR: usize = 8;
 
 /// The unanswered operations of a stream in order, kept for retries.
 #[derive(Clone, Debug)]
-pub(crate) struct Window {
+pub(crate) struct InFlight {
     first_sequence: u64,
     operations: VecDeque<Bytes>,
     bytes: usize,
@@ -41,7 +41,15 @@ pub struct Answered {
     pub count: u64,
 }
 
-impl Window {
+/// An answer that does not match the operations that were sent.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("the node answered {} operations at index {}, but {sent} were unanswered", .run.count, .run.first_index)]
+pub(crate) struct UnexpectedAnswer {
+    run: IndexRun,
+    sent: usize,
+}
+
+impl InFlight {
     pub(crate) fn new(first_sequence: u64, operations_max: usize, bytes_max: usize) -> Self {
         Self {
             first_sequence,
@@ -54,15 +62,15 @@ impl Window {
         }
     }
 
-    /// Whether there is room for another operation.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Whether there is capacity for another operation.
+    pub(crate) fn has_capacity(&self) -> bool {
         self.operations.len() < self.operations_max
             && (self.operations.is_empty() || self.bytes < self.bytes_max)
     }
 
-    /// Adds an operation. There must be room for it.
+    /// Adds an operation. There must be capacity for it.
     pub(crate) fn push(&mut self, operation: Bytes) {
-        assert!(self.has_room(), "the window is full");
+        assert!(self.has_capacity(), "too many operations are in flight");
         self.bytes += operation.len();
         self.operations.push_back(operation);
     }
@@ -85,7 +93,7 @@ impl Window {
         self.first_sequence
     }
 
-    /// Returns the operations of the next message and marks them as sent. Not empty while [`Window::has_unsent`].
+    /// Returns the operations of the next message and marks them as sent. Not empty while [`InFlight::has_unsent`].
     pub(crate) fn next_message(&mut self) -> Vec<Bytes> {
         let mut message = Vec::new();
         let mut bytes = 0;
@@ -111,13 +119,10 @@ impl Window {
     }
 
     /// Removes answered operations. Fails if the answer does not match the operations that were sent.
-    pub(crate) fn answered(&mut self, run: IndexRun) -> Result<Answered, String> {
+    pub(crate) fn answered(&mut self, run: IndexRun) -> Result<Answered, UnexpectedAnswer> {
         let count = usize::try_from(run.count).unwrap_or(usize::MAX);
         if run.count == 0 || run.first_index == 0 || count > self.sent {
-            return Err(format!(
-                "the node answered {} operations at index {}, but {} were unanswered",
-                run.count, run.first_index, self.sent
-            ));
+            return Err(UnexpectedAnswer { run, sent: self.sent });
         }
         let answered = Answered {
             first_sequence: self.first_sequence,
@@ -142,12 +147,12 @@ mod tests {
         Bytes::from(format!("operation-{number}"))
     }
 
-    fn window(operations: usize) -> Window {
-        let mut window = Window::new(10, 8, 1 << 20);
+    fn in_flight(operations: usize) -> InFlight {
+        let mut in_flight = InFlight::new(10, 8, 1 << 20);
         for number in 0..operations {
-            window.push(operation(number));
+            in_flight.push(operation(number));
         }
-        window
+        in_flight
     }
 
     fn run(first_index: u64, count: u64) -> IndexRun {
@@ -156,19 +161,22 @@ mod tests {
 
     #[test]
     fn operations_are_sent_once_and_in_order() {
-        let mut window = window(3);
-        assert_eq!(window.next_message(), [operation(0), operation(1), operation(2)]);
-        assert!(!window.has_unsent());
-        assert!(window.next_message().is_empty());
-        window.push(operation(3));
-        assert_eq!(window.next_message(), [operation(3)]);
+        let mut in_flight = in_flight(3);
+        assert_eq!(
+            in_flight.next_message(),
+            [operation(0), operation(1), operation(2)]
+        );
+        assert!(!in_flight.has_unsent());
+        assert!(in_flight.next_message().is_empty());
+        in_flight.push(operation(3));
+        assert_eq!(in_flight.next_message(), [operation(3)]);
     }
 
     #[test]
     fn unanswered_operations_are_sent_again_after_a_lost_connection() {
-        let mut window = window(4);
-        window.next_message();
-        let answered = window.answered(run(100, 2)).unwrap();
+        let mut in_flight = in_flight(4);
+        in_flight.next_message();
+        let answered = in_flight.answered(run(100, 2)).unwrap();
         assert_eq!(
             answered,
             Answered {
@@ -177,50 +185,50 @@ mod tests {
                 count: 2
             }
         );
-        window.connection_lost();
-        assert_eq!(window.first_sequence(), 12);
-        assert_eq!(window.next_message(), [operation(2), operation(3)]);
-        window.answered(run(102, 2)).unwrap();
-        assert!(window.is_empty());
-        assert_eq!(window.first_sequence(), 14);
+        in_flight.connection_lost();
+        assert_eq!(in_flight.first_sequence(), 12);
+        assert_eq!(in_flight.next_message(), [operation(2), operation(3)]);
+        in_flight.answered(run(102, 2)).unwrap();
+        assert!(in_flight.is_empty());
+        assert_eq!(in_flight.first_sequence(), 14);
     }
 
     #[test]
     fn answers_that_do_not_match_are_rejected() {
         for (first_index, count) in [(1, 0), (0, 1), (1, 4), (1, u64::MAX)] {
-            let mut window = window(4);
-            window.next_message();
-            window.answered(run(1, 1)).unwrap();
-            let error = window.answered(run(first_index, count)).unwrap_err();
-            assert!(error.contains("3 were unanswered"), "{error}");
+            let mut in_flight = in_flight(4);
+            in_flight.next_message();
+            in_flight.answered(run(1, 1)).unwrap();
+            let error = in_flight.answered(run(first_index, count)).unwrap_err();
+            assert!(error.to_string().contains("3 were unanswered"), "{error}");
         }
-        let mut unsent = window(2);
+        let mut unsent = in_flight(2);
         assert!(unsent.answered(run(1, 1)).is_err(), "nothing was sent");
     }
 
     #[test]
-    fn window_is_limited_by_count_and_size() {
-        let mut window = window(7);
-        assert!(window.has_room());
-        window.push(operation(7));
-        assert!(!window.has_room());
-        window.next_message();
-        window.answered(run(1, 1)).unwrap();
-        assert!(window.has_room());
+    fn operations_in_flight_are_limited_by_count_and_size() {
+        let mut in_flight = in_flight(7);
+        assert!(in_flight.has_capacity());
+        in_flight.push(operation(7));
+        assert!(!in_flight.has_capacity());
+        in_flight.next_message();
+        in_flight.answered(run(1, 1)).unwrap();
+        assert!(in_flight.has_capacity());
 
-        let mut window = Window::new(1, 100, 10);
-        window.push(Bytes::from_static(&[0; 50]));
+        let mut in_flight = InFlight::new(1, 100, 10);
+        in_flight.push(Bytes::from_static(&[0; 50]));
         assert!(
-            !window.has_room(),
-            "an empty window accepts a large operation, but not a second"
+            !in_flight.has_capacity(),
+            "a large operation is accepted alone, but not a second"
         );
     }
 
     #[test]
     fn messages_are_limited_by_count_and_size() {
         let large = Bytes::from(vec![0; MESSAGE_BYTES - 1]);
-        let mut window = Window::new(1, 2000, 1 << 30);
-        window.is_answered = true;
+        let mut in_flight = InFlight::new(1, 2000, 1 << 30);
+        in_flight.is_answered = true;
         for operation in [
             large.clone(),
             Bytes::from_static(b"x"),
@@ -228,20 +236,20 @@ mod tests {
             large.clone(),
             large,
         ] {
-            window.push(operation);
+            in_flight.push(operation);
         }
         let lengths: Vec<usize> =
-            std::iter::from_fn(|| window.has_unsent().then(|| window.next_message().len())).collect();
+            std::iter::from_fn(|| in_flight.has_unsent().then(|| in_flight.next_message().len())).collect();
         assert_eq!(lengths, [2, 2, 1]);
 
-        let mut window = Window::new(1, 2000, 1 << 30);
+        let mut in_flight = InFlight::new(1, 2000, 1 << 30);
         for number in 0..632 {
-            window.push(operation(number));
+            in_flight.push(operation(number));
         }
-        assert_eq!(window.next_message().len(), 32, "before the first answer");
-        window.answered(run(1, 1)).unwrap();
+        assert_eq!(in_flight.next_message().len(), 32, "before the first answer");
+        in_flight.answered(run(1, 1)).unwrap();
         let lengths: Vec<usize> =
-            std::iter::from_fn(|| window.has_unsent().then(|| window.next_message().len())).collect();
+            std::iter::from_fn(|| in_flight.has_unsent().then(|| in_flight.next_message().len())).collect();
         assert_eq!(lengths, [256, 256, 88]);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::session::Sequences;
+use crate::sequences::Sequences;
 
 /// Maximum number of operations in a message. A session has sequences for all messages in progress.
 const OPERATIONS_MAX: usize = 256;
@@ -13,7 +13,7 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Submissions whose callers have given up are removed when this many wait, and whenever the number has doubled.
 const WAITING_MIN: usize = 1_024;
 
-/// The place of a submission in a [`Queue`].
+/// The slot of a submission in a [`Queue`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(u64);
 
@@ -137,7 +137,7 @@ impl<C, T: Content> Queue<C, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::SEQUENCES_MAX;
+    use crate::sequences::SEQUENCES_MAX;
 
     #[test]
     fn operation_of_a_caller_that_gave_up_is_not_sent() {

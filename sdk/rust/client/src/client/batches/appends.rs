@@ -14,7 +14,7 @@ use crate::{
 const HEADER_BYTES: usize = 16;
 
 /// A node leaves out results beyond 3 MiB in a response. From this size on, a missing result may be one of those.
-const CROWDED_BYTES: usize = 2 << 20;
+const NEARLY_FULL_BYTES: usize = 2 << 20;
 
 impl Content for AppendSubmission {
     fn bytes(&self) -> usize {
@@ -64,11 +64,11 @@ impl Shareable for AppendSubmission {
 
     fn outcomes(mut response: AppendResponse) -> impl FnMut(u64) -> Result<Self::Final, Option<Status>> {
         let results = response.outcomes.iter().flat_map(|outcome| &outcome.results);
-        let is_crowded = results.map(|it| it.result.len()).sum::<usize>() >= CROWDED_BYTES;
+        let is_nearly_full = results.map(|it| it.result.len()).sum::<usize>() >= NEARLY_FULL_BYTES;
         let mut outcomes = std::mem::take(&mut response.outcomes).into_iter();
         move |_| {
             let outcome = outcomes.next().ok_or(None)?;
-            if is_crowded && outcome.results.iter().any(|it| !it.result_available) {
+            if is_nearly_full && outcome.results.iter().any(|it| !it.result_available) {
                 let message = "the response had no room for its results";
                 return Err(Some(outcome::without_results(outcome.first_index, message)));
             }
@@ -82,7 +82,7 @@ mod tests {
     use raftlog_proto::{APPEND_HEADERS_MAX, v1::NewOperation};
 
     use super::*;
-    use crate::{batches::Queue, session::Sequences};
+    use crate::{client::batches::Queue, sequences::Sequences};
 
     #[test]
     fn shared_request_stays_within_the_limit_on_headers() {
