@@ -193,15 +193,10 @@ pub(crate) fn fitting_table(
 
 /// One line, also for Python's `splitlines`. The characters at which that ends a line can only be within strings here.
 fn json(value: &impl Serialize) -> Result<String, Failure> {
-    let mut line = serde_json::to_string(value).map_err(|error| {
+    let line = serde_json::to_string(value).map_err(|error| {
         Failure::failed(format!("cannot write the result as JSON: {error}; use -o table"))
     })?;
-    if !line.is_ascii() {
-        for end in ['\u{85}', '\u{2028}', '\u{2029}'] {
-            line = line.replace(end, &format!("\\u{:04x}", u32::from(end)));
-        }
-    }
-    Ok(line)
+    Ok(raftlog_text::escape_line_ends(&line).into_owned())
 }
 
 fn yaml(value: &impl Serialize) -> Result<String, Failure> {

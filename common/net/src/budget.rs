@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep_until};
 #[derive(Debug)]
 pub struct Budget {
     max: usize,
-    room: Semaphore,
-    /// The number of tasks that wait for room.
+    free: Semaphore,
+    /// The number of tasks that wait for bytes.
     waiting: watch::Sender<usize>,
     used: Gauge,
     evictions: Counter,
@@ -25,7 +25,7 @@ pub struct Share {
     bytes: usize,
 }
 
-/// Counts a task that waits for room.
+/// Counts a task that waits for bytes.
 struct Waiting<'a>(&'a watch::Sender<usize>);
 
 impl Drop for Waiting<'_> {
@@ -39,14 +39,14 @@ impl Budget {
     pub fn new(max: usize, used: &Gauge, evictions: &Counter) -> Arc<Self> {
         Arc::new(Self {
             max,
-            room: Semaphore::new(max),
+            free: Semaphore::new(max),
             waiting: watch::Sender::new(0),
             used: used.clone(),
             evictions: evictions.clone(),
         })
     }
 
-    /// The number of tasks that wait for room.
+    /// The number of tasks that wait for bytes.
     pub fn waiting(&self) -> usize {
         *self.waiting.borrow()
     }
@@ -73,21 +73,26 @@ fn gauged(bytes: usize) -> i64 {
 }
 
 impl Share {
-    /// Adds bytes if there is room now, and nobody waits. A share is at most the whole budget.
+    /// The number of bytes that it has.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds bytes if they are free now, and nobody waits. A share is at most the whole budget.
     pub fn try_grow(&mut self, bytes: usize) -> bool {
-        let permit = self.budget.room.try_acquire_many(self.addable(bytes));
+        let permit = self.budget.free.try_acquire_many(self.addable(bytes));
         permit
             .map(|permit| self.bytes += self.budget.take(permit))
             .is_ok()
     }
 
-    /// Adds bytes as soon as there is room, in the order of the calls.
+    /// Adds bytes as soon as they are free, in the order of the calls.
     pub async fn grow(&mut self, bytes: usize) {
         if !self.try_grow(bytes) {
             let budget = &*self.budget;
             budget.waiting.send_modify(|count| *count += 1);
             let _waiting = Waiting(&budget.waiting);
-            let permit = budget.room.acquire_many(self.addable(bytes)).await;
+            let permit = budget.free.acquire_many(self.addable(bytes)).await;
             self.bytes += budget.take(permit.expect("nothing closes the semaphore"));
         }
     }
@@ -101,10 +106,10 @@ impl Share {
         let freed = self.bytes.saturating_sub(bytes);
         self.bytes -= freed;
         self.budget.used.dec_by(gauged(freed));
-        self.budget.room.add_permits(freed);
+        self.budget.free.add_permits(freed);
     }
 
-    /// Returns once the holder has to give up: `patient_until` has passed, and another task waits for room.
+    /// Returns once the holder has to give up: `patient_until` has passed, and another task waits for bytes.
     pub async fn evicted(&self, patient_until: Instant) {
         if self.bytes == 0 {
             return std::future::pending().await;
@@ -149,6 +154,6 @@ mod tests {
         other.grow(usize::MAX).await;
         assert_eq!(budget.used.get(), 10);
         drop(other);
-        assert_eq!((budget.used.get(), budget.room.available_permits()), (0, 10));
+        assert_eq!((budget.used.get(), budget.free.available_permits()), (0, 10));
     }
 }

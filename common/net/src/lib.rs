@@ -4,3 +4,4 @@ pub mod address;
 pub mod budget;
 pub mod listener;
 pub mod names;
+pub mod streams;

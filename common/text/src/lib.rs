@@ -1,7 +1,22 @@
 //! Turns errors, and text from other processes, into parts of one-line messages, and splits files into lines.
 
+use std::borrow::Cow;
 use std::error::Error;
 use std::io;
+
+/// JSON allows these characters in strings, but some clients end a line at them, such as those that use Python's `splitlines`.
+pub const UNICODE_LINE_ENDS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
+
+/// JSON, or a part of a string in it, with [`UNICODE_LINE_ENDS`] escaped.
+pub fn escape_line_ends(json: &str) -> Cow<'_, str> {
+    let mut escaped = Cow::Borrowed(json);
+    if !json.is_ascii() {
+        for end in UNICODE_LINE_ENDS.into_iter().filter(|end| json.contains(*end)) {
+            escaped = escaped.replace(end, &format!("\\u{:04x}", u32::from(end))).into();
+        }
+    }
+    escaped
+}
 
 /// `text` without line breaks and other control characters, which could forge a log line or drive a terminal. Text of more than
 /// `chars_max` characters is cut to that length, and ends with `…`.

@@ -1,6 +1,5 @@
 //! The steps of every request, and the routes.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
@@ -13,7 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use axum::response::Response;
 use axum::routing::{get, post};
-use raftlog_access::{Guard, Pass};
+use raftlog_access::Guard;
 use raftlog_net::listener::{Caller, Channel};
 use raftlog_proto::reason;
 use tower::ServiceExt as _;
@@ -23,8 +22,8 @@ use crate::metrics::{Answered, Metrics};
 use crate::parameters::Parameters;
 use crate::problem::{Asked, Problem};
 use crate::settings::Settings;
-use crate::{body, json, pages, query, read, submit};
-use raftlog_net::budget::Budget;
+use crate::shared::Shared;
+use crate::{json, pages, query, read, submit};
 
 const OPERATIONS: &str = "/v1/operations";
 const SUBMISSIONS: &str = "/v1/submissions";
@@ -56,41 +55,10 @@ struct Routed {
     router: Router,
 }
 
-/// What the routes need.
-pub(crate) struct Shared {
-    pub(crate) backend: Box<dyn Backend>,
-    guard: Guard,
-    /// For the bodies of requests.
-    pub(crate) arriving: Arc<Budget>,
-    pub(crate) budgets: read::Budgets,
-    pub(crate) groups: read::Groups,
-    pub(crate) metrics: Metrics,
-}
-
-impl Shared {
-    /// Checks that the client may call the gRPC method `rpc`.
-    pub(crate) async fn admit(&self, rpc: &str, request: &Parts) -> Result<Pass, Problem> {
-        let caller = Caller::of(&request.extensions);
-        Ok(self.guard.admit(rpc, &request.headers, caller).await?)
-    }
-}
-
-/// The address of the connection of a request.
-pub(crate) fn address(request: &Parts) -> Option<SocketAddr> {
-    Caller::of(&request.extensions).and_then(Caller::address)
-}
-
 impl Api {
     /// The API for these services, behind the same guard as gRPC.
     pub fn new(backend: Box<dyn Backend>, guard: Guard, settings: Settings, metrics: Metrics) -> Self {
-        let shared = Arc::new(Shared {
-            backend,
-            guard,
-            arriving: metrics.budget(body::BUDGET_BYTES),
-            budgets: read::Budgets::new(&metrics),
-            groups: read::Groups::default(),
-            metrics,
-        });
+        let shared = Arc::new(Shared::new(backend, guard, metrics));
         Self(Arc::new(Routed {
             settings,
             router: router(Arc::clone(&shared)),
@@ -192,8 +160,10 @@ fn refuse_preconditions(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 fn router(shared: Arc<Shared>) -> Router {
+    let groups = read::Groups::new();
+    let operations = move |shared, request| read::operations(shared, groups, request);
     Router::new()
-        .route(OPERATIONS, get(read::operations).post(submit::operation))
+        .route(OPERATIONS, get(operations).post(submit::operation))
         .route("/v1/operations/{index}", get(read::operation))
         .route(SUBMISSIONS, post(submit::submission))
         .route("/v1/query", post(query::query))

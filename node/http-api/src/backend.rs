@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::http::request::Parts;
 use raftlog_access::Identity;
+use raftlog_net::streams::{Kind, Slot};
 use raftlog_proto::v1;
 use tonic::Status;
 use tonic::body::Body;
@@ -28,8 +29,8 @@ pub trait Backend: Send + Sync {
     /// The node's status.
     fn status(&self) -> serde_json::Value;
 
-    /// Takes one of the node's places for watches and reads, for the connection from `address`.
-    fn reader(&self, reading: Reading, address: Option<SocketAddr>) -> Result<Arc<dyn Reader>, Status>;
+    /// The way to the operations.
+    fn replicator(&self) -> Arc<dyn Replicator>;
 }
 
 /// The client that submits.
@@ -43,23 +44,15 @@ pub struct Client<'a> {
     pub request: &'a Parts,
 }
 
-/// What a place is taken for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reading {
-    /// One operation.
-    Single,
-    /// A range of operations.
-    Finite,
-    /// Operations as they are committed.
-    Following,
-}
-
-/// A place for one watch or read at a time. It is free when this and the bodies that it has returned are dropped.
+/// The node's replicator. A response takes one slot for all its calls, and their bodies keep it.
 #[tonic::async_trait]
-pub trait Reader: Send + Sync {
+pub trait Replicator: Send + Sync {
+    /// Takes one of the node's slots for watches and reads, for the connection from `address`.
+    fn slot(&self, kind: Kind, address: Option<SocketAddr>) -> Result<Arc<Slot>, Status>;
+
     /// The body of the gRPC response to `Read`.
-    async fn read(&self, request: &v1::ReadRequest) -> Result<Body, Status>;
+    async fn read(&self, slot: &Arc<Slot>, request: &v1::ReadRequest) -> Result<Body, Status>;
 
     /// The body of the gRPC response to `Watch`.
-    async fn watch(&self, request: &v1::WatchRequest) -> Result<Body, Status>;
+    async fn watch(&self, slot: &Arc<Slot>, request: &v1::WatchRequest) -> Result<Body, Status>;
 }

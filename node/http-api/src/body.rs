@@ -9,19 +9,19 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
+use raftlog_net::budget::Budget;
 use raftlog_proto::reason;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::problem::Problem;
-use raftlog_net::budget::Budget;
 
 /// Maximum bytes of all bodies that are still arriving.
 pub(crate) const BUDGET_BYTES: usize = 64 << 20;
 /// A body has to arrive within this time.
 const ARRIVAL_MAX: Duration = Duration::from_secs(30);
-/// While the budget is used up, a body that has taken longer than this makes room for others.
+/// While the budget is used up, a body that has taken longer than this gives up its share.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// A body waits this long for room: until all slow bodies have made it.
+/// A body waits this long for its share: until all slow bodies have given theirs up.
 const WAIT_MAX: Duration = Duration::from_millis(600);
 
 /// The whole body, of at most `max` bytes.
@@ -53,7 +53,7 @@ async fn collect(mut body: Body, max: usize, budget: &Arc<Budget>) -> Result<Byt
         let frame = tokio::select! {
             biased;
             frame = body.frame() => frame,
-            () = share.evicted(patient_until) => return Err(no_room()),
+            () = share.evicted(patient_until) => return Err(no_capacity()),
         };
         let Some(frame) = frame else { break };
         let frame =
@@ -72,7 +72,7 @@ async fn collect(mut body: Body, max: usize, budget: &Arc<Budget>) -> Result<Byt
         }
         let asked = Instant::now();
         let grown = timeout(WAIT_MAX, share.grow(data.len())).await;
-        grown.map_err(|_| no_room())?;
+        grown.map_err(|_| no_capacity())?;
         patient_until += asked.elapsed();
         bytes.extend_from_slice(&data);
     }
@@ -100,7 +100,7 @@ fn too_long(max: usize) -> Problem {
     Problem::new(StatusCode::PAYLOAD_TOO_LARGE, reason::INVALID_REQUEST, detail)
 }
 
-fn no_room() -> Problem {
+fn no_capacity() -> Problem {
     let detail = "too many bytes of requests are still arriving at this node; try again later";
     Problem::new(StatusCode::TOO_MANY_REQUESTS, reason::BACKPRESSURE, detail)
 }
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stalled_body_ends_after_its_time_or_when_its_room_is_needed() {
+    async fn stalled_body_ends_after_its_time_or_when_its_share_is_needed() {
         let budget = Metrics::default().budget(8);
         let send = async |parts, end| {
             let (began, body) = (Instant::now(), Body::new(Parts(parts, end)));

@@ -16,9 +16,6 @@ use serde_json::ser::Formatter;
 /// The end of the year 9999, beyond which RFC 3339 has no times.
 const MICROS_MAX: u64 = 253_402_300_799_999_999;
 
-/// JSON allows these characters in strings, but some clients end a line at them, such as those that use Python's `splitlines`.
-pub(crate) const UNICODE_LINE_ENDS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
-
 /// Unix time in microseconds. It appears as RFC 3339 with six decimals, and 0 as null.
 pub(crate) struct Time(pub(crate) u64);
 
@@ -52,25 +49,12 @@ pub(crate) fn add_bytes<M: SerializeMap>(
     }
 }
 
-/// Compact JSON that also escapes [`UNICODE_LINE_ENDS`].
+/// Compact JSON that also escapes [`raftlog_text::UNICODE_LINE_ENDS`].
 struct OneLine;
 
 impl Formatter for OneLine {
-    fn write_string_fragment<W: ?Sized + io::Write>(
-        &mut self,
-        writer: &mut W,
-        mut text: &str,
-    ) -> io::Result<()> {
-        if !text.is_ascii() {
-            let mut characters = text.chars();
-            while let Some(end) = characters.find(|it| UNICODE_LINE_ENDS.contains(it)) {
-                let rest = characters.as_str();
-                let before = &text[..text.len() - rest.len() - end.len_utf8()];
-                write!(writer, "{before}\\u{:04x}", u32::from(end))?;
-                text = rest;
-            }
-        }
-        writer.write_all(text.as_bytes())
+    fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, text: &str) -> io::Result<()> {
+        writer.write_all(raftlog_text::escape_line_ends(text).as_bytes())
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use crate::{json, read};
+use crate::{events, json};
 
 /// A problem repeats at most this many characters that a client has sent.
 const QUOTED_MAX: usize = 160;
@@ -119,7 +119,7 @@ impl Problem {
     /// have a name, so that no client takes them for an operation.
     pub(crate) fn last_event(&self) -> Vec<u8> {
         if self.is_temporary() {
-            let could_end_line = |it: char| it.is_control() || json::UNICODE_LINE_ENDS.contains(&it);
+            let could_end_line = |it: char| it.is_control() || raftlog_text::UNICODE_LINE_ENDS.contains(&it);
             let comment = format!("{}: {}", self.reason, self.detail).replace(could_end_line, " ");
             return format!(": {comment}\nevent: reconnect\ndata:\nretry: 1000\n\n").into_bytes();
         }
@@ -133,9 +133,9 @@ impl Problem {
         if let Asked::EventStream { last_id } = asked
             && self.is_temporary()
         {
-            let position = last_id.as_deref().map(read::position_event).unwrap_or_default();
+            let position = last_id.as_deref().map(events::position_event).unwrap_or_default();
             return json::typed(
-                read::EVENT_STREAM,
+                events::CONTENT_TYPE,
                 [position.into_bytes(), self.last_event()].concat(),
             );
         }

@@ -6,9 +6,9 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use raftlog_proto::{QUERY_BYTES_MAX, v1};
 
-use crate::api::Shared;
 use crate::parameters::Parameters;
 use crate::problem::Problem;
+use crate::shared::Shared;
 use crate::{body, json, read};
 
 const RPC: &str = "/raftlog.v1.Operations/Query";

@@ -105,7 +105,7 @@ impl Operation {
     }
 
     /// Its position in the log.
-    pub fn place(&self) -> OperationPosition {
+    pub fn position(&self) -> OperationPosition {
         OperationPosition {
             index: self.index,
             term: self.term,

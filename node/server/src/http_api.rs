@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_http_api::{Backend, Client, Reader, Reading};
+use raftlog_http_api::{Backend, Client, Replicator};
+use raftlog_net::streams::{self, Slot};
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_telemetry::http::Probe as _;
 use raftlog_trace::{Kind, Span, TraceContext};
 use tokio::time::Instant;
+use tonic::body::Body;
 use tonic::{Request, Status};
 
 use crate::grpc::append::fail;
@@ -57,8 +59,23 @@ impl Backend for HttpBackend {
         self.probe.status()
     }
 
-    fn reader(&self, reading: Reading, address: Option<SocketAddr>) -> Result<Arc<dyn Reader>, Status> {
-        self.relay.reader(reading, address)
+    fn replicator(&self) -> Arc<dyn Replicator> {
+        Arc::new(self.relay.clone())
+    }
+}
+
+#[tonic::async_trait]
+impl Replicator for Relay {
+    fn slot(&self, kind: streams::Kind, address: Option<SocketAddr>) -> Result<Arc<Slot>, Status> {
+        Relay::slot(self, kind, address)
+    }
+
+    async fn read(&self, slot: &Arc<Slot>, request: &v1::ReadRequest) -> Result<Body, Status> {
+        self.stream("Read", slot, request, None).await
+    }
+
+    async fn watch(&self, slot: &Arc<Slot>, request: &v1::WatchRequest) -> Result<Body, Status> {
+        self.stream("Watch", slot, request, None).await
     }
 }
 

@@ -541,7 +541,7 @@ impl Rig {
         if let (Some(id), Some(at)) = (self.order, at) {
             let mut operations = Vec::new();
             Operation::extend_from(&mut operations, log.entry(at)?);
-            let place = operations.last()?.place().into();
+            let place = operations.last()?.position().into();
             messages.push(Message::Snapshot(v1::SnapshotChunk {
                 id,
                 snapshot: Some(v1::Snapshot {

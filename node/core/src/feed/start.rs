@@ -255,7 +255,7 @@ fn place_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
     operations
         .iter()
         .find(|operation| operation.index == index)
-        .map(Operation::place)
+        .map(Operation::position)
 }
 
 /// The reason for closing the stream to a replicator that has committed another operation at this place than the cluster.

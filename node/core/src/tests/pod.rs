@@ -136,7 +136,7 @@ impl TestReplicator {
         assert_eq!(index, self.last.index + 1, "operations are consecutive");
         let hash = running_hash(self.last.running_hash, index, term, &operation.data);
         assert_eq!(hash, operation.running_hash);
-        self.last = operation.place();
+        self.last = operation.position();
         self.waiting.push(self.last);
     }
 

@@ -162,7 +162,7 @@ impl Attachment {
             && self.state == State::Adopting(found.index)
             && found.index >= base
         {
-            self.adopt(found.place(), config, outstanding, effects);
+            self.adopt(found.position(), config, outstanding, effects);
         }
     }
 

@@ -228,7 +228,7 @@ impl Leadership {
     pub(super) fn read_back(&mut self, operations: &[Operation]) {
         self.reading = false;
         // A snapshot may have been restored since the read began.
-        let found = operations.first().map(Operation::place);
+        let found = operations.first().map(Operation::position);
         if let Some(position) = found.filter(|position| position.index > self.mark.index) {
             self.mark = position;
         }

@@ -103,7 +103,8 @@ impl Outstanding {
         );
         self.given_ends_submission = run.last().map(Operation::ends_submission);
         for operation in run {
-            self.handed_out.push_back((operation.place(), operation.weight()));
+            self.handed_out
+                .push_back((operation.position(), operation.weight()));
             self.bytes += operation.weight();
         }
     }

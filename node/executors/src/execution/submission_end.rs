@@ -117,7 +117,7 @@ impl Search {
 
     fn take(&mut self, operations: &[Operation]) {
         let end = operations.iter().rfind(|operation| operation.ends_submission());
-        self.found = end.map(Operation::place).or(self.found);
+        self.found = end.map(Operation::position).or(self.found);
         self.next += operations.len() as u64;
     }
 }

@@ -1,16 +1,14 @@
 //! The operations of one message from the replicator, encoded for clients.
 
+use raftlog_net::budget::Share;
+use raftlog_net::streams::TailBatch;
 use raftlog_proto::v1::{LoggedOperation, WatchResponse};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
-use tokio::time::Instant;
 
 use super::id;
+use crate::events;
 use crate::json::{self, Time};
-use raftlog_net::budget::Share;
-
-/// Without the charset, some clients decode text as Latin-1.
-pub(crate) const EVENT_STREAM: &str = "text/event-stream; charset=utf-8";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Format {
@@ -28,7 +26,7 @@ impl Format {
     pub(super) fn content_type(self) -> &'static str {
         match self {
             Self::Lines => "application/x-ndjson; charset=utf-8",
-            Self::Events => EVENT_STREAM,
+            Self::Events => events::CONTENT_TYPE,
             Self::Page => "application/json",
             Self::Data => "application/octet-stream",
         }
@@ -45,7 +43,6 @@ pub(super) struct Batch {
     pub(super) searched_through: u64,
     pub(super) commit_index: u64,
     pub(super) token: String,
-    pub(super) encoded_at: Instant,
     pub(super) share: Share,
 }
 
@@ -65,6 +62,16 @@ impl Serialize for Line<'_> {
             object.serialize_entry("submission_continues", &true)?;
         }
         object.end()
+    }
+}
+
+impl TailBatch for Batch {
+    fn through(&self) -> u64 {
+        self.searched_through
+    }
+
+    fn bytes(&self) -> usize {
+        self.share.bytes()
     }
 }
 
@@ -103,7 +110,6 @@ impl Batch {
             searched_through: message.searched_through.unwrap_or_default(),
             commit_index: message.commit_index,
             token: message.resume_token,
-            encoded_at: Instant::now(),
             share,
         }
     }

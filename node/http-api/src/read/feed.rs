@@ -1,49 +1,60 @@
 //! Responses at the end of the log share one watch and one encoding if they have the same view.
 //!
 //! Each response begins with a watch of its own. When a group has several, the first that nears the end of the log turns its watch into the
-//! feed of the group, and the others subscribe. A subscriber that falls behind goes back to a watch of its own, so it holds up nobody.
+//! feed of the group, which fills a tail. The others subscribe, and never watch again: one that is late finds its batches in the tail, and
+//! what the tail has dropped is read by one of them at a time, for all. The feed waits for nobody.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
 
-use tokio::sync::broadcast;
+use raftlog_net::streams::{Outlet, Tail, Tails};
+use tokio::sync::watch;
 use tonic::Status;
 
 use super::batch::Batch;
 use super::selection::View;
-use super::upstream::Upstream;
+use super::upstream::{Calls, Upstream, broken};
+use crate::shared::SHORT_BUDGET_BYTES;
 
-/// A subscriber may be this many messages behind.
-const BATCHES_MAX: usize = 256;
-/// A group writes to its sockets at most once in this time, on average. That is about twice the CPU time of a write.
-const WRITE_INTERVAL: Duration = Duration::from_micros(20);
-/// Timers are no more exact than this.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// The tails of all groups leave half of the smaller budget to others. The longest batch fits.
+const TAILS_BYTES: usize = SHORT_BUDGET_BYTES / 2;
 
-type Message = Result<Arc<Batch>, Status>;
-
-/// The groups that have members. Clones share them.
-#[derive(Clone, Default)]
-pub(crate) struct Groups(Arc<Mutex<HashMap<Arc<View>, Weak<Group>>>>);
+/// The groups that have members.
+pub(crate) struct Groups {
+    by_view: Mutex<HashMap<Arc<View>, Weak<Group>>>,
+    tails: Arc<Tails<Batch>>,
+}
 
 /// The responses with one view. Each holds one reference.
 pub(super) struct Group {
     pub(super) view: Arc<View>,
-    feed: Arc<Mutex<Option<Feed>>>,
-    of: Groups,
+    feed: Mutex<Weak<Feed>>,
+    of: Arc<Groups>,
 }
 
+/// A shared watch. It ends when this is dropped.
 struct Feed {
-    sender: broadcast::Sender<Message>,
-    /// Every operation of the view above this index is still to be sent.
-    after: u64,
+    tail: Arc<Tail<Batch>>,
+    head: watch::Receiver<Arc<Head>>,
 }
 
-/// Gets every operation of the view above the index `after`.
+/// The latest news of a feed.
+#[derive(Default)]
+struct Head {
+    /// The tail has got all batches up to this index.
+    through: u64,
+    /// The resume token of the last message.
+    token: String,
+    /// The last message, if it had no operations.
+    keep_alive: Option<Arc<Batch>>,
+    failure: Option<Status>,
+}
+
+/// A member that takes its batches from the feed.
 pub(super) struct Subscription {
-    pub(super) messages: broadcast::Receiver<Message>,
-    pub(super) after: u64,
+    feed: Arc<Feed>,
+    head: watch::Receiver<Arc<Head>>,
+    view: Arc<View>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -51,15 +62,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Groups {
-    pub(super) fn join(&self, view: View) -> Arc<Group> {
-        let mut groups = lock(&self.0);
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            by_view: Mutex::default(),
+            tails: Tails::new(TAILS_BYTES),
+        })
+    }
+
+    pub(super) fn join(self: &Arc<Self>, view: View) -> Arc<Group> {
+        let mut groups = lock(&self.by_view);
         if let Some(group) = groups.get(&view).and_then(Weak::upgrade) {
             return group;
         }
         let group = Arc::new(Group {
             view: Arc::new(view),
-            feed: Arc::default(),
-            of: self.clone(),
+            feed: Mutex::default(),
+            of: Arc::clone(self),
         });
         groups.insert(Arc::clone(&group.view), Arc::downgrade(&group));
         group
@@ -68,7 +86,7 @@ impl Groups {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        let mut groups = lock(&self.of.0);
+        let mut groups = lock(&self.of.by_view);
         // A new group may have taken the entry.
         if groups
             .get(&self.view)
@@ -80,56 +98,103 @@ impl Drop for Group {
 }
 
 impl Group {
-    /// Waits after a write, so that the members of a large group write several batches at a time. Otherwise their writes would take the
-    /// node's whole thread, and each step of a commit would wait for all of them.
-    pub(super) async fn pause(self: &Arc<Self>) {
-        let pause = WRITE_INTERVAL * u32::try_from(Arc::strong_count(self)).unwrap_or(u32::MAX);
-        if pause >= PAUSE_MIN {
-            tokio::time::sleep(pause).await;
-        }
-    }
-
-    /// Subscribes a member, unless it is alone. If there is no feed, this takes the member's watch, which has passed the index `after`.
+    /// Subscribes a member whose own watch has sent `last`, and takes that watch. A member that is alone keeps it.
     pub(super) fn subscribe(
         self: &Arc<Self>,
         own: &mut Option<Upstream>,
-        after: u64,
+        last: &Batch,
+        calls: &Calls,
     ) -> Option<Subscription> {
-        let mut feed = lock(&self.feed);
-        if let Some(Feed { sender, after }) = &*feed {
-            return Some(Subscription {
-                messages: sender.subscribe(),
-                after: *after,
-            });
-        }
-        let upstream = own.take_if(|_| Arc::strong_count(self) > 1)?;
-        let (sender, messages) = broadcast::channel(BATCHES_MAX);
-        tokio::spawn(run(upstream, sender.clone(), Arc::clone(&self.feed)));
-        *feed = Some(Feed { sender, after });
-        Some(Subscription { messages, after })
+        let mut shared = lock(&self.feed);
+        let running = shared
+            .upgrade()
+            .filter(|feed| feed.head.borrow().failure.is_none());
+        let own = own.take_if(|_| running.is_some() || Arc::strong_count(self) > 1)?;
+        let feed = running.unwrap_or_else(|| {
+            let (sender, head) = watch::channel(Arc::new(Head {
+                through: last.searched_through,
+                token: last.token.clone(),
+                ..Head::default()
+            }));
+            let tail = self.of.tails.open();
+            calls.slot.spawn(fill(own, Arc::clone(&tail), sender));
+            Arc::new(Feed { tail, head })
+        });
+        *shared = Arc::downgrade(&feed);
+        Some(Subscription {
+            head: feed.head.clone(),
+            feed,
+            view: Arc::clone(&self.view),
+        })
     }
 }
 
-/// Sends the messages of the watch until it fails, or nobody subscribes.
-async fn run(mut upstream: Upstream, sender: broadcast::Sender<Message>, feed: Arc<Mutex<Option<Feed>>>) {
-    let failure = loop {
-        let batch = tokio::select! {
-            batch = upstream.next_of_watch() => batch,
-            () = sender.closed() => break None,
-        };
-        match batch {
-            Ok(batch) => {
-                // Under the lock, so that a new subscriber either gets the batch or knows that it has missed it.
-                if let Some(feed) = &mut *lock(&feed) {
-                    feed.after = batch.last_index().unwrap_or(feed.after);
-                    let _ = feed.sender.send(Ok(Arc::new(batch)));
-                }
+impl Subscription {
+    /// A batch that covers the index after `after`, or a keep-alive message. Batches that are waiting go into the same piece.
+    pub(super) async fn next(
+        &mut self,
+        after: u64,
+        calls: &Calls,
+        outlet: &mut Outlet,
+    ) -> Result<Arc<Batch>, Status> {
+        let mut has_waited = false;
+        loop {
+            let head = Arc::clone(&self.head.borrow_and_update());
+            if let Some(batch) = self.feed.tail.find(after) {
+                return Ok(batch);
             }
-            Err(status) => break Some(status),
+            if let Some(status) = &head.failure {
+                return Err(status.clone());
+            }
+            if after < head.through {
+                // Nothing is read for a client that does not read.
+                let (through, token) = (head.through, head.token.clone());
+                drop(head);
+                outlet.ready().await;
+                let read = || async {
+                    let upstream = calls
+                        .read(&self.view.read(after, through), self.view.format)
+                        .await?;
+                    let batch = upstream.with_token(token).expect_next().await?;
+                    Some(Arc::new(batch))
+                        .filter(|it| it.searched_through > after)
+                        .ok_or_else(broken)
+                };
+                return self.feed.tail.find_or_read(after, read).await;
+            }
+            if let Some(batch) = head.keep_alive.as_ref().filter(|_| has_waited) {
+                return Ok(Arc::clone(batch));
+            }
+            outlet.flush();
+            self.head.changed().await.map_err(|_| broken())?;
+            has_waited = true;
+        }
+    }
+}
+
+/// Adds the messages of the watch to the tail until it fails, or nobody subscribes.
+async fn fill(mut upstream: Upstream, tail: Arc<Tail<Batch>>, head: watch::Sender<Arc<Head>>) {
+    let filling = async {
+        loop {
+            let batch = Arc::new(upstream.expect_next().await?);
+            let after = head.borrow().through;
+            if batch.searched_through > after {
+                tail.push(after, Arc::clone(&batch));
+            }
+            head.send_replace(Arc::new(Head {
+                through: batch.searched_through.max(after),
+                token: batch.token.clone(),
+                keep_alive: batch.last_index().is_none().then_some(batch),
+                failure: None,
+            }));
         }
     };
-    *lock(&feed) = None;
-    if let Some(status) = failure {
-        let _ = sender.send(Err(status));
-    }
+    let failed: Result<(), Status> = tokio::select! {
+        failed = filling => failed,
+        () = head.closed() => return,
+    };
+    head.send_replace(Arc::new(Head {
+        failure: failed.err(),
+        ..Head::default()
+    }));
 }

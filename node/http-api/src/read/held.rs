@@ -1,17 +1,18 @@
 //! Responses with results. They are complete in memory, so the long ones share the budget of reads.
 
+use axum::body::Body;
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use http_body_util::BodyExt as _;
+use raftlog_net::streams::{Outlet, PIECE_BYTES};
 
-use super::Budgets;
-use super::batch::Format;
-use super::outlet::{Outlet, PIECE_BYTES_MAX};
+use super::outlet::write_held;
 use super::upstream::GROWTH;
+use crate::shared::Budgets;
 
-/// The response that `encode` makes of `bytes` of results, once there is room. It is aborted like a read if its client is too slow.
+/// The response that `encode` makes of `bytes` of results, once the budget allows it. It is aborted like a read if its client is too slow.
 pub(crate) async fn held(budgets: &Budgets, bytes: usize, encode: impl FnOnce() -> Response) -> Response {
-    if bytes <= PIECE_BYTES_MAX {
+    if bytes <= PIECE_BYTES {
         return encode();
     }
     let mut share = budgets.long.share();
@@ -20,14 +21,14 @@ pub(crate) async fn held(budgets: &Budgets, bytes: usize, encode: impl FnOnce() 
     let text = body.collect().await.expect("the body is in memory").to_bytes();
     share.shrink_to(text.len());
     head.headers.insert(CONTENT_LENGTH, text.len().into());
-    let (mut outlet, piecewise) = Outlet::open(Format::Data, None);
+    let (mut outlet, piecewise) = Outlet::open(None);
     // If the client has gone, writing does not wait.
     tokio::spawn(async move {
-        if outlet.write_held(&text, &share).await.is_ok() {
-            outlet.complete();
+        if write_held(&mut outlet, &text, &share).await.is_ok() {
+            outlet.complete(None);
         }
     });
-    Response::from_parts(head, piecewise.into_body())
+    Response::from_parts(head, Body::new(piecewise))
 }
 
 #[cfg(test)]
@@ -37,7 +38,7 @@ mod tests {
     use crate::metrics::Metrics;
 
     #[tokio::test(start_paused = true)]
-    async fn long_response_that_is_not_read_makes_room_and_never_looks_complete() {
+    async fn long_response_that_is_not_read_gives_up_its_share_and_never_looks_complete() {
         let metrics = Metrics::default();
         let budgets = Budgets::new(&metrics);
         let text = vec![7; 100_000];

@@ -66,13 +66,6 @@ pub(super) fn of_idle(token: &str, after: u64) -> String {
     }
 }
 
-/// An event that only moves the client's position. Without data, some clients would ignore its ID. Without a name, they would take it for
-/// an operation. A stream that fails before its first event repeats the client's ID in one, because some clients keep only the ID of the
-/// latest event, even if it has none.
-pub(crate) fn position_event(id: &str) -> String {
-    format!("id: {id}\nevent: position\ndata:\n\n")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,6 +14,8 @@ mod id;
 mod outlet;
 mod page;
 mod selection;
+#[cfg(test)]
+mod tests;
 mod upstream;
 
 use std::sync::Arc;
@@ -22,25 +24,21 @@ use axum::extract::State;
 use axum::http::header::CONTENT_LENGTH;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
-use axum::response::Response;
-use raftlog_access::Pass;
+use axum::response::{IntoResponse as _, Response};
+use raftlog_net::streams::{Kind, Outlet};
 use raftlog_proto::{reason, v1};
 
-use crate::api::{Shared, address};
-use crate::backend::{Reader, Reading};
 use crate::parameters::{self, Parameters};
 use crate::problem::Problem;
-pub(crate) use batch::EVENT_STREAM;
+use crate::shared::{Shared, address};
 use batch::{Batch, Format};
 pub(crate) use feed::Groups;
 pub(crate) use held::held;
-pub(crate) use id::position_event;
-use outlet::{Outlet, Stop};
+use outlet::{Stop, respond, write_held};
 use page::Page;
 use selection::Selection;
 pub(crate) use selection::asked;
-pub(crate) use upstream::Budgets;
-use upstream::Upstream;
+use upstream::{Calls, Upstream};
 
 const READ: &str = "/raftlog.v1.OperationLog/Read";
 const WATCH: &str = "/raftlog.v1.OperationLog/Watch";
@@ -49,39 +47,41 @@ pub(crate) const PARAMETERS: &[&str] = &[
 ];
 pub(crate) const SINGLE_PARAMETERS: &[&str] = &["stale"];
 
-/// How much of a read a response has.
-enum Extent {
-    /// All messages. The response is only complete if they have searched through this index.
-    Through(u64),
-    Page(Page),
-}
-
 pub(crate) async fn operations(
     State(shared): State<Arc<Shared>>,
+    groups: Arc<Groups>,
     request: Parts,
 ) -> Result<Response, Problem> {
     let selection = Selection::of(&request);
     let follows = selection.as_ref().is_ok_and(|selection| selection.follows);
     let pass = shared.admit(if follows { WATCH } else { READ }, &request).await?;
     let mut selection = selection?;
-    let reading = if follows {
-        Reading::Following
-    } else {
-        Reading::Finite
-    };
-    let reader = shared.backend.reader(reading, address(&request))?;
+    let calls = calls(
+        &shared,
+        if follows { Kind::Following } else { Kind::Finite },
+        &request,
+    )?;
+    let format = selection.view.format;
     if follows {
-        return follow::start(&shared, selection, reader, pass).await;
+        let slot = Arc::clone(&calls.slot);
+        return Ok(
+            match follow::start(selection, calls, &groups, &shared.metrics.following).await? {
+                Some(follower) => respond(format, &slot, pass, |outlet| Box::pin(follower.run(outlet))),
+                // This keeps a browser from reconnecting.
+                None => StatusCode::NO_CONTENT.into_response(),
+            },
+        );
     }
 
-    let format = selection.view.format;
     let page = (format == Format::Page).then(|| Page::of(&mut selection));
     let mut read = selection.read();
-    let mut upstream = Upstream::read(&*reader, &read, format, &shared.budgets).await?;
+    let mut upstream = calls.read(&read, format).await?;
     let mut first = upstream.next().await?;
     if page.is_some() || selection.limit.is_some() {
-        let extent = page.map_or(Extent::Through(0), Extent::Page);
-        return Ok(respond(first, upstream, extent, reader, pass));
+        return Ok(respond(format, &calls.slot, pass, move |outlet| match page {
+            Some(page) => Box::pin(page.send(first, upstream, outlet)),
+            None => Box::pin(send(first, upstream, 0, outlet)),
+        }));
     }
     // The header precedes the operations, but only the last message says where a read has ended.
     let to = selection.to.unwrap_or(u64::MAX);
@@ -94,13 +94,15 @@ pub(crate) async fn operations(
         Some((_, end)) => {
             drop((first, upstream));
             read.to_index = end;
-            upstream = Upstream::read(&*reader, &read, format, &shared.budgets).await?;
+            upstream = calls.read(&read, format).await?;
             first = upstream.next().await?;
             end
         }
     };
     let due = if first.is_some() { through } else { 0 };
-    let mut response = respond(first, upstream, Extent::Through(due), reader, pass);
+    let mut response = respond(format, &calls.slot, pass, move |outlet| {
+        Box::pin(send(first, upstream, due, outlet))
+    });
     response
         .headers_mut()
         .insert("raftlog-searched-through", through.into());
@@ -121,8 +123,8 @@ pub(crate) async fn operation(
         allow_stale: Parameters::of(&request.uri, SINGLE_PARAMETERS)?.flag("stale")?,
         ..Default::default()
     };
-    let reader = shared.backend.reader(Reading::Single, address(&request))?;
-    let mut upstream = Upstream::read(&*reader, &read, Format::Data, &shared.budgets).await?;
+    let calls = calls(&shared, Kind::Single, &request)?;
+    let mut upstream = calls.read(&read, Format::Data).await?;
     let Some(batch) = upstream
         .next()
         .await?
@@ -132,7 +134,9 @@ pub(crate) async fn operation(
         return Err(Problem::new(StatusCode::NOT_FOUND, reason::OUT_OF_RANGE, detail));
     };
     let (length, continues) = (batch.text().len(), batch.submission_continues);
-    let mut response = respond(Some(batch), upstream, Extent::Through(index), reader, pass);
+    let mut response = respond(Format::Data, &calls.slot, pass, move |outlet| {
+        Box::pin(send(Some(batch), upstream, index, outlet))
+    });
     let headers = response.headers_mut();
     headers.insert(CONTENT_LENGTH, length.into());
     if continues {
@@ -141,45 +145,35 @@ pub(crate) async fn operation(
     Ok(response)
 }
 
-/// Sends the messages of a read.
-fn respond(
-    first: Option<Batch>,
+/// Takes the slot of a response.
+fn calls(shared: &Shared, kind: Kind, request: &Parts) -> Result<Calls, Problem> {
+    Ok(Calls {
+        slot: shared.replicator.slot(kind, address(request))?,
+        replicator: Arc::clone(&shared.replicator),
+        budgets: shared.budgets.clone(),
+    })
+}
+
+/// Sends all messages of a read. The response is only complete if they have searched through the index `due`.
+async fn send(
+    mut next: Option<Batch>,
     mut upstream: Upstream,
-    extent: Extent,
-    reader: Arc<dyn Reader>,
-    pass: Pass,
-) -> Response {
-    let (mut outlet, response) = Outlet::open(upstream.format(), Some(reader));
-    tokio::spawn(async move {
-        let interruption = outlet.interruption(&pass);
-        let sending = async {
-            let due = match extent {
-                Extent::Through(due) => due,
-                Extent::Page(page) => return page.send(first, &mut upstream, &mut outlet).await,
-            };
-            let (mut next, mut searched_through) = (first, 0);
-            while let Some(batch) = next {
-                outlet.write_held(batch.text(), &batch.share).await?;
-                searched_through = batch.searched_through;
-                drop(batch);
-                outlet.ready().await;
-                next = upstream.next().await?;
-            }
-            if searched_through < due {
-                Err(Stop::Abort)
-            } else {
-                Ok(())
-            }
-        };
-        let ended = tokio::select! {
-            biased;
-            stop = interruption => Err(stop),
-            ended = sending => ended,
-        };
-        drop(upstream);
-        outlet.end(ended, &pass).await;
-    });
-    response
+    due: u64,
+    outlet: &mut Outlet,
+) -> Result<(), Stop> {
+    let mut searched_through = 0;
+    while let Some(batch) = next {
+        write_held(outlet, batch.text(), &batch.share).await?;
+        searched_through = batch.searched_through;
+        drop(batch);
+        outlet.ready().await;
+        next = upstream.next().await?;
+    }
+    if searched_through < due {
+        Err(Stop::Abort)
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether the request is a valid selection.

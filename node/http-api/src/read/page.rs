@@ -1,8 +1,10 @@
 //! `page=true`: the first operations of a read as one JSON document, for clients that parse a response as a whole. The document is written
 //! as the operations arrive, so it takes no more memory than lines do.
 
+use raftlog_net::streams::Outlet;
+
 use super::batch::Batch;
-use super::outlet::{Outlet, Stop};
+use super::outlet::{Stop, write_held};
 use super::selection::Selection;
 use super::upstream::Upstream;
 
@@ -36,12 +38,12 @@ impl Page {
     pub(super) async fn send(
         mut self,
         mut received: Option<Batch>,
-        upstream: &mut Upstream,
+        mut upstream: Upstream,
         outlet: &mut Outlet,
     ) -> Result<(), Stop> {
         outlet.write(br#"{"operations":["#).await;
         while let Some(batch) = received {
-            outlet.write_held(self.take(&batch), &batch.share).await?;
+            write_held(outlet, self.take(&batch), &batch.share).await?;
             if self.next.is_some() {
                 break;
             }

@@ -83,13 +83,10 @@ impl Selection {
     /// The request for the operations that are committed now.
     pub(super) fn read(&self) -> v1::ReadRequest {
         v1::ReadRequest {
-            from_index: self.from,
-            to_index: self.to.unwrap_or_default(),
             allow_stale: self.stale,
-            subjects: self.view.subjects.clone(),
-            subject_prefixes: self.view.prefixes.clone(),
             limit: self.limit.unwrap_or_default(),
             last: self.last.unwrap_or_default(),
+            ..self.view.read(self.from - 1, self.to.unwrap_or_default())
         }
     }
 }
@@ -144,6 +141,18 @@ pub(crate) fn asked(uri: &Uri, headers: &HeaderMap) -> Asked {
 }
 
 impl View {
+    /// The request for operations that the replicator is known to have.
+    pub(super) fn read(&self, after: u64, through: u64) -> v1::ReadRequest {
+        v1::ReadRequest {
+            from_index: after + 1,
+            to_index: through,
+            allow_stale: true,
+            subjects: self.subjects.clone(),
+            subject_prefixes: self.prefixes.clone(),
+            ..Default::default()
+        }
+    }
+
     /// The request for the operations after a position.
     pub(super) fn watch(&self, position: Position) -> v1::WatchRequest {
         v1::WatchRequest {

@@ -1,4 +1,4 @@
-//! The messages of a watch or read at the replicator. A message is only taken when the budget has room for it and its encoding; until then,
+//! The messages of a watch or read at the replicator. A message is only taken when the budget allows it and its encoding; until then,
 //! flow control holds it back.
 
 use std::sync::Arc;
@@ -6,38 +6,26 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use prost::Message as _;
+use raftlog_net::streams::Slot;
+use raftlog_net::streams::grpc::PREFIX_BYTES;
 use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason, v1};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::batch::{Batch, Format};
-use crate::backend::Reader;
-use crate::metrics::Metrics;
-use raftlog_net::budget::Budget;
+use crate::backend::Replicator;
+use crate::shared::Budgets;
 
-/// Messages up to this length have a budget of their own, so that responses at the end of the log do not wait for those that catch up.
+/// Messages up to this length are in the budget [`Budgets::short`].
 const SHORT_BYTES_MAX: usize = 8 << 10;
-const SHORT_BUDGET_BYTES: usize = 16 << 20;
-const LONG_BUDGET_BYTES: usize = 48 << 20;
 /// Until it is encoded, a message counts this many times its length: in JSON, a byte takes up to six.
 pub(super) const GROWTH: usize = 8;
-/// A gRPC message begins with a byte that is 0 unless it is compressed, and with its length.
-const PREFIX_BYTES: usize = 5;
 
-/// The budgets for operations on their way to clients. Clones share them.
-#[derive(Debug, Clone)]
-pub(crate) struct Budgets {
-    short: Arc<Budget>,
-    pub(super) long: Arc<Budget>,
-}
-
-impl Budgets {
-    pub(crate) fn new(metrics: &Metrics) -> Self {
-        Self {
-            short: metrics.budget(SHORT_BUDGET_BYTES),
-            long: metrics.budget(LONG_BUDGET_BYTES),
-        }
-    }
+/// Makes the calls of one response.
+pub(super) struct Calls {
+    pub(super) replicator: Arc<dyn Replicator>,
+    pub(super) slot: Arc<Slot>,
+    pub(super) budgets: Budgets,
 }
 
 pub(super) struct Upstream {
@@ -46,43 +34,39 @@ pub(super) struct Upstream {
     rest: Bytes,
     /// The call has ended successfully.
     has_ended: bool,
-    is_watch: bool,
+    /// `None` for a watch. The messages of a read have no resume token, and get this instead.
+    token: Option<String>,
     format: Format,
     budgets: Budgets,
 }
 
-impl Upstream {
-    pub(super) async fn read(
-        reader: &dyn Reader,
-        request: &v1::ReadRequest,
-        format: Format,
-        budgets: &Budgets,
-    ) -> Result<Self, Status> {
-        Ok(Self::new(reader.read(request).await?, false, format, budgets))
+impl Calls {
+    pub(super) async fn read(&self, request: &v1::ReadRequest, format: Format) -> Result<Upstream, Status> {
+        let body = self.replicator.read(&self.slot, request).await?;
+        Ok(self.upstream(body, format).with_token(String::new()))
     }
 
-    pub(super) async fn watch(
-        reader: &dyn Reader,
-        request: &v1::WatchRequest,
-        format: Format,
-        budgets: &Budgets,
-    ) -> Result<Self, Status> {
-        Ok(Self::new(reader.watch(request).await?, true, format, budgets))
+    pub(super) async fn watch(&self, request: &v1::WatchRequest, format: Format) -> Result<Upstream, Status> {
+        Ok(self.upstream(self.replicator.watch(&self.slot, request).await?, format))
     }
 
-    fn new(body: Body, is_watch: bool, format: Format, budgets: &Budgets) -> Self {
-        Self {
+    fn upstream(&self, body: Body, format: Format) -> Upstream {
+        Upstream {
             body,
             rest: Bytes::new(),
             has_ended: false,
-            is_watch,
+            token: None,
             format,
-            budgets: budgets.clone(),
+            budgets: self.budgets.clone(),
         }
     }
+}
 
-    pub(super) fn format(&self) -> Format {
-        self.format
+impl Upstream {
+    /// Gives the messages of a read the token of a watch, from which the IDs of their events take the cluster.
+    pub(super) fn with_token(mut self, token: String) -> Self {
+        self.token = Some(token);
+        self
     }
 
     /// Waits until it is known whether another message follows.
@@ -117,15 +101,14 @@ impl Upstream {
         };
         share.grow(size_of::<Batch>() + GROWTH * length).await;
         let bytes = Bytes::from(self.take(length).await?);
-        let message = if self.is_watch {
-            v1::WatchResponse::decode(bytes)
-        } else {
-            v1::ReadResponse::decode(bytes).map(|read| v1::WatchResponse {
+        let message = match &self.token {
+            None => v1::WatchResponse::decode(bytes),
+            Some(token) => v1::ReadResponse::decode(bytes).map(|read| v1::WatchResponse {
                 operations: read.operations,
                 commit_index: read.commit_index,
-                resume_token: String::new(),
+                resume_token: token.clone(),
                 searched_through: read.searched_through,
-            })
+            }),
         };
         // A replicator that does not say how far it has searched ignores filters.
         let message = message.ok().filter(|message| message.searched_through.is_some());
@@ -136,8 +119,8 @@ impl Upstream {
         )))
     }
 
-    /// The next message of a watch, which only ends with an error.
-    pub(super) async fn next_of_watch(&mut self) -> Result<Batch, Status> {
+    /// The next message of a call that has to have one, as a watch does.
+    pub(super) async fn expect_next(&mut self) -> Result<Batch, Status> {
         self.next().await?.ok_or_else(broken)
     }
 
@@ -156,7 +139,7 @@ impl Upstream {
     }
 }
 
-fn broken() -> Status {
+pub(super) fn broken() -> Status {
     let message =
         "this node's replicator has sent an incomplete or invalid response: continue at another node";
     error::status(Code::Unavailable, reason::NO_REPLICATOR, message)

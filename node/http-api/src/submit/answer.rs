@@ -9,7 +9,8 @@ use serde::{Serialize, Serializer};
 use super::Form;
 use crate::json::{self, Time};
 use crate::problem::Problem;
-use crate::read::{Budgets, held};
+use crate::read::held;
+use crate::shared::Budgets;
 
 const RESULT: [&str; 2] = ["result", "result_base64"];
 

@@ -12,11 +12,11 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use raftlog_proto::{MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, reason, v1};
 
-use crate::api::{Shared, address};
 use crate::backend::Client;
 use crate::body;
 use crate::parameters::{Parameters, wrong};
 use crate::problem::Problem;
+use crate::shared::{Shared, address};
 
 const RPC: &str = "/raftlog.v1.Operations/Append";
 pub(crate) const OPERATION_PARAMETERS: &[&str] = &["subject", "unchanged_since", "wait", "timeout"];

@@ -17,7 +17,7 @@ impl TimedPosition {
     pub(crate) fn of(operation: &Operation) -> Self {
         let time = operation.attributes.as_ref().map(|attributes| attributes.time);
         Self {
-            position: operation.place(),
+            position: operation.position(),
             time: time.unwrap_or_default(),
         }
     }

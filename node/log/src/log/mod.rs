@@ -416,7 +416,7 @@ impl Log {
         self.compaction.read_back();
         let is_needless = |first: &&Operation| first.index > self.base.index && first.index <= executed;
         if let Some(operation) = operations.first().filter(is_needless) {
-            (self.base, self.base_continues) = (operation.place(), !operation.ends_submission());
+            (self.base, self.base_continues) = (operation.position(), !operation.ends_submission());
         }
     }
 }

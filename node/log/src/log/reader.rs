@@ -97,7 +97,7 @@ impl Reader<'_> {
     ) -> Option<OperationPosition> {
         let known = [OperationPosition::default(), self.0.base, executed];
         let known = known.into_iter().find(|position| position.index == index);
-        let in_memory = || self.0.tail.range(index, index)?.next().map(Operation::place);
+        let in_memory = || self.0.tail.range(index, index)?.next().map(Operation::position);
         known.or_else(|| self.0.tail.position(index)).or_else(in_memory)
     }
 

@@ -299,7 +299,9 @@ mod tests {
     fn log() -> Vec<Operation> {
         let mut log: Vec<Operation> = Vec::new();
         for index in 1..=9 {
-            let previous = log.last().map_or(OperationPosition::default(), Operation::place);
+            let previous = log
+                .last()
+                .map_or(OperationPosition::default(), Operation::position);
             let mut operation = Operation {
                 index: OperationIndex(index),
                 term: Term(1),
@@ -315,7 +317,7 @@ mod tests {
 
     fn position(index: u64) -> OperationPosition {
         let at = index.checked_sub(1).map(|at| usize::try_from(at).unwrap());
-        at.map_or(OperationPosition::default(), |at| log()[at].place())
+        at.map_or(OperationPosition::default(), |at| log()[at].position())
     }
 
     fn state(base: u64, executed: u64, commit: u64) -> Visit<OperationRecord> {
@@ -481,11 +483,11 @@ mod tests {
     #[test]
     fn attributes_are_checked() {
         let first = follows_at(OperationPosition::default(), 10, false, "op");
-        let mut altered = follows_at(first.place(), 10, false, "op");
+        let mut altered = follows_at(first.position(), 10, false, "op");
         altered.attributes.as_mut().unwrap().continues = true;
         for (second, is_valid) in [
-            (follows_at(first.place(), 10, false, "op"), true),
-            (follows_at(first.place(), 9, false, "op"), false),
+            (follows_at(first.position(), 10, false, "op"), true),
+            (follows_at(first.position(), 9, false, "op"), false),
             (log()[1].clone(), false),
             (altered, false),
         ] {

@@ -31,6 +31,7 @@ use super::grpc::serve::{self, Services};
 use super::grpc::watchers::Watchers;
 use super::handle;
 use super::listen::{self, ListenAddress, Listener};
+use super::reader::Reader;
 use super::subjects::SubjectIndex;
 use super::telemetry::metrics::Metrics;
 use super::telemetry::probe::ReplicatorProbe;
@@ -81,6 +82,8 @@ pub(super) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()>
     let (handle, inbox, ready) = handle::channels(core.status(), stopping.clone());
     let (subjects, upkeep) = SubjectIndex::open(&config.data_dir, handle.clone());
     subjects.register(&mut registry);
+    let reader = Reader::new(handle.clone(), subjects.clone());
+    reader.register(&mut registry);
     let upkeep = tokio::spawn(upkeep);
     listeners
         .announce(&config, &core.status())
@@ -118,20 +121,21 @@ pub(super) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()>
     let mut driver = tokio::spawn(driver.run(stopping.clone()));
 
     let mut servers = JoinSet::new();
+    let shared = serve::Shared {
+        handle: handle.clone(),
+        reader,
+        watchers: watchers.clone(),
+        hashes,
+        subjects,
+        connections: connections.clone(),
+        guard: guard.clone(),
+    };
     for (listener, services) in listeners.grpc {
         let health = HealthReporter::new();
-        let routes = serve::routes(services, &handle, &watchers, &hashes, &subjects, &health, &guard)
+        let routes = serve::routes(services, &shared, &health)
             .map_err(|error| anyhow!("cannot serve reflection: {error}"))?;
         tokio::spawn(serve::report_health(services, health, ready.clone()));
-        let server = serve::serve(
-            listener,
-            services,
-            connections.clone(),
-            watchers.calls_max(),
-            guard.clone(),
-            routes,
-            stopping.clone(),
-        );
+        let server = serve::serve(listener, services, shared.clone(), routes, stopping.clone());
         servers.spawn(async { server.await.map_err(|error| error.to_string()) });
     }
     // After the line with the ports, which scripts read first.

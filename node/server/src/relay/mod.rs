@@ -1,11 +1,10 @@
 //! Serves `OperationLog` on the node's port for clients, by relaying its calls to the node's own replicator.
 //!
 //! The replicator trusts its node, so callers of [`Relay`] must have checked the permission `read`, as the guard of the port does. The
-//! replicator's places and budgets apply to relayed calls as to its own. In addition, `places` bounds the calls in this process, and
-//! `pump` the memory of each. `upstream` has the connections, `service` is the gRPC side, and `http` that of the HTTP API.
+//! replicator's slots and budgets apply to relayed calls as to its own. The node has slots too, because the replicator frees its slot when
+//! it has sent everything, and does not see the connections of the node's clients. `pump` bounds the memory of each call, `upstream` has
+//! the connections, and `service` is the gRPC side.
 
-mod http;
-mod places;
 mod pump;
 mod service;
 mod upstream;
@@ -13,45 +12,60 @@ mod upstream;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::BufMut as _;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use prost::Message;
 use raftlog_access::Guard;
-use raftlog_proto::v1::{GetLogStatusResponse, ReadRequest, WatchRequest};
+use raftlog_net::budget::Budget;
+use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
+use raftlog_net::streams::{Full, Kind, Outlet, Slot, Slots};
+use raftlog_proto::v1::GetLogStatusResponse;
 use raftlog_proto::{error, reason};
 use replicate_log::relayed::{MEMBER, UNCHECKED};
+use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::{Code, Status};
 
 use crate::handle::Handle;
 use crate::lifecycle::Lifecycle;
-pub(crate) use places::CALLS_MAX;
-use places::{Kind, Place, Places};
+use pump::Pump;
 pub(crate) use service::RelayServer;
 pub(crate) use upstream::Upstream;
 use upstream::{Answer, Lane};
 
-/// Length of the prefix of a gRPC message: a flag for compression, and the length of the message.
-const PREFIX_BYTES: usize = 5;
+/// Slots for calls of any kind.
+const COMMON_SLOTS: u32 = 4_096;
+/// The number of all slots.
+pub(crate) const CALLS_MAX: u32 = COMMON_SLOTS + Slots::RESERVED;
+/// This many calls at a time use [`Lane::Wide`].
+const WIDE_MAX: usize = 64;
+/// More than the windows of all calls together, which are the real bound.
+const BUDGET_BYTES: usize = 256 << 20;
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Clients that watch or read operations through this node
+        connected: Gauge = "raftlog_node_watchers",
+        /// Watches and reads that this node refused because it had too many; its replicator counts its own refusals
+        refused: Counter = "raftlog_node_watchers_refused",
+        /// Bytes of watches and reads that this node has received from its replicator, and not yet written to their clients
+        buffered: Gauge = "raftlog_node_watch_buffer_bytes",
+    }
+}
 
 /// The relay. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Relay {
     upstream: Upstream,
-    places: Arc<Places>,
+    slots: Arc<Slots>,
+    wide: Arc<Semaphore>,
+    budget: Arc<Budget>,
+    metrics: Metrics,
     core: Handle,
     guard: Guard,
     lifecycle: Lifecycle,
-}
-
-/// What the relay needs to know about the caller.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Client {
-    /// Identifies its connection.
-    pub(crate) address: Option<SocketAddr>,
-    /// Its `grpc-timeout`. No other metadata of a client reach the replicator.
-    pub(crate) timeout: Option<HeaderValue>,
 }
 
 impl Relay {
@@ -63,9 +77,18 @@ impl Relay {
         lifecycle: Lifecycle,
         connections_max: usize,
     ) -> Self {
+        let metrics = Metrics::default();
         Self {
             upstream,
-            places: Arc::new(Places::new(connections_max)),
+            slots: Slots::new(
+                COMMON_SLOTS,
+                connections_max,
+                &metrics.connected,
+                &metrics.refused,
+            ),
+            wide: Arc::new(Semaphore::new(WIDE_MAX)),
+            budget: Budget::new(BUDGET_BYTES, &metrics.buffered, &Counter::default()),
+            metrics,
             core,
             guard,
             lifecycle,
@@ -73,31 +96,23 @@ impl Relay {
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
-        self.places.register(registry);
+        self.metrics.register(registry);
     }
 
-    /// The body of the gRPC response, as the replicator has encoded it. [`tonic::Streaming`] can decode it.
-    pub(crate) async fn watch(&self, client: Client, request: &WatchRequest) -> Result<Body, Status> {
-        let kind = match (request.archiver, request.until_current) {
-            (true, _) => Kind::Archiver,
-            (false, true) => Kind::Finite,
-            (false, false) => Kind::Following,
-        };
-        self.stream("Watch", kind, client, request).await
+    /// Takes a slot for a response on the connection from `address`.
+    pub(crate) fn slot(&self, kind: Kind, address: Option<SocketAddr>) -> Result<Arc<Slot>, Status> {
+        self.slots.take(kind, address).map_err(|full| {
+            let here = match full {
+                Full::Common(_) => " through this node",
+                Full::Results | Full::Connections(_) => "",
+            };
+            let message = format!("{full}{here}; try again later, or ask another node or a replicator");
+            error::status(Code::ResourceExhausted, reason::BACKPRESSURE, message)
+        })
     }
 
-    /// Like [`Relay::watch`].
-    pub(crate) async fn read(&self, client: Client, request: &ReadRequest) -> Result<Body, Status> {
-        let kind = if request.to_index == request.from_index.max(1) {
-            Kind::Single
-        } else {
-            Kind::Finite
-        };
-        self.stream("Read", kind, client, request).await
-    }
-
-    pub(crate) async fn log_status(&self, client: Client) -> Result<GetLogStatusResponse, Status> {
-        let mut answer = self.call("GetLogStatus", Lane::Wide, client, &()).await?;
+    async fn log_status(&self, timeout: Option<&HeaderValue>) -> Result<GetLogStatusResponse, Status> {
+        let mut answer = self.call("GetLogStatus", Lane::Wide, &(), timeout).await?;
         // It is far smaller than the window, which is not reopened and so bounds it.
         let mut bytes = Vec::new();
         while let Some(data) = answer.data().await? {
@@ -108,51 +123,47 @@ impl Relay {
             return Err(status);
         }
         let message = bytes.get(PREFIX_BYTES..).unwrap_or_default();
-        GetLogStatusResponse::decode(message).map_err(|error| upstream::no_replicator(&error.to_string()))
+        GetLogStatusResponse::decode(message).map_err(upstream::no_replicator)
     }
 
-    async fn stream(
+    /// The body of the response to `Watch` or `Read`, as the replicator has encoded it. `timeout` is the client's `grpc-timeout`: no other
+    /// metadata of a client reach the replicator.
+    pub(crate) async fn stream(
         &self,
         method: &str,
-        kind: Kind,
-        client: Client,
+        slot: &Arc<Slot>,
         request: &impl Message,
+        timeout: Option<&HeaderValue>,
     ) -> Result<Body, Status> {
-        let place = self.places.take(kind, client.address)?;
-        self.stream_at(Arc::new(place), method, client, request).await
-    }
-
-    async fn stream_at(
-        &self,
-        place: Arc<Place>,
-        method: &str,
-        client: Client,
-        request: &impl Message,
-    ) -> Result<Body, Status> {
-        let answer = self.call(method, place.lane(), client, request).await?;
-        Ok(pump::start(answer, place, self.lifecycle.drain.clone()))
+        let wide = Arc::clone(&self.wide).try_acquire_owned().ok();
+        let lane = if wide.is_some() { Lane::Wide } else { Lane::Narrow };
+        let answer = self.call(method, lane, request, timeout).await?;
+        let (outlet, body) = Outlet::open(Some(Arc::clone(slot)));
+        let drain = self.lifecycle.drain.clone();
+        slot.spawn(Pump::new(outlet, &self.budget, wide).run(answer, async move {
+            drain.cancelled().await;
+            stopping()
+        }));
+        Ok(Body::new(body))
     }
 
     async fn call(
         &self,
         method: &str,
         lane: Lane,
-        client: Client,
         request: &impl Message,
+        timeout: Option<&HeaderValue>,
     ) -> Result<Answer, Status> {
         let mut metadata = HeaderMap::new();
         metadata.insert(MEMBER, self.core.published().member_id.get().into());
         if !self.guard.has_rules() {
             metadata.insert(UNCHECKED, HeaderValue::from_static("1"));
         }
-        if let Some(timeout) = client.timeout {
-            metadata.insert("grpc-timeout", timeout);
+        if let Some(timeout) = timeout {
+            metadata.insert("grpc-timeout", timeout.clone());
         }
         let encoded = request.encode_to_vec();
-        let mut message = Vec::with_capacity(PREFIX_BYTES + encoded.len());
-        message.put_u8(0);
-        message.put_u32(u32::try_from(encoded.len()).expect("the size of requests is limited"));
-        message.extend(encoded);
+        let message = [&prefix(encoded.len())[..], &encoded].concat();
         tokio::select! {
             answer = self.upstream.call(lane, method, metadata, message.into()) => answer,
             () = self.lifecycle.drain.cancelled() => Err(stopping()),

@@ -1,10 +1,12 @@
 //! The gRPC service `OperationLog` of a node.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::net::SocketAddr;
 use std::task::{Context, Poll};
 
 use raftlog_net::listener::Caller;
+use raftlog_net::streams::Kind;
+use raftlog_net::streams::grpc::{Placeholder, connect, respond};
 use raftlog_proto::v1::operation_log_server::{OperationLog, OperationLogServer, SERVICE_NAME};
 use raftlog_proto::v1::{
     GetLogStatusRequest, GetLogStatusResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
@@ -16,22 +18,15 @@ use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::NamedService;
 use tonic::{Code, Request, Response, Status};
 
-use super::{Client, Relay};
+use super::Relay;
 use crate::grpc::{callers, forward};
 
 /// Maximum size of a request. The longest valid request has about 17 KiB.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// The generated server decodes requests. It would also encode each message of a response, so its streams are empty, and this replaces
-/// their bodies.
+/// The generated server, with the bodies that the replicator has encoded.
 #[derive(Clone)]
 pub(crate) struct RelayServer(OperationLogServer<Relay>);
-
-type Placeholder<M> = tokio_stream::Empty<Result<M, Status>>;
-
-/// The real body, in the extensions of a response.
-#[derive(Clone)]
-struct Replacement(Arc<Mutex<Body>>);
 
 impl RelayServer {
     pub(crate) fn new(relay: Relay) -> Self {
@@ -59,15 +54,7 @@ impl Service<http::Request<Body>> for RelayServer {
             return Box::pin(async move { Ok(refused.into_http()) });
         }
         let answering = self.0.call(request);
-        Box::pin(async move {
-            let mut response = answering.await?;
-            if let Some(Replacement(body)) = response.extensions_mut().remove()
-                && let Ok(mut body) = body.lock()
-            {
-                std::mem::swap(response.body_mut(), &mut body);
-            }
-            Ok(response)
-        })
+        Box::pin(async move { answering.await.map(connect) })
     }
 }
 
@@ -84,20 +71,12 @@ fn admit(request: &http::Request<Body>) -> Result<(), Status> {
     callers::check(request.extensions(), request.headers())
 }
 
-fn client<M>(request: &Request<M>) -> Client {
-    let headers: &http::HeaderMap = request.metadata().as_ref();
-    Client {
-        address: Caller::of(request.extensions()).and_then(Caller::address),
-        timeout: headers.get("grpc-timeout").cloned(),
-    }
+fn address<M>(request: &Request<M>) -> Option<SocketAddr> {
+    Caller::of(request.extensions()).and_then(Caller::address)
 }
 
-fn respond<M>(body: Body) -> Response<Placeholder<M>> {
-    let mut response = Response::new(tokio_stream::empty());
-    response
-        .extensions_mut()
-        .insert(Replacement(Arc::new(Mutex::new(body))));
-    response
+fn timeout<M>(request: &Request<M>) -> Option<&http::HeaderValue> {
+    request.metadata().as_ref().get("grpc-timeout")
 }
 
 #[tonic::async_trait]
@@ -106,21 +85,25 @@ impl OperationLog for Relay {
     type ReadStream = Placeholder<ReadResponse>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        Relay::watch(self, client(&request), request.get_ref())
-            .await
-            .map(respond)
+        let slot = self.slot(Kind::of_watch(request.get_ref()), address(&request))?;
+        let body = self
+            .stream("Watch", &slot, request.get_ref(), timeout(&request))
+            .await?;
+        Ok(respond(tokio_stream::empty(), body))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        Relay::read(self, client(&request), request.get_ref())
-            .await
-            .map(respond)
+        let slot = self.slot(Kind::of_read(request.get_ref()), address(&request))?;
+        let body = self
+            .stream("Read", &slot, request.get_ref(), timeout(&request))
+            .await?;
+        Ok(respond(tokio_stream::empty(), body))
     }
 
     async fn get_log_status(
         &self,
         request: Request<GetLogStatusRequest>,
     ) -> Result<Response<GetLogStatusResponse>, Status> {
-        self.log_status(client(&request)).await.map(Response::new)
+        self.log_status(timeout(&request)).await.map(Response::new)
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! This uses `h2` directly, because only it lets the receiver of a stream decide when flow control allows more: see [`super::pump`].
 
+use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -107,7 +108,7 @@ impl Upstream {
         let route = self.route().clone();
         let route = route.ok_or_else(|| no_replicator("it is not connected"))?;
         let requests = tokio::select! {
-            requests = self.connection(&route, lane) => requests.map_err(|why| no_replicator(&why))?,
+            requests = self.connection(&route, lane) => requests?,
             () = route.closed.cancelled() => return Err(no_replicator("it is not connected")),
         };
         let mut request = Request::post(format!("http://replicator/{REPLICATOR}/{method}"))
@@ -126,7 +127,7 @@ impl Upstream {
         let (head, body) = exchange.await.map_err(|error| broken(&error))?.into_parts();
         match Status::from_header_map(&head.headers) {
             None if head.status.is_success() => Ok(Answer(body)),
-            None => Err(no_replicator(&format!(
+            None => Err(no_replicator(format!(
                 "it answers with HTTP status {}",
                 head.status
             ))),
@@ -140,26 +141,27 @@ impl Upstream {
     }
 
     /// The connection of a lane, which opens on first use, and again after it broke.
-    async fn connection(&self, route: &Route, lane: Lane) -> Result<SendRequest<Bytes>, String> {
+    async fn connection(&self, route: &Route, lane: Lane) -> Result<SendRequest<Bytes>, Status> {
         let opening = async {
-            let mut slot = match lane {
+            let mut kept = match lane {
                 Lane::Wide => route.wide.lock().await,
                 Lane::Narrow => route.narrow.lock().await,
             };
-            if let Some(open) = slot.as_ref().filter(|open| !open.ended.is_cancelled()) {
+            if let Some(open) = kept.as_ref().filter(|open| !open.ended.is_cancelled()) {
                 return Ok(open.requests.clone());
             }
-            Ok(slot.insert(self.connect(route, lane).await?).requests.clone())
+            Ok(kept.insert(self.connect(route, lane).await?).requests.clone())
         };
         let opened = tokio::time::timeout(CONNECT_MAX, opening).await;
-        opened.map_err(|_| format!("no connection within {CONNECT_MAX:?}"))?
+        opened.map_err(|_| no_replicator(format!("no connection within {CONNECT_MAX:?}")))?
     }
 
-    async fn connect(&self, route: &Route, lane: Lane) -> Result<Connection, String> {
+    async fn connect(&self, route: &Route, lane: Lane) -> Result<Connection, Status> {
         let socket = self
             .dialer
             .replicator_socket(&self.url, route.requires_tls, CONNECT_MAX)
-            .await?;
+            .await
+            .map_err(no_replicator)?;
         let handshake = h2::client::Builder::new()
             .initial_window_size(lane.window_bytes())
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -170,7 +172,7 @@ impl Upstream {
             .max_concurrent_reset_streams(raftlog_proto::http2::REMEMBERED_RESETS_MAX)
             .max_local_error_reset_streams(None)
             .handshake(socket);
-        let (requests, connection) = handshake.await.map_err(|error| root_cause(&error))?;
+        let (requests, connection) = handshake.await.map_err(|error| broken(&error))?;
         let ended = route.closed.child_token();
         let guard = ended.clone().drop_guard();
         let running = ended.clone().run_until_cancelled_owned(connection);
@@ -203,10 +205,10 @@ impl Answer {
 }
 
 fn broken(error: &h2::Error) -> Status {
-    no_replicator(&root_cause(error))
+    no_replicator(root_cause(error))
 }
 
-pub(super) fn no_replicator(why: &str) -> Status {
-    let message = format!("this node cannot read from its replicator ({why}): continue at another node");
+pub(super) fn no_replicator(why: impl Display) -> Status {
+    let message = format!("this node cannot read from its replicator ({why:#}): continue at another node");
     error::status(Code::Unavailable, reason::NO_REPLICATOR, message)
 }

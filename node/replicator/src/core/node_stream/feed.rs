@@ -143,7 +143,7 @@ fn take(
              start this replicator with an empty data directory"
         )));
     }
-    if log.position(index) == Some(operation.place()) {
+    if log.position(index) == Some(operation.position()) {
         return Ok(());
     }
     if index <= last {

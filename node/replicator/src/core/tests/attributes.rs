@@ -12,7 +12,7 @@ use crate::core::{Event, Operation, StartAction, StateSnapshot, ToReplicator};
 fn raised() -> Vec<Operation> {
     let mut ours = log(&[1, 1]);
     for time in [10, 20] {
-        ours.push(follows_at(ours.last().unwrap().place(), time, false, "timed"));
+        ours.push(follows_at(ours.last().unwrap().position(), time, false, "timed"));
     }
     ours
 }
@@ -29,7 +29,7 @@ fn attributes_survive_a_restart_and_their_beginning_is_reported_once_committed()
     let status = rig.core.status();
     assert_eq!(
         (status.attributes_from, status.commit),
-        (OperationIndex(3), ours[3].place())
+        (OperationIndex(3), ours[3].position())
     );
     assert_eq!(fetch(&mut rig, 3).unwrap(), ours[2..3]);
     assert_eq!(rig.core.progress().first_index, OperationIndex(1));
@@ -39,8 +39,8 @@ fn attributes_survive_a_restart_and_their_beginning_is_reported_once_committed()
 fn a_truncated_raise_is_forgotten() {
     let ours = raised();
     let (mut rig, stream) = Rig::holding(&ours, 2);
-    let plain = follows(ours[1].place(), 2, "plain");
-    let timed = follows_at(plain.place(), 5, false, "timed");
+    let plain = follows(ours[1].position(), 2, "plain");
+    let timed = follows_at(plain.position(), 5, false, "timed");
     rig.feed(stream, &[plain, timed], 4);
     rig.settle();
     rig.restart(true);
@@ -49,7 +49,7 @@ fn a_truncated_raise_is_forgotten() {
 
 #[test]
 fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node() {
-    let position = raised()[3].place();
+    let position = raised()[3].position();
     let mut rig = Rig::new();
     let stream = rig.opened();
     let start = ToReplicator::Start {
@@ -77,7 +77,7 @@ fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node()
 #[test]
 fn an_operation_that_breaks_the_chain_of_attributes_is_fatal_also_after_a_restart() {
     let ours = raised();
-    let last = ours[3].place();
+    let last = ours[3].position();
     let mut altered = follows_at(last, 20, false, "next");
     altered.attributes.as_mut().unwrap().continues = true;
     for (next, problem) in [

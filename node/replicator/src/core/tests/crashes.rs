@@ -48,7 +48,7 @@ impl Cluster {
     fn position(&self, index: u64) -> OperationPosition {
         match index {
             0 => OperationPosition::default(),
-            index => self.log[usize::try_from(index).unwrap() - 1].place(),
+            index => self.log[usize::try_from(index).unwrap() - 1].position(),
         }
     }
 

@@ -45,7 +45,7 @@ fn slow_executor_delays_only_execution() {
     let mut previous = OperationPosition::default();
     for commit in 1..=2_000 {
         let operation = follows(previous, 1, vec![b'x'; 100]);
-        previous = operation.place();
+        previous = operation.position();
         rig.feed(stream, &[operation], commit);
         while rig.disk_step() || rig.wake_step() {}
         assert!(rig.core.status().executing_operations <= 8);
@@ -82,7 +82,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     // The executor cannot reduce uncommitted operations.
     let mut add = |rig: &mut Rig, commit: u64| {
         let operation = follows(previous, 1, vec![b'x'; 60_000]);
-        previous = operation.place();
+        previous = operation.position();
         rig.feed(stream, &[operation], commit);
         while rig.disk_step() || rig.wake_step() {}
         previous.index
@@ -158,7 +158,7 @@ fn runs_are_limited_in_bytes_but_never_empty() {
     for length in [1, 1, 1 << 20, 1, 4_000, 4_000, 1] {
         let previous = operations
             .last()
-            .map_or(OperationPosition::default(), Operation::place);
+            .map_or(OperationPosition::default(), Operation::position);
         operations.push(follows(previous, 1, vec![0; length]));
     }
     rig.feed(stream, &operations, 7);

@@ -60,7 +60,9 @@ fn fed(config: Config, log: &[Operation], attached: Option<u64>) -> (Rig, Stream
 fn long_log(operations: u64) -> Vec<Operation> {
     let mut log: Vec<Operation> = Vec::new();
     for _ in 0..operations {
-        let previous = log.last().map_or(OperationPosition::default(), Operation::place);
+        let previous = log
+            .last()
+            .map_or(OperationPosition::default(), Operation::position);
         log.push(follows(previous, 1, vec![7; 60_000]));
     }
     log
@@ -325,7 +327,7 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
     assert!(closed(&others).is_some_and(|why| why.contains("needs a snapshot")));
     assert!(rig.core.position().needs_state);
     // The node has a snapshot up to 40. The replicator's log ends at 50.
-    let position = ours[39].place();
+    let position = ours[39].position();
     let stream = rig.started(
         StartAction::Restore(StateSnapshot {
             place: position,
@@ -394,7 +396,7 @@ fn executor_that_disconnects_during_a_restore_ends_the_stream() {
         "{others:?}"
     );
     // With a restore announced, the stream stays open.
-    let position = ours[39].place();
+    let position = ours[39].position();
     let action = StartAction::Restore(StateSnapshot {
         place: position,
         size: 12,
@@ -640,7 +642,7 @@ fn copy_has_the_position_at_which_it_began() {
     });
     let expected = Snapshot {
         id: 7,
-        position: ours[4].place(),
+        position: ours[4].position(),
         state: SnapshotState::Copied {
             header: [1, 4],
             bytes: 102,

@@ -64,7 +64,7 @@ fn start_skips_the_history_and_checks_it_later() {
         }
         rig.restart(true);
         let status = rig.core.status();
-        assert_eq!(status.commit, ours[last - 1].place());
+        assert_eq!(status.commit, ours[last - 1].position());
         assert!(
             status.unverified_bytes > (last as u64 - 10) * 60_000,
             "{status:?}"
@@ -84,7 +84,7 @@ fn start_skips_the_history_and_checks_it_later() {
 #[test]
 fn snapshot_that_would_leave_a_gap_is_refused() {
     let ours = long_log(8);
-    let position = ours[7].place();
+    let position = ours[7].position();
     for held in [0, 3] {
         let (mut rig, _) = filled(config(), &ours[..held]);
         rig.started(

@@ -67,7 +67,7 @@ fn leadership_is_received_however_many_operations_wait() {
     let mut previous = OperationPosition::default();
     for commit in 1..=300 {
         let operation = follows(previous, 1, vec![b'x'; 60_000]);
-        previous = operation.place();
+        previous = operation.position();
         assert!(rig.core.takes_feed(), "at {commit}");
         rig.feed(stream, &[operation], commit);
         rig.settle();
@@ -105,7 +105,7 @@ fn replicator_with_a_slow_disk_begins_no_execution_for_others() {
     let mut previous = OperationPosition::default();
     for commit in 1..=10 {
         let operation = follows(previous, 2, vec![b'x'; 60_000]);
-        previous = operation.place();
+        previous = operation.position();
         rig.feed(stream, &[operation], commit);
     }
     assert!(!rig.core.takes_feed());
@@ -272,7 +272,9 @@ fn execution_for_others_ends_with_the_stream_and_the_process() {
 fn snapshots_and_compaction_stay_at_or_below_the_mark() {
     let mut ours: Vec<Operation> = Vec::new();
     for _ in 0..100 {
-        let previous = ours.last().map_or(OperationPosition::default(), Operation::place);
+        let previous = ours
+            .last()
+            .map_or(OperationPosition::default(), Operation::position);
         ours.push(follows(previous, 1, vec![b'x'; 60_000]));
     }
     let (mut rig, stream) = fed(&ours);

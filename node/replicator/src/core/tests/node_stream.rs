@@ -70,12 +70,12 @@ fn fed_operations() {
     let theirs = log(&[1, 1, 1, 2, 2, 2]);
     let bad_hash = Operation {
         running_hash: 1,
-        ..follows(ours[4].place(), 1, "x")
+        ..follows(ours[4].position(), 1, "x")
     };
-    let empty = follows(ours[4].place(), 1, "");
-    let long = follows(ours[4].place(), 1, vec![0; (1 << 20) + 1]);
-    let other_commit = follows(ours[1].place(), 7, "x");
-    let after = follows(ours[4].place(), 1, "x");
+    let empty = follows(ours[4].position(), 1, "");
+    let long = follows(ours[4].position(), 1, vec![0; (1 << 20) + 1]);
+    let other_commit = follows(ours[1].position(), 7, "x");
+    let after = follows(ours[4].position(), 1, "x");
     // The log has 5 operations, of which 3 are committed.
     for (name, operations, commit, expected) in [
         ("nothing", &[][..], 3, Taken::Holds(5, 3)),
@@ -91,7 +91,7 @@ fn fed_operations() {
         ("the same once more", &ours[3..], 5, Taken::Holds(5, 5)),
         ("another tail", &theirs[3..], 3, Taken::Holds(6, 3)),
         ("a shorter other tail", &theirs[3..4], 9, Taken::Holds(4, 4)),
-        ("a gap", &[follows(after.place(), 1, "y")], 3, Taken::Refused),
+        ("a gap", &[follows(after.position(), 1, "y")], 3, Taken::Refused),
         (
             "a step back within",
             &[after.clone(), after.clone()],
@@ -119,7 +119,7 @@ fn fatal_errors_name_the_index() {
         stream,
         &[Operation {
             running_hash: 0,
-            ..follows(ours[2].place(), 1, "x")
+            ..follows(ours[2].position(), 1, "x")
         }],
         3,
     );
@@ -155,9 +155,9 @@ fn position_is_the_first_message() {
         cluster_id: Some(cluster(1)),
         member_id: Some(member(11)),
         first_index: OperationIndex(1),
-        last: ours[2].place(),
-        commit: ours[1].place(),
-        executed: ours[1].place(),
+        last: ours[2].position(),
+        commit: ours[1].position(),
+        executed: ours[1].position(),
         ..empty
     };
     let effects = rig.take_others();

@@ -321,7 +321,7 @@ fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
 fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     let old = log(&[1, 2]);
     let (mut rig, stream) = fed(config(ExecuteOn::Leader), &old[..1]);
-    rig.feed(stream, &[follows_at(old[0].place(), 10, false, "timed")], 1);
+    rig.feed(stream, &[follows_at(old[0].position(), 10, false, "timed")], 1);
     rig.settle();
     rig.restart(false);
 
@@ -401,7 +401,7 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
 #[test]
 fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     let mut operations = log(&[1; 2]);
-    operations.push(follows_at(operations[1].place(), 10, false, "timed"));
+    operations.push(follows_at(operations[1].position(), 10, false, "timed"));
     let causes = |rig: &Rig| [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index)));
     let (mut rig, stream) = fed(config(ExecuteOn::Leader), &operations);
     mark(&mut rig, stream, (None, 1), None);

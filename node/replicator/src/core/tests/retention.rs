@@ -94,7 +94,7 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
         assert_eq!(dropped(&rig), through, "{name}");
         let before = at
             .checked_sub(1)
-            .map_or(OperationPosition::default(), |at| ours[at].place());
+            .map_or(OperationPosition::default(), |at| ours[at].position());
         assert_eq!(rig.core.status().before_first, before, "{name}");
     }
 }
@@ -138,7 +138,7 @@ fn volume_size_limits_the_log() {
         let mut most = 0;
         for _ in 0..600 {
             let operation = follows(previous, 1, vec![7; 60_000]);
-            previous = operation.place();
+            previous = operation.position();
             rig.feed(stream, &[operation], previous.index.0);
             rig.settle();
             let index = previous.index;

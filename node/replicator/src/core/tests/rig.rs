@@ -49,7 +49,7 @@ pub(super) fn log(terms: &[u64]) -> Vec<Operation> {
     for term in terms {
         let previous = operations
             .last()
-            .map_or(OperationPosition::default(), Operation::place);
+            .map_or(OperationPosition::default(), Operation::position);
         operations.push(follows(
             previous,
             *term,

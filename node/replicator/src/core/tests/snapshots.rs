@@ -68,7 +68,9 @@ fn indexes(rig: &Rig) -> (u64, u64, u64, u64) {
 pub(super) fn long_log(operations: u64) -> Vec<Operation> {
     let mut log: Vec<Operation> = Vec::new();
     for _ in 0..operations {
-        let previous = log.last().map_or(OperationPosition::default(), Operation::place);
+        let previous = log
+            .last()
+            .map_or(OperationPosition::default(), Operation::position);
         log.push(follows(previous, 1, vec![7; 60_000]));
     }
     log
@@ -134,7 +136,7 @@ fn snapshots_contain_durably_executed_operations() {
     rig.settle();
     let expected = Snapshot {
         id: 4,
-        position: ours[1].place(),
+        position: ours[1].position(),
         state: SnapshotState::Whole(Bytes::from_static(STATE)),
     };
     assert_eq!(
@@ -201,7 +203,7 @@ fn restored_snapshot_replaces_the_log() {
             let position = rig.core.position();
             assert_eq!(
                 (position.first_index, position.last),
-                (OperationIndex(9), next.place())
+                (OperationIndex(9), next.position())
             );
             assert_eq!(
                 (position.cluster_id, position.member_id),
@@ -286,7 +288,7 @@ fn interrupted_restore_keeps_the_log_and_can_be_repeated() {
     chunk(&mut rig, stream, 0, &STATE[..1]);
     rig.handle(Event::NodeClosed { stream });
     rig.settle();
-    assert_eq!(rig.core.position().last, ours[2].place());
+    assert_eq!(rig.core.position().last, ours[2].position());
     let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 1, &STATE[1..]);
     assert!(
@@ -446,7 +448,7 @@ fn compaction_drops_only_whole_unneeded_segments() {
         assert_eq!(fetch(&mut rig, first.0), Ok(vec![ours[at].clone()]));
         rig.restart(true);
         let (first_index, last) = (rig.core.position().first_index, rig.core.position().last);
-        assert_eq!((first_index, last), (first, ours[149].place()));
+        assert_eq!((first_index, last), (first, ours[149].position()));
     }
 }
 
@@ -479,7 +481,7 @@ fn disk_usage_is_limited_under_constant_load() {
     let mut most = 0;
     for round in 0..2_000_u64 {
         let operation = follows(previous, 1, vec![7; 60_000]);
-        previous = operation.place();
+        previous = operation.position();
         rig.feed(stream, &[operation], previous.index.0);
         rig.settle();
         if round % 20 == 19 {
@@ -582,7 +584,7 @@ fn crashes_during_compaction_and_restore_lose_nothing() {
             for step in &story {
                 life.go(&ours, step);
             }
-            assert_eq!(life.rig.core.position().last, ours[189].place());
+            assert_eq!(life.rig.core.position().last, ours[189].position());
             assert_eq!(
                 life.rig.core.progress().durable_executed_index,
                 OperationIndex(190)
@@ -661,7 +663,7 @@ impl Life {
                 self.rig.core.position().commit.index,
             );
             let action = if last < OperationIndex(base as u64) {
-                restore(log[base - 1].place())
+                restore(log[base - 1].position())
             } else {
                 StartAction::ResumeFrom(last + 1)
             };

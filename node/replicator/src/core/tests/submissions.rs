@@ -13,7 +13,9 @@ use crate::core::{
 fn submissions(counts: &[usize], bytes: usize) -> Vec<Operation> {
     let mut log: Vec<Operation> = Vec::new();
     for left in counts.iter().flat_map(|count| (0..*count).rev()) {
-        let previous = log.last().map_or(OperationPosition::default(), Operation::place);
+        let previous = log
+            .last()
+            .map_or(OperationPosition::default(), Operation::position);
         log.push(follows_at(previous, 1, left > 0, vec![7; bytes]));
     }
     log
@@ -88,7 +90,7 @@ fn an_executor_without_state_rounds_down_from_memory_and_from_disk() {
             execute_through(&mut rig, executed);
             rig.take_others();
             tell(&mut rig, stream, ToReplicator::TakeSnapshot { id: executed });
-            let expected = end.map(|end: usize| ours[end - 1].place());
+            let expected = end.map(|end: usize| ours[end - 1].position());
             assert_eq!(snapshot(&mut rig), expected, "{executed} with {cache_bytes}");
         }
     }
@@ -111,7 +113,7 @@ fn a_mark_inside_a_submission_is_rounded_down() {
     };
     tell(&mut rig, stream, ToReplicator::Leading(leading));
     tell(&mut rig, stream, ToReplicator::TakeSnapshot { id: 1 });
-    assert_eq!(snapshot(&mut rig), Some(ours[1].place()));
+    assert_eq!(snapshot(&mut rig), Some(ours[1].position()));
 }
 
 #[test]
@@ -130,7 +132,7 @@ fn a_base_inside_a_submission_is_no_position_for_a_snapshot() {
     tell(&mut rig, stream, ToReplicator::TakeSnapshot { id: 1 });
     assert_eq!(snapshot(&mut rig), None);
     execute_through(&mut rig, 49);
-    assert_eq!(snapshot(&mut rig), Some(ours[47].place()));
+    assert_eq!(snapshot(&mut rig), Some(ours[47].position()));
 }
 
 #[test]
@@ -185,7 +187,7 @@ fn a_state_machine_is_copied_at_the_end_of_a_submission() {
             rig.handle(Event::Executor(ExecutorEvent::Copied { bytes: Some(1) }));
             rig.settle();
             assert_eq!(snapshot(&mut rig).map(|position| position.index.0), Some(end));
-            assert_eq!(rig.core.status().executed, ours[29].place());
+            assert_eq!(rig.core.status().executed, ours[29].position());
         }
     }
 }

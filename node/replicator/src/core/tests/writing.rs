@@ -89,7 +89,7 @@ fn full_disk_stops_the_feed_until_there_is_room() {
     let mut fed = Vec::new();
     while rig.core.takes_feed() {
         let operation = follows(previous, 1, vec![7; 100_000]);
-        previous = operation.place();
+        previous = operation.position();
         fed.push(previous.index.0);
         rig.feed(stream, &[operation], previous.index.0);
         while rig.disk_step() || rig.execute_step() {}
@@ -154,7 +154,7 @@ fn shutdown_writes_the_whole_state() {
     let position = rig.core.position();
     assert_eq!(
         (position.last, position.executed),
-        (ours[2].place(), ours[1].place())
+        (ours[2].position(), ours[1].position())
     );
 }
 
@@ -176,8 +176,8 @@ fn replaced_operations_stay_replaced_after_a_restart() {
         rig.feed(stream, &[], 5);
         rig.settle();
         rig.restart(true);
-        assert_eq!(rig.core.position().last, theirs[4].place(), "{steps} steps");
-        assert_eq!(rig.core.position().commit, theirs[4].place());
+        assert_eq!(rig.core.position().last, theirs[4].position(), "{steps} steps");
+        assert_eq!(rig.core.position().commit, theirs[4].position());
     }
 }
 

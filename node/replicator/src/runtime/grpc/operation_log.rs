@@ -1,12 +1,12 @@
 //! The service `OperationLog`: committed operations for clients.
 //!
 //! `Watch` and `Read` return messages of about 256 KiB, with at least one operation each unless they are keep-alive
-//! messages or the call has a filter ([`super::matches`]) or a count. The next is read from the log only when the connection has written
-//! the previous ([`super::sending`]).
+//! messages or the call has a filter or a count. Both turn their request into a cursor of the [`Reader`], which a task then
+//! [sends](super::sending).
 //!
 //! * `Watch` starts at any index, even if that is not committed yet, and continues with new operations. With
 //!   `until_current` it ends where a `Read` would, and is as linearizable. It can also resume after an operation or
-//!   a message of an earlier watch, at this or another replicator ([`super::resume_token`]).
+//!   a message of an earlier watch, at this or another replicator ([`Token`]).
 //! * `Read` is linearizable unless `allow_stale` is set: it first requests the commit index from the leader.
 //!   If the range ends beyond the commit index, the existing part is returned. If it begins more than one
 //!   beyond the commit index, the call fails with `OUT_OF_RANGE`.
@@ -19,31 +19,30 @@
 //! A watch without `until_current` ends with `UNAVAILABLE` when it waits at a replicator that has lost contact with
 //! the cluster ([`super::contact`]).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_net::listener::Caller;
-use raftlog_proto::error::{self, status};
+use raftlog_net::streams::grpc::Placeholder;
+use raftlog_net::streams::{Kind, Slot};
+use raftlog_proto::error::status;
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::OperationLog;
 use raftlog_proto::v1::{
     GetLogStatusRequest, GetLogStatusResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
 };
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::Busy;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
 use crate::core::ReadIndexError;
 use crate::runtime::grpc::contact::Contact;
-use crate::runtime::grpc::encoded::Lane;
-use crate::runtime::grpc::matches::Search;
-use crate::runtime::grpc::outlet::{Outlet, Placeholder};
-use crate::runtime::grpc::resume_token::Token;
-use crate::runtime::grpc::sending::{End, Sending, Start, Wanted};
-use crate::runtime::grpc::watchers::{Kind, Reader, Watch, Watchers};
+use crate::runtime::grpc::sending::{Call, Sender};
+use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};
-use crate::runtime::subjects::{Filter, SubjectIndex};
+use crate::runtime::reader::{Lane, ReadError, Reader, Token};
+use crate::runtime::subjects::Filter;
 
 /// Maximum time that a read waits for its read index.
 const READ_INDEX_MAX: Duration = Duration::from_secs(5);
@@ -51,72 +50,18 @@ const READ_INDEX_MAX: Duration = Duration::from_secs(5);
 /// See [`OperationLog`].
 pub(in crate::runtime) struct OperationLogService {
     handle: Handle,
-    contact: Contact,
-    watchers: Watchers,
-    subjects: SubjectIndex,
+    sender: Arc<Sender>,
 }
 
 impl OperationLogService {
-    pub(in crate::runtime) fn new(handle: Handle, watchers: Watchers, subjects: SubjectIndex) -> Self {
-        Self {
-            contact: Contact::new(handle.clone()),
-            handle,
-            watchers,
-            subjects,
-        }
-    }
-
-    /// `None` if the request has no filter.
-    fn search(&self, subjects: &[String], prefixes: &[String]) -> Result<Option<Search>, Status> {
-        let filter =
-            Filter::new(subjects, prefixes).map_err(|invalid| wire::invalid(&invalid.to_string()))?;
-        Ok(filter.map(|filter| Search {
-            filter,
-            index: self.subjects.clone(),
-            handle: self.handle.clone(),
-            buffers: self.watchers.buffers().clone(),
-        }))
-    }
-
-    /// The first index of a request, or an error if it was compacted.
-    fn first(&self, from_index: OperationIndex, search: Option<&Search>) -> Result<OperationIndex, Status> {
-        let first = self.handle.dropped().borrow().index.saturating_add(1);
-        match (from_index.max(OperationIndex(1)), search) {
-            (from, Some(search)) => search.held_from(from).map(|_| from),
-            (from, None) if from < first => Err(dropped_status(from, first)),
-            (from, None) => Ok(from),
-        }
-    }
-
-    /// The start of a watch. Errors that are already known are returned at once.
-    async fn start(&self, request: &WatchRequest, search: Option<&Search>) -> Result<Start, Status> {
-        if request.resume_token.is_empty() {
-            return self
-                .first(OperationIndex(request.from_index), search)
-                .map(Start::At);
-        }
-        if request.from_index != 0 {
-            return Err(wire::invalid("give from_index or resume_token, not both"));
-        }
-        let token = Token::parse(&request.resume_token)?;
-        if token.is_checkable(&self.handle) {
-            token.check(&self.handle).await?;
-            return self.first(token.next(), search).map(|_| Start::After(token));
-        }
-        Ok(Start::Behind(token))
-    }
-
-    /// Starts to send. `watch` is absent for a read.
-    fn respond<M>(&self, reader: Reader, watch: Option<Watch>, wanted: Wanted) -> Response<Placeholder<M>> {
-        let search = wanted.matching.as_ref().map(|(search, _)| search.clone());
-        let (outlet, response) = Outlet::open(
+    pub(in crate::runtime) fn new(handle: Handle, watchers: Watchers, reader: Arc<Reader>) -> Self {
+        let sender = Arc::new(Sender {
             reader,
-            self.watchers.buffers().clone(),
-            self.handle.clone(),
-            search,
-        );
-        Sending::spawn(self.handle.clone(), self.watchers.clone(), outlet, watch, wanted);
-        response
+            watchers,
+            contact: Contact::new(handle.clone()),
+            stopping: handle.stopping.clone(),
+        });
+        Self { handle, sender }
     }
 
     /// The commit index that a read has to include. The published index may lag slightly behind the core's
@@ -135,7 +80,7 @@ impl OperationLogService {
 pub(super) async fn read_index(handle: &Handle) -> Result<OperationIndex, Status> {
     match timeout(READ_INDEX_MAX, handle.read_index()).await {
         Ok(Ok(Ok(index))) => Ok(index),
-        Ok(Ok(Err(ReadIndexError::Busy(busy)))) => Err(busy_status(busy)),
+        Ok(Ok(Err(ReadIndexError::Busy(busy)))) => Err(ReadError::Busy(busy.into()).into()),
         Ok(Ok(Err(no_leader @ ReadIndexError::NoLeader))) => Err(no_leader_status(&no_leader)),
         Ok(Err(Stopping)) => Err(wire::stopping()),
         Err(_) => Err(no_leader_status(&ReadIndexError::NoLeader)),
@@ -149,74 +94,64 @@ impl OperationLog for OperationLogService {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
-        let began = Instant::now();
-        let request = request.into_inner();
-        let search = self.search(&request.subjects, &request.subject_prefixes)?;
-        let kind = match (request.archiver, request.until_current) {
-            (true, _) => Kind::Archiver,
-            (false, true) => Kind::Finite,
-            (false, false) => Kind::Following,
+        let (request, Sender { reader, watchers, .. }) = (request.into_inner(), &*self.sender);
+        let filter = filter(&request.subjects, &request.subject_prefixes)?;
+        let slot = watchers.slot(Kind::of_watch(&request), peer)?;
+        let token = match (&*request.resume_token, request.from_index) {
+            ("", _) => None,
+            (token, 0) => Some(Token::parse(token)?),
+            _ => return Err(wire::invalid("give from_index or resume_token, not both")),
         };
-        let reader = self.watchers.reader(kind, peer)?;
-        let start = self.start(&request, search.as_ref()).await?;
-        let end = if request.until_current {
-            End::At(self.readable(request.allow_stale).await?)
-        } else {
-            End::WithoutContact {
-                contact: self.contact.clone(),
-                began,
-                keep_alive: request.keep_alive,
+        let from = token.map_or(OperationIndex(request.from_index.max(1)), |token| token.next());
+        // Errors that are already known are returned at once.
+        let is_unchecked = token.is_some_and(|token| !token.is_checkable(reader.log()));
+        if !is_unchecked {
+            if let Some(token) = token {
+                token.check(reader.log()).await?;
             }
+            reader.held_from(from, filter.as_ref())?;
+        }
+        let mut cursor = reader.read(from, filter).in_lane(lane(&slot)).with_tokens();
+        if request.until_current {
+            cursor = cursor.until(self.readable(request.allow_stale).await?, None);
+        }
+        let call = Call {
+            watch: Some(watchers.watch(peer, from)),
+            token,
+            is_unchecked,
+            keep_alive: request.keep_alive,
+            needs_message: cursor.has_filter(),
         };
-        let watch = self.watchers.watch(peer, start.index());
-        let matching = search.map(|search| (search, None));
-        Ok(self.respond(
-            reader,
-            Some(watch),
-            Wanted {
-                start,
-                end,
-                matching,
-                is_counted: false,
-            },
-        ))
+        Ok(self.sender.start(&slot, cursor, call))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
-        let request = request.into_inner();
-        let search = self.search(&request.subjects, &request.subject_prefixes)?;
+        let (request, Sender { reader, watchers, .. }) = (request.into_inner(), &*self.sender);
+        let filter = filter(&request.subjects, &request.subject_prefixes)?;
+        let from = OperationIndex(request.from_index.max(1));
         let [limit, last] = [request.limit, request.last].map(|count| Some(count).filter(|count| *count > 0));
-        let from = match (limit, last) {
-            (Some(_), Some(_)) => return Err(wire::invalid("give limit or last, not both")),
-            // Whether dropped operations matter is known only later.
-            (None, Some(_)) => OperationIndex(request.from_index.max(1)),
-            (_, None) => self.first(OperationIndex(request.from_index), search.as_ref())?,
-        };
-        let kind = if request.to_index == from.0 {
-            Kind::Single
-        } else {
-            Kind::Finite
-        };
-        let reader = self.watchers.reader(kind, peer)?;
+        if limit.is_some() && last.is_some() {
+            return Err(wire::invalid("give limit or last, not both"));
+        }
+        // With `last`, whether dropped operations matter is known only later.
+        if last.is_none() {
+            reader.held_from(from, filter.as_ref())?;
+        }
+        let slot = watchers.slot(Kind::of_read(&request), peer)?;
         let commit = self.readable(request.allow_stale).await?;
-        let (from, to) = range(from, OperationIndex(request.to_index), commit)?;
-        let (from, to) = match (&search, limit, last) {
-            (None, Some(limit), _) => (from, to.min(from.saturating_add(limit - 1))),
-            (None, _, Some(last)) => (self.first(from.max((to + 1).saturating_sub(last)), None)?, to),
-            (Some(search), _, Some(last)) => (
-                search.start_of_last((from, to), last, Lane::of(&reader)).await?,
-                to,
-            ),
-            _ => (from, to),
+        let (mut from, to) = range(from, OperationIndex(request.to_index), commit)?;
+        if let Some(last) = last {
+            from = reader
+                .start_of_last(from, to, filter.as_ref(), last, lane(&slot))
+                .await?;
+        }
+        let call = Call {
+            needs_message: filter.is_some() || limit.or(last).is_some(),
+            ..Call::default()
         };
-        let wanted = Wanted {
-            start: Start::At(from),
-            end: End::At(to),
-            matching: search.map(|search| (search, limit)),
-            is_counted: limit.or(last).is_some(),
-        };
-        Ok(self.respond(reader, None, wanted))
+        let cursor = reader.read(from, filter).in_lane(lane(&slot)).until(to, limit);
+        Ok(self.sender.start(&slot, cursor, call))
     }
 
     async fn get_log_status(
@@ -226,6 +161,20 @@ impl OperationLog for OperationLogService {
         let (status, disconnected) = (self.handle.status(), self.handle.disconnected());
         let dropped = *self.handle.dropped().borrow();
         Ok(Response::new(wire::log_status(&status, dropped, disconnected)))
+    }
+}
+
+/// `None` if the request has no filter.
+fn filter(subjects: &[String], prefixes: &[String]) -> Result<Option<Filter>, Status> {
+    Filter::new(subjects, prefixes).map_err(|invalid| wire::invalid(&invalid.to_string()))
+}
+
+/// The lane of a call, unless it is at the end of the log.
+fn lane(slot: &Slot) -> Lane {
+    if slot.is_reserved() {
+        Lane::Reserved
+    } else {
+        Lane::Behind
     }
 }
 
@@ -254,18 +203,6 @@ fn range(
             to.min(commit)
         },
     ))
-}
-
-pub(in crate::runtime) fn dropped_status(from: OperationIndex, first: OperationIndex) -> Status {
-    let message = format!(
-        "index {from} was dropped: this replicator keeps operations from {first} on, so ask another, or start there (--from {first}) \
-         if a part of the history is enough; --retain-all keeps all future operations, and the other --retain flags set limits"
-    );
-    error::no_longer_held(first.0, message)
-}
-
-pub(in crate::runtime) fn busy_status(busy: Busy) -> Status {
-    status(Code::ResourceExhausted, reason::BACKPRESSURE, busy.to_string())
 }
 
 fn no_leader_status(error: &ReadIndexError) -> Status {

@@ -1,4 +1,4 @@
-//! Serves the calls of `OperationLog` that the node [relays](replicate_log::relayed) for its clients. They share all places and budgets
+//! Serves the calls of `OperationLog` that the node [relays](replicate_log::relayed) for its clients. They share all slots and budgets
 //! with the calls of the replicator's own clients.
 
 use std::convert::Infallible;

@@ -1,23 +1,27 @@
 //! The service `ResultLog`: hashes of the results of the state machine, for clients that compare replicas.
+//!
+//! A response can be large, so it needs a slot, and its connection gets it in pieces.
 
+use std::sync::Arc;
+
+use prost::Message as _;
+use raftlog_net::streams::grpc::{prefix, respond};
+use raftlog_net::streams::{Kind, Outlet};
 use raftlog_proto::v1::result_log_server::ResultLog;
 use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::ResultHashes;
+use tonic::body::Body;
 use tonic::{Request, Response, Status};
 
+use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::handle::Handle;
 
 /// See [`ResultLog`].
 pub(in crate::runtime) struct ResultLogService {
-    handle: Handle,
-    hashes: ResultHashes,
-}
-
-impl ResultLogService {
-    pub(in crate::runtime) fn new(handle: Handle, hashes: ResultHashes) -> Self {
-        Self { handle, hashes }
-    }
+    pub(super) handle: Handle,
+    pub(super) hashes: ResultHashes,
+    pub(super) watchers: Watchers,
 }
 
 #[tonic::async_trait]
@@ -26,16 +30,26 @@ impl ResultLog for ResultLogService {
         &self,
         request: Request<GetResultHashesRequest>,
     ) -> Result<Response<GetResultHashesResponse>, Status> {
+        let slot = self.watchers.slot(Kind::Results, None)?;
         let status = self.handle.status();
         let known = self
             .hashes
             .known(status.cluster, OperationIndex(request.into_inner().from_index));
-        Ok(Response::new(GetResultHashesResponse {
+        let response = GetResultHashesResponse {
             cluster_id: status.cluster.map_or(0, ClusterId::get),
             node: status.node,
             results_may_differ: known.may_differ,
             results: known.results,
             executed_index: status.executed.index.0,
-        }))
+        };
+        let message = response.encode_to_vec();
+        let (mut outlet, body) = Outlet::open(Some(Arc::clone(&slot)));
+        // If the client has gone, writing does not wait.
+        slot.spawn(async move {
+            outlet.write(&prefix(message.len())).await;
+            outlet.write(&message).await;
+            outlet.complete_with(&Status::ok(""));
+        });
+        Ok(respond(GetResultHashesResponse::default(), Body::new(body)))
     }
 }

@@ -1,9 +1,11 @@
 //! The gRPC servers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{Guard, GuardLayer};
 use raftlog_net::listener::{Caller, Connections, identify};
+use raftlog_net::streams;
 use raftlog_proto::error::status;
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
 use raftlog_proto::v1::operation_log_server::{OperationLogServer, SERVICE_NAME as OPERATION_LOG};
@@ -25,14 +27,13 @@ use tonic_reflection::server::Builder as Reflection;
 use tower::util::MapResponseLayer;
 
 use crate::runtime::grpc::operation_log::OperationLogService;
-use crate::runtime::grpc::outlet;
 use crate::runtime::grpc::relayed::WithRelayed;
 use crate::runtime::grpc::replicate_log::ReplicatorService;
 use crate::runtime::grpc::result_log::ResultLogService;
-use crate::runtime::grpc::unread::LargeResponses;
 use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::handle::Handle;
 use crate::runtime::listen::Listener;
+use crate::runtime::reader::Reader;
 use crate::runtime::subjects::SubjectIndex;
 
 /// A silent connection is pinged at this interval, so that dead clients do not keep their slots.
@@ -76,17 +77,28 @@ impl Services {
     }
 }
 
+/// What the services of all ports share.
+#[derive(Clone)]
+pub(in crate::runtime) struct Shared {
+    pub(in crate::runtime) handle: Handle,
+    pub(in crate::runtime) reader: Arc<Reader>,
+    pub(in crate::runtime) watchers: Watchers,
+    pub(in crate::runtime) hashes: ResultHashes,
+    pub(in crate::runtime) subjects: SubjectIndex,
+    pub(in crate::runtime) connections: Connections,
+    pub(in crate::runtime) guard: Guard,
+}
+
 /// Serves until `stop` is cancelled. Open calls have to end by themselves.
 pub(in crate::runtime) async fn serve(
     listener: Listener,
     services: Services,
-    connections: Connections,
-    readers_max: u32,
-    guard: Guard,
+    shared: Shared,
     routes: Routes,
     stop: CancellationToken,
 ) -> Result<(), tonic::transport::Error> {
-    let streams_max = readers_max + OTHER_STREAMS_MAX;
+    let (connections, guard) = (shared.connections, shared.guard);
+    let streams_max = shared.watchers.calls_max() + OTHER_STREAMS_MAX;
     let server = http2::server()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(http2::PING_ANSWER_MAX))
@@ -96,7 +108,7 @@ pub(in crate::runtime) async fn serve(
         .http2_max_pending_accept_reset_streams(Some(http2::CANCELLED_CALLS_MAX.max(streams_max as usize)))
         .layer(OnlyGrpcLayer)
         .layer(GuardLayer(guard.clone()))
-        .layer(MapResponseLayer::new(outlet::connect))
+        .layer(MapResponseLayer::new(streams::grpc::connect))
         .add_routes(routes);
     match listener {
         Listener::Tcp(listener) => {
@@ -123,13 +135,10 @@ pub(in crate::runtime) async fn serve(
 /// The services of one port.
 pub(in crate::runtime) fn routes(
     services: Services,
-    handle: &Handle,
-    watchers: &Watchers,
-    hashes: &ResultHashes,
-    subjects: &SubjectIndex,
+    shared: &Shared,
     health: &HealthReporter,
-    guard: &Guard,
 ) -> Result<Routes, tonic_reflection::server::Error> {
+    let Shared { handle, watchers, .. } = shared;
     let reflection = || {
         let mut reflection = Reflection::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)
@@ -157,19 +166,23 @@ pub(in crate::runtime) fn routes(
             .accept_compressed(Gzip)
             .max_decoding_message_size(raftlog_proto::PUBLIC_REQUEST_BYTES_MAX),
     );
-    let operation_log = OperationLogService::new(handle.clone(), watchers.clone(), subjects.clone());
+    let operation_log =
+        OperationLogService::new(handle.clone(), watchers.clone(), Arc::clone(&shared.reader));
     let operation_log = OperationLogServer::new(operation_log).accept_compressed(Gzip);
     if services.operation_log {
         routes = routes.add_service(InterceptedService::new(operation_log.clone(), of_client));
-        let service = ResultLogServer::new(ResultLogService::new(handle.clone(), hashes.clone()))
-            .accept_compressed(Gzip);
-        let service = LargeResponses::new(service, watchers.clone());
+        let service = ResultLogService {
+            handle: handle.clone(),
+            hashes: shared.hashes.clone(),
+            watchers: watchers.clone(),
+        };
+        let service = ResultLogServer::new(service).accept_compressed(Gzip);
         routes = routes.add_service(InterceptedService::new(service, of_client));
     }
     if services.replicator {
         let service = ReplicatorServer::new(ReplicatorService::new(
             handle.clone(),
-            subjects.clone(),
+            shared.subjects.clone(),
             watchers.clone(),
         ))
         .accept_compressed(Gzip)
@@ -178,7 +191,7 @@ pub(in crate::runtime) fn routes(
             replicator: service,
             operation_log,
             handle: handle.clone(),
-            guard: guard.clone(),
+            guard: shared.guard.clone(),
         };
         routes = routes.add_service(InterceptedService::new(service, identify));
     }

@@ -1,7 +1,6 @@
 //! Clients that watch or read: their number, their addresses, and how far each watch lags behind.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,22 +10,13 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use raftlog_net::streams::{Full, Kind, Slot, Slots};
 use raftlog_proto::error::{reason_of, status};
 use raftlog_proto::reason;
 use raftlog_raft::ids::OperationIndex;
 use serde::Serialize;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Code, Status};
 
-use crate::runtime::grpc::encoded::Buffers;
-
-/// Places that only one kind of call can take, so that no number of watches keeps it out.
-const RESERVED: [(Kind, u32); 4] = [
-    (Kind::Finite, 128),
-    (Kind::Single, 32),
-    (Kind::Archiver, 16),
-    (Kind::Results, 32),
-];
 /// Maximum number of watches in `/status`. Those that lag furthest behind come first.
 const LISTED_MAX: usize = 20;
 /// Instead of the next operation of a watch that waits for a match.
@@ -34,37 +24,15 @@ const IDLE: u64 = 0;
 /// Quantiles of the lag in the metrics, as per cent and as the label.
 const QUANTILES: [(usize, &str); 3] = [(50, "0.5"), (90, "0.9"), (100, "1")];
 
-/// The kinds of calls that need a place.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) enum Kind {
-    /// A watch that does not end by itself.
-    Following,
-    /// A read, or a watch up to the current end of the log.
-    Finite,
-    /// A read of one operation, as by `raftctl get`, `explain` and `verify`.
-    Single,
-    /// A watch of an archiver.
-    Archiver,
-    /// The hashes of results. These responses are outside the budget of [`Buffers`], so they get only their reserved places.
-    Results,
-}
-
 /// Clones share their values.
 #[derive(Debug, Clone)]
 pub(in crate::runtime) struct Watchers {
     max: u32,
-    /// The places of `--watchers-max`, which other calls also take when their own are gone.
-    places: Arc<Semaphore>,
-    reserved: [(Kind, Arc<Semaphore>); RESERVED.len()],
-    /// Maximum number of connections with any of `places`.
-    connections_max: usize,
-    connections: Arc<Mutex<PlacesByConnection>>,
-    buffers: Buffers,
+    /// The common slots are those of `--watchers-max`.
+    slots: Arc<Slots>,
     watches: Arc<Mutex<Watches>>,
     metrics: Metrics,
 }
-
-type PlacesByConnection = BTreeMap<SocketAddr, usize>;
 
 raftlog_metrics::declare! {
     struct Metrics {
@@ -101,16 +69,6 @@ struct Quantile {
     quantile: &'static str,
 }
 
-/// The slot of a client, until this is dropped.
-#[derive(Debug)]
-pub(in crate::runtime) struct Reader {
-    connected: Gauge,
-    _place: OwnedSemaphorePermit,
-    is_reserved: bool,
-    /// The connection, if the place counts for it.
-    connection: Option<(SocketAddr, Arc<Mutex<PlacesByConnection>>)>,
-}
-
 /// An open watch, until this is dropped.
 #[derive(Debug)]
 pub(in crate::runtime) struct Watch {
@@ -133,16 +91,11 @@ pub(in crate::runtime) struct WatchStatus {
 impl Watchers {
     /// Allows `max` watches, on at most half of the connections of a port.
     pub(in crate::runtime) fn new(max: u32, port_connections_max: usize) -> Self {
-        let places = |count: u32| Arc::new(Semaphore::new(count as usize));
         let metrics = Metrics::default();
         metrics.limit.set(max.into());
         Self {
             max,
-            places: places(max),
-            reserved: RESERVED.map(|(kind, count)| (kind, places(count))),
-            connections_max: (port_connections_max / 2).max(1),
-            connections: Arc::default(),
-            buffers: Buffers::default(),
+            slots: Slots::new(max, port_connections_max, &metrics.connected, &metrics.refused),
             watches: Arc::default(),
             metrics,
         }
@@ -150,70 +103,28 @@ impl Watchers {
 
     pub(in crate::runtime) fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);
-        self.buffers.register(registry);
     }
 
-    /// The number of all places.
+    /// The number of all slots.
     pub(in crate::runtime) fn calls_max(&self) -> u32 {
-        self.max + RESERVED.iter().map(|(_, count)| count).sum::<u32>()
+        self.max + Slots::RESERVED + Kind::Results.reserved()
     }
 
-    /// Whether a client follows the log. Archivers do not count, as they have places of their own.
+    /// Whether a client follows the log. Archivers do not count, as they have slots of their own.
     pub(super) fn is_watched(&self) -> bool {
-        self.places.available_permits() < self.max as usize
+        self.slots.is_watched()
     }
 
-    /// The memory for the messages of all calls.
-    pub(super) fn buffers(&self) -> &Buffers {
-        &self.buffers
-    }
-
-    /// Takes a place for a call on the connection from `peer`, if any is free.
-    pub(in crate::runtime) fn reader(&self, kind: Kind, peer: Option<SocketAddr>) -> Result<Reader, Status> {
-        let own = self.reserved.iter().find(|(of, _)| *of == kind);
-        let own = own.and_then(|(_, places)| Arc::clone(places).try_acquire_owned().ok());
-        let is_reserved = own.is_some();
-        let place = match own {
-            Some(place) => Ok(place),
-            None if kind == Kind::Results => Err("too many clients read results".to_owned()),
-            None => self.common_place(peer),
-        };
-        let place = place.map_err(|why| {
-            self.metrics.refused.inc();
-            let message = format!("{why}; try again later, or ask another replicator");
+    /// Takes a slot for a call on the connection from `peer`, if any is free.
+    pub(super) fn slot(&self, kind: Kind, peer: Option<SocketAddr>) -> Result<Arc<Slot>, Status> {
+        self.slots.take(kind, peer).map_err(|full| {
+            let limit = match full {
+                Full::Common(_) => ", the limit of --watchers-max",
+                Full::Results | Full::Connections(_) => "",
+            };
+            let message = format!("{full}{limit}; try again later, or ask another replicator");
             status(Code::ResourceExhausted, reason::BACKPRESSURE, message)
-        })?;
-        self.metrics.connected.inc();
-        Ok(Reader {
-            connected: self.metrics.connected.clone(),
-            _place: place,
-            is_reserved,
-            connection: peer
-                .filter(|_| !is_reserved)
-                .map(|peer| (peer, Arc::clone(&self.connections))),
         })
-    }
-
-    /// Takes one of the places of `--watchers-max`, and counts it for its connection. The error says which limit is reached.
-    fn common_place(&self, peer: Option<SocketAddr>) -> Result<OwnedSemaphorePermit, String> {
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let place = place.map_err(|_| {
-            format!(
-                "too many clients: {} watch or read, the limit of --watchers-max",
-                self.max
-            )
-        })?;
-        if let Some(peer) = peer {
-            let mut connections = locked(&self.connections);
-            if connections.len() >= self.connections_max && !connections.contains_key(&peer) {
-                return Err(format!(
-                    "too many clients: watches have {} connections, half of what the limit of open files allows this port",
-                    connections.len()
-                ));
-            }
-            *connections.entry(peer).or_default() += 1;
-        }
-        Ok(place)
     }
 
     pub(in crate::runtime) fn watch(&self, peer: Option<SocketAddr>, next: OperationIndex) -> Watch {
@@ -244,7 +155,7 @@ impl Watchers {
     /// All open watches, those that lag furthest behind first.
     fn all(&self, commit: OperationIndex) -> Vec<WatchStatus> {
         let watches = locked(&self.watches);
-        let told = |progress: &Progress| {
+        let listed = |progress: &Progress| {
             let next_index = match progress.next.load(Ordering::Relaxed) {
                 IDLE => commit.saturating_add(1),
                 next => OperationIndex(next),
@@ -255,7 +166,7 @@ impl Watchers {
                 lag: commit.saturating_add(1).since(next_index),
             }
         };
-        let mut all: Vec<_> = watches.by_id.values().map(told).collect();
+        let mut all: Vec<_> = watches.by_id.values().map(listed).collect();
         all.sort_by_key(|watch| watch.next_index);
         all
     }
@@ -294,27 +205,6 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         locked(&self.watches).by_id.remove(&self.id);
-    }
-}
-
-impl Reader {
-    /// Whether the place is one of the reserved places.
-    pub(in crate::runtime) fn is_reserved(&self) -> bool {
-        self.is_reserved
-    }
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        self.connected.dec();
-        if let Some((peer, connections)) = &self.connection
-            && let Entry::Occupied(mut places) = locked(connections).entry(*peer)
-        {
-            *places.get_mut() -= 1;
-            if *places.get() == 0 {
-                places.remove();
-            }
-        }
     }
 }
 
@@ -357,15 +247,16 @@ mod tests {
             .map(|next| watchers.watch(peer, OperationIndex(next)))
             .collect();
         open[99].set_next(OperationIndex(1_000));
-        let (count, told) = watchers.slowest(OperationIndex(50));
-        assert_eq!((count, told.len()), (100, LISTED_MAX));
-        assert_eq!((told[0].next_index, told[0].lag), (OperationIndex(1), 50));
-        assert_eq!(told[0].peer.as_deref(), Some("127.0.0.1:7"));
+        let (count, listed) = watchers.slowest(OperationIndex(50));
+        assert_eq!((count, listed.len()), (100, LISTED_MAX));
+        assert_eq!((listed[0].next_index, listed[0].lag), (OperationIndex(1), 50));
+        assert_eq!(listed[0].peer.as_deref(), Some("127.0.0.1:7"));
         // The next operation is not committed yet, so there is no lag.
         open.drain(..99);
-        let (_, told) = watchers.slowest(OperationIndex(50));
+        let (_, listed) = watchers.slowest(OperationIndex(50));
         assert_eq!(
-            told.iter()
+            listed
+                .iter()
                 .map(|watch| (watch.next_index.0, watch.lag))
                 .collect::<Vec<_>>(),
             [(1_000, 0)]
@@ -375,34 +266,21 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_call_has_places_when_the_others_have_taken_all_they_can() {
+    fn each_kind_of_call_has_slots_when_the_others_have_taken_all_they_can() {
         let watchers = Watchers::new(3, 2);
-        let all = |kind| std::iter::from_fn(|| watchers.reader(kind, None).ok()).collect::<Vec<_>>();
+        let all = |kind| std::iter::from_fn(|| watchers.slot(kind, None).ok()).collect::<Vec<_>>();
         let mut readers = all(Kind::Following);
-        let refused = watchers.reader(Kind::Following, None).unwrap_err();
+        let refused = watchers.slot(Kind::Following, None).unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted);
         assert!(refused.message().contains("--watchers-max"), "{refused:?}");
         assert_eq!(
             (watchers.metrics.connected.get(), watchers.metrics.refused.get()),
             (3, 2)
         );
-        let others = RESERVED.map(|(kind, _)| all(kind));
+        let others = [Kind::Finite, Kind::Single, Kind::Archiver, Kind::Results].map(all);
         assert_eq!(others.each_ref().map(Vec::len), [128, 32, 16, 32]);
         readers.pop();
-        assert!(watchers.reader(Kind::Results, None).is_err());
-        assert!(watchers.reader(Kind::Finite, None).is_ok());
-    }
-
-    #[test]
-    fn watches_take_at_most_half_of_the_connections() {
-        let watchers = Watchers::new(100, 4);
-        let reader = |kind, port| watchers.reader(kind, Some(SocketAddr::from(([127, 0, 0, 1], port))));
-        let mut readers = Vec::from([1, 2, 2].map(|port| reader(Kind::Following, port).unwrap()));
-        assert!(reader(Kind::Finite, 3).is_ok());
-        for _ in 0..2 {
-            assert!(reader(Kind::Following, 3).is_err());
-            readers.pop();
-        }
-        assert!(reader(Kind::Following, 3).is_ok());
+        assert!(watchers.slot(Kind::Results, None).is_err());
+        assert!(watchers.slot(Kind::Finite, None).is_ok());
     }
 }

@@ -9,30 +9,8 @@ use raftlog_raft::ids::ClusterId;
 use replicate_log::Malformed;
 use tonic::Code;
 
-use crate::core::{Operation, OperationPosition, Refusal, Status};
-
-/// An operation for clients.
-pub(in crate::runtime) fn logged(operation: Operation) -> v1::LoggedOperation {
-    let mut logged = v1::LoggedOperation {
-        index: operation.index.0,
-        term: operation.term.0,
-        data: operation.data,
-        running_hash: operation.running_hash,
-        ..Default::default()
-    };
-    if let Some(attributes) = &operation.attributes {
-        if !attributes.envelope.is_empty() {
-            logged.subject = attributes.envelope.subject().into();
-            let headers = attributes.envelope.headers();
-            logged.headers = headers.map(|(name, value)| (name.into(), value.into())).collect();
-        }
-        logged.time_micros = attributes.time.0;
-        logged.submitter = attributes.submitter.as_str().into();
-        logged.submission_continues = attributes.continues;
-        logged.attributes_hash = attributes.hash;
-    }
-    logged
-}
+use crate::core::{OperationPosition, Refusal, Status};
+use crate::runtime::reader::ReadError;
 
 /// The status for clients that compare replicas, of a replicator that lost its node this long ago, if it did.
 pub(in crate::runtime) fn log_status(
@@ -73,11 +51,7 @@ pub(in crate::runtime) fn refused(refusal: &Refusal) -> tonic::Status {
 }
 
 pub(in crate::runtime) fn stopping() -> tonic::Status {
-    status(
-        Code::Unavailable,
-        reason::STOPPING,
-        "this replicator is stopping: call again later, or call another replicator",
-    )
+    ReadError::Stopping.into()
 }
 
 pub(in crate::runtime) fn malformed(malformed: Malformed) -> tonic::Status {

@@ -30,7 +30,7 @@ struct Registry {
 
 #[derive(Debug)]
 struct Subscriber {
-    /// `matches` covers the operations after this.
+    /// The subscriber learns of the operations after this.
     since: OperationIndex,
     matches: Option<NewMatches>,
     wake: Arc<Notify>,
@@ -38,18 +38,18 @@ struct Subscriber {
 
 /// The operations between which all new matches lie.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) struct NewMatches {
-    pub(in crate::runtime) first: OperationIndex,
-    pub(in crate::runtime) last: OperationIndex,
-    /// When the first was committed.
-    pub(in crate::runtime) at: Instant,
+struct NewMatches {
+    first: OperationIndex,
+    last: OperationIndex,
 }
 
-/// What a subscription knows about the operations from an index up to `through`.
+/// What a subscription knows about the operations from an index on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) struct News {
-    pub(in crate::runtime) matches: Option<NewMatches>,
-    pub(in crate::runtime) through: OperationIndex,
+pub(in crate::runtime) enum News {
+    /// None before this has matched. From here on, any may have.
+    MatchesFrom(OperationIndex),
+    /// None up to here has matched, and the subscription is woken for those after it.
+    NoMatchThrough(OperationIndex),
 }
 
 /// Lasts until it is dropped.
@@ -102,28 +102,28 @@ impl Subscriptions {
             return;
         }
         // Each pattern once, however many operations match it. In the order of the log, so that the first watch reads it for all.
-        let (mut hits, mut places) = (Vec::new(), HashMap::new());
+        let (mut hits, mut hit_of) = (Vec::new(), HashMap::new());
         for operation in operations {
             let (subject, index) = (operation.subject().as_bytes(), operation.index);
             let prefixes = registry.prefix_lengths.keys();
             let prefixes = prefixes.map_while(|length| Some((1, subject.get(..*length)?)));
             for (kind, text) in prefixes.chain([(0, subject)]) {
                 if let Some(ids) = registry.by_text[kind].get(text) {
-                    let place = *places.entry((kind, text)).or_insert_with(|| {
+                    let hit = *hit_of.entry((kind, text)).or_insert_with(|| {
                         hits.push((ids, index, index));
                         hits.len() - 1
                     });
-                    hits[place].2 = index;
+                    hits[hit].2 = index;
                 }
             }
         }
-        let at = *registry.committed_at.insert(Instant::now());
+        registry.committed_at = Some(Instant::now());
         for (ids, first, last) in hits {
             for id in ids {
                 let subscriber = registry.subscribers.get_mut(id);
                 subscriber
                     .expect("patterns go with their subscriber")
-                    .tell(NewMatches { first, last, at });
+                    .tell(NewMatches { first, last });
             }
         }
     }
@@ -131,9 +131,9 @@ impl Subscriptions {
     /// The next operations were dropped before they were seen, so any of them may have matched.
     pub(super) fn missed(&self, last: OperationIndex) {
         let mut registry = self.registry();
-        let (first, at) = (std::mem::replace(&mut registry.through, last) + 1, Instant::now());
+        let first = std::mem::replace(&mut registry.through, last) + 1;
         for subscriber in registry.subscribers.values_mut() {
-            subscriber.tell(NewMatches { first, last, at });
+            subscriber.tell(NewMatches { first, last });
         }
     }
 
@@ -151,15 +151,19 @@ impl Subscriber {
 }
 
 impl Subscription {
-    /// Takes the news from `next` on, which are not told again. `None` if they do not reach back so far.
-    pub(in crate::runtime) fn take(&self, next: OperationIndex) -> Option<News> {
+    /// The news from `next` on. Matches before it are forgotten.
+    pub(in crate::runtime) fn news(&self, next: OperationIndex) -> News {
         let mut registry = self.all.registry();
         let through = registry.through;
         let subscriber = registry.subscribers.get_mut(&self.id);
-        let subscriber = subscriber.filter(|subscriber| next > subscriber.since)?;
-        subscriber.since = through;
-        let matches = subscriber.matches.take().filter(|matches| matches.last >= next);
-        Some(News { matches, through })
+        let Some(subscriber) = subscriber.filter(|subscriber| next > subscriber.since) else {
+            return News::MatchesFrom(next);
+        };
+        subscriber.matches.take_if(|matches| matches.last < next);
+        let matches = subscriber.matches;
+        matches.map_or(News::NoMatchThrough(through), |matches| {
+            News::MatchesFrom(matches.first)
+        })
     }
 
     /// When operations were last committed, whether they have matched or not.

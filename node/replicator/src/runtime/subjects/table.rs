@@ -54,7 +54,7 @@ impl Table {
         let skipped = (operation.index - self.last.index - 1).saturating_mul(SKIPPED_BYTES);
         let log_bytes = skipped.saturating_add(operation.weight() as u64);
         self.log_bytes = self.log_bytes.saturating_add(log_bytes);
-        self.last = operation.place();
+        self.last = operation.position();
         let subject = operation.subject().as_bytes();
         if subject.is_empty() {
             return;

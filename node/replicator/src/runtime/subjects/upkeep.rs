@@ -89,7 +89,7 @@ impl Shared {
                 .fetch(last.index, last.index)
                 .await?
                 .first()
-                .map(Operation::place)
+                .map(Operation::position)
             {
                 Some(position) if position == last => {
                     described_from = first;

@@ -18,18 +18,23 @@ use tonic::{Request, Response};
 
 use super::lifetimes::{Log, Process, live};
 use crate::runtime::grpc::operation_log::OperationLogService;
-use crate::runtime::grpc::outlet;
 use crate::runtime::grpc::watchers::Watchers;
+use crate::runtime::reader::Reader;
 
 fn service(process: &Process) -> OperationLogService {
     let index = process.index.clone();
-    OperationLogService::new(index.0.handle.clone(), Watchers::new(100, 1_000), index)
+    let handle = index.0.handle.clone();
+    OperationLogService::new(
+        handle.clone(),
+        Watchers::new(100, 1_000),
+        Reader::new(handle, index),
+    )
 }
 
 fn body<T>(response: Response<T>) -> Body {
     let mut connected = http::Response::new(Body::empty());
     *connected.extensions_mut() = response.into_parts().2;
-    outlet::connect(connected).into_body()
+    raftlog_net::streams::grpc::connect(connected).into_body()
 }
 
 /// The next message, which has to fit into one piece.

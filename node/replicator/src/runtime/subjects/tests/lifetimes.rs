@@ -52,7 +52,7 @@ impl Log {
     fn position(&self, count: usize) -> OperationPosition {
         self.operations[..count]
             .last()
-            .map(Operation::place)
+            .map(Operation::position)
             .unwrap_or_default()
     }
 }

@@ -4,16 +4,11 @@
 
 use std::fmt;
 
-use raftlog_proto::error::status;
-use raftlog_proto::reason;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_log::FetchError;
-use tonic::{Code, Status};
+use replicate_log::OperationPosition;
 
-use crate::core::{OperationPosition, Parent};
-use crate::runtime::grpc::operation_log::{busy_status, dropped_status};
-use crate::runtime::grpc::wire;
-use crate::runtime::handle::{Handle, Stopping};
+use super::error::ReadError;
+use super::log::{Log, Origin};
 
 /// The version of the format.
 const VERSION: &str = "1.";
@@ -47,7 +42,7 @@ impl fmt::Display for Token {
 
 impl Token {
     /// The token that continues after this operation.
-    pub(in crate::runtime) fn after(last: OperationPosition, cluster: ClusterId) -> Self {
+    pub(super) fn after(last: OperationPosition, cluster: ClusterId) -> Self {
         Self {
             cluster,
             index: last.index,
@@ -56,12 +51,8 @@ impl Token {
     }
 
     /// Parses the text of a client, which may be anything.
-    pub(in crate::runtime) fn parse(text: &str) -> Result<Self, Status> {
-        Self::parsed(text).ok_or_else(|| {
-            wire::invalid(
-                "resume_token is invalid or incomplete: pass it exactly as a replicator returned it, or give from_index instead",
-            )
-        })
+    pub(in crate::runtime) fn parse(text: &str) -> Result<Self, ReadError> {
+        Self::parsed(text).ok_or(ReadError::InvalidToken)
     }
 
     fn parsed(text: &str) -> Option<Self> {
@@ -82,13 +73,13 @@ impl Token {
     }
 
     /// The token that continues with `next`, if the operation before it is committed here.
-    pub(in crate::runtime) async fn before(next: OperationIndex, handle: &Handle) -> Option<Self> {
+    pub(super) async fn before(next: OperationIndex, log: &dyn Log) -> Option<Self> {
         let index = OperationIndex(next.0.checked_sub(1).filter(|index| *index > 0)?);
-        let cluster = (*handle.cluster().borrow())?;
-        if index > *handle.commit().borrow() {
+        let cluster = (*log.cluster().borrow())?;
+        if index > *log.commit().borrow() {
             return None;
         }
-        let running_hash = hash_at(handle, index).await.ok()?;
+        let running_hash = hash_at(log, index).await.ok()?;
         Some(Self {
             cluster,
             index,
@@ -102,123 +93,84 @@ impl Token {
     }
 
     /// Whether the token can be checked without waiting.
-    pub(in crate::runtime) fn is_checkable(&self, handle: &Handle) -> bool {
-        handle.cluster().borrow().is_some() && self.index <= *handle.commit().borrow()
+    pub(in crate::runtime) fn is_checkable(&self, log: &dyn Log) -> bool {
+        log.cluster().borrow().is_some() && self.index <= *log.commit().borrow()
     }
 
     /// Checks that the token belongs to this cluster.
-    pub(in crate::runtime) async fn check_cluster_known(&self, handle: &Handle) -> Result<(), Status> {
-        let mut clusters = handle.cluster();
+    pub(in crate::runtime) async fn check_cluster_known(&self, log: &dyn Log) -> Result<(), ReadError> {
+        let mut clusters = log.cluster();
         clusters
             .wait_for(Option::is_some)
             .await
-            .map_err(|_| wire::stopping())?;
-        self.check_cluster(&LogOrigin::of(handle))
+            .map_err(|_| ReadError::Stopping)?;
+        self.check_cluster(&log.origin())
     }
 
     /// Checks that this log has the token's operation. Waits until that operation is committed.
-    pub(in crate::runtime) async fn check(&self, handle: &Handle) -> Result<(), Status> {
-        self.check_cluster_known(handle).await?;
-        handle
-            .commit()
+    pub(in crate::runtime) async fn check(&self, log: &dyn Log) -> Result<(), ReadError> {
+        self.check_cluster_known(log).await?;
+        log.commit()
             .wait_for(|commit| *commit >= self.index)
             .await
-            .map_err(|_| wire::stopping())?;
+            .map_err(|_| ReadError::Stopping)?;
         // Meanwhile, the replicator may have joined a cluster that was recovered from its previous cluster.
-        self.check_cluster(&LogOrigin::of(handle))?;
-        self.check_hash(hash_at(handle, self.index).await?)
+        self.check_cluster(&log.origin())?;
+        self.check_hash(hash_at(log, self.index).await?)
     }
 
     /// A recovered cluster accepts tokens of its parent, up to the last operation that both share.
-    fn check_cluster(&self, here: &LogOrigin) -> Result<(), Status> {
+    fn check_cluster(&self, here: &Origin) -> Result<(), ReadError> {
         let Some(ours) = here.cluster.filter(|ours| *ours != self.cluster) else {
             return Ok(());
         };
         match here.parent.filter(|parent| parent.cluster == self.cluster) {
             Some(parent) if self.index <= parent.operation_index => Ok(()),
-            Some(_) => Err(self.other_past()),
-            None if !here.is_known => {
-                let message = "this replicator does not know yet from which cluster its cluster was recovered: try again, or ask another replicator";
-                Err(status(Code::Unavailable, reason::NO_LEADER, message))
-            }
-            None => {
-                let message = format!(
-                    "resume_token belongs to cluster {}, and this replicator to cluster {ours}: ask a replicator of that cluster, or start \
-                     here with from_index",
-                    self.cluster
-                );
-                Err(status(Code::FailedPrecondition, reason::WRONG_CLUSTER, message))
-            }
+            Some(_) => Err(ReadError::OtherPast(self.index)),
+            None if !here.is_known => Err(ReadError::UnknownOrigin),
+            None => Err(ReadError::WrongCluster {
+                theirs: self.cluster,
+                ours,
+            }),
         }
     }
 
-    fn check_hash(&self, ours: u64) -> Result<(), Status> {
+    fn check_hash(&self, ours: u64) -> Result<(), ReadError> {
         if ours == self.running_hash {
             Ok(())
         } else {
-            Err(self.other_past())
-        }
-    }
-
-    fn other_past(&self) -> Status {
-        let message = format!(
-            "the log here differs from the log that resume_token refers to, at or before operation {}: start again with from_index",
-            self.index
-        );
-        status(Code::FailedPrecondition, reason::OTHER_PAST, message)
-    }
-}
-
-/// The origin of this log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct LogOrigin {
-    cluster: Option<ClusterId>,
-    parent: Option<Parent>,
-    /// The node has reported the parent, or that there is none.
-    is_known: bool,
-}
-
-impl LogOrigin {
-    fn of(handle: &Handle) -> Self {
-        let status = handle.status();
-        Self {
-            cluster: status.cluster,
-            parent: status.parent,
-            // The replicator is not ready before its node has connected.
-            is_known: status.readiness.ready,
+            Err(ReadError::OtherPast(self.index))
         }
     }
 }
 
-/// The running hash at a committed index, which may be that of the last compacted operation.
-async fn hash_at(handle: &Handle, index: OperationIndex) -> Result<u64, Status> {
-    let fetched = handle.look_up(index).await;
-    match fetched.map_err(|Stopping| wire::stopping())? {
-        Ok((operations, _)) => operations
-            .first()
-            .filter(|operation| operation.index == index)
-            .map(|operation| operation.running_hash)
-            .ok_or_else(wire::stopping),
-        Err(FetchError::Busy(busy)) => Err(busy_status(busy)),
-        Err(FetchError::Compacted { first }) => {
-            let mut dropped = handle.dropped();
-            let is_told = |place: &OperationPosition| place.index.saturating_add(1) >= first;
-            let place = *dropped.wait_for(is_told).await.map_err(|_| wire::stopping())?;
-            if place.index == index {
-                Ok(place.running_hash)
-            } else {
-                Err(dropped_status(
-                    index.saturating_add(1),
-                    place.index.saturating_add(1),
-                ))
-            }
-        }
+/// The running hash at a committed index, which may be that of the last dropped operation.
+async fn hash_at(log: &dyn Log, index: OperationIndex) -> Result<u64, ReadError> {
+    let first = match log.look_up(index).await {
+        Err(ReadError::Dropped { first, .. }) => first,
+        found => return found?.map(|it| it.running_hash).ok_or(ReadError::Stopping),
+    };
+    let mut dropped = log.dropped();
+    let is_published = |last: &OperationPosition| last.index.saturating_add(1) >= first;
+    let last = *dropped
+        .wait_for(is_published)
+        .await
+        .map_err(|_| ReadError::Stopping)?;
+    if last.index == index {
+        return Ok(last.running_hash);
     }
+    Err(ReadError::Dropped {
+        from: index.saturating_add(1),
+        first: last.index.saturating_add(1),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use raftlog_proto::error::reason_of;
+    use raftlog_proto::reason;
+    use raftlog_raft::replicated_state::Parent;
+    use tonic::{Code, Status};
 
     use super::*;
 
@@ -258,7 +210,7 @@ mod tests {
             TEXT.replacen("0000000000000007", "ffffffffffffffff", 1),
         ]);
         for text in others {
-            let refused = Token::parse(&text).unwrap_err();
+            let refused = Status::from(Token::parse(&text).unwrap_err());
             assert_eq!(refused.code(), Code::InvalidArgument);
             assert!(refused.message().len() < 200, "{refused:?}");
         }
@@ -266,8 +218,9 @@ mod tests {
 
     #[test]
     fn tokens_of_another_log_are_refused() {
-        let reason_of =
-            |result: Result<(), Status>| result.map_err(|refused| reason_of(&refused).unwrap_or_default());
+        let reason_of = |result: Result<(), ReadError>| {
+            result.map_err(|refused| reason_of(&refused.into()).unwrap_or_default())
+        };
         let parent = |cluster, index| {
             ClusterId::new(cluster).map(|cluster| Parent {
                 cluster,
@@ -294,7 +247,7 @@ mod tests {
             ),
             (0xc2, parent(0xc1, OperationIndex(7)), true, Ok(())),
         ] {
-            let here = LogOrigin {
+            let here = Origin {
                 cluster: ClusterId::new(cluster),
                 parent,
                 is_known,

@@ -1,0 +1,250 @@
+//! Bounds the number of responses that stream the log.
+//!
+//! Each [`Kind`] but watches has reserved slots, so that no number of watches keeps it out. The common slots are on at most half of the
+//! connections of a port, so that watches do not keep out other clients either.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use raftlog_proto::v1::{ReadRequest, WatchRequest};
+use thiserror::Error;
+
+use super::writers::Writers;
+
+/// What a slot is taken for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// A watch that does not end by itself.
+    Following,
+    /// A read, or a watch up to the current end of the log.
+    Finite,
+    /// A read of one operation, as by `raftctl get`, `explain` and `verify`.
+    Single,
+    /// A watch of an archiver.
+    Archiver,
+    /// The hashes of results. These responses are outside of any budget, so they get only their reserved slots.
+    Results,
+}
+
+/// Why there is no slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum Full {
+    /// All slots for [`Kind::Results`] are taken.
+    #[error("too many clients read results")]
+    Results,
+    /// All of this many common slots are taken.
+    #[error("too many clients: {0} watch or read")]
+    Common(u32),
+    /// This many other connections have common slots.
+    #[error(
+        "too many clients: watches have {0} connections, half of what the limit of open files allows this port"
+    )]
+    Connections(usize),
+}
+
+/// The slots of a process.
+#[derive(Debug)]
+pub struct Slots {
+    common_max: u32,
+    connections_max: usize,
+    taken: Mutex<Taken>,
+    writers: Writers,
+    connected: Gauge,
+    refused: Counter,
+}
+
+#[derive(Debug, Default)]
+struct Taken {
+    reserved: BTreeMap<Kind, u32>,
+    common: u32,
+    /// The number of common slots of each connection that has any.
+    connections: BTreeMap<SocketAddr, u32>,
+}
+
+/// The slot of a response, until this is dropped.
+#[derive(Debug)]
+pub struct Slot {
+    of: Arc<Slots>,
+    pool: Pool,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Pool {
+    Reserved(Kind),
+    Common(Option<SocketAddr>),
+}
+
+impl Kind {
+    /// The kind of a watch.
+    pub fn of_watch(request: &WatchRequest) -> Self {
+        match (request.archiver, request.until_current) {
+            (true, _) => Self::Archiver,
+            (false, true) => Self::Finite,
+            (false, false) => Self::Following,
+        }
+    }
+
+    /// The kind of a read.
+    pub fn of_read(request: &ReadRequest) -> Self {
+        if request.to_index == request.from_index.max(1) {
+            Self::Single
+        } else {
+            Self::Finite
+        }
+    }
+
+    /// The number of slots that only this kind can take.
+    pub const fn reserved(self) -> u32 {
+        match self {
+            Self::Following => 0,
+            Self::Finite => 128,
+            Self::Single | Self::Results => 32,
+            Self::Archiver => 16,
+        }
+    }
+}
+
+impl Slots {
+    /// The number of slots that are reserved for watches and reads of operations.
+    pub const RESERVED: u32 = Kind::Finite.reserved() + Kind::Single.reserved() + Kind::Archiver.reserved();
+
+    /// A table with `common_max` slots beside those that are reserved.
+    pub fn new(
+        common_max: u32,
+        port_connections_max: usize,
+        connected: &Gauge,
+        refused: &Counter,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            common_max,
+            connections_max: (port_connections_max / 2).max(1),
+            taken: Mutex::default(),
+            writers: Writers::default(),
+            connected: connected.clone(),
+            refused: refused.clone(),
+        })
+    }
+
+    /// Whether any common slot is taken.
+    pub fn is_watched(&self) -> bool {
+        self.taken().common > 0
+    }
+
+    /// Takes a slot for a response on the connection from `peer`: a reserved slot, or else a common slot.
+    pub fn take(self: &Arc<Self>, kind: Kind, peer: Option<SocketAddr>) -> Result<Arc<Slot>, Full> {
+        let pool = self.count(kind, peer).inspect_err(|_| {
+            self.refused.inc();
+        })?;
+        self.connected.inc();
+        let of = Arc::clone(self);
+        Ok(Arc::new(Slot { of, pool }))
+    }
+
+    fn count(&self, kind: Kind, peer: Option<SocketAddr>) -> Result<Pool, Full> {
+        let mut taken = self.taken();
+        let reserved = taken.reserved.entry(kind).or_default();
+        if *reserved < kind.reserved() {
+            *reserved += 1;
+            return Ok(Pool::Reserved(kind));
+        }
+        if kind == Kind::Results {
+            return Err(Full::Results);
+        }
+        if taken.common >= self.common_max {
+            return Err(Full::Common(self.common_max));
+        }
+        if let Some(peer) = peer {
+            let connections = &mut taken.connections;
+            if connections.len() >= self.connections_max && !connections.contains_key(&peer) {
+                return Err(Full::Connections(connections.len()));
+            }
+            *connections.entry(peer).or_default() += 1;
+        }
+        taken.common += 1;
+        Ok(Pool::Common(peer))
+    }
+
+    fn taken(&self) -> MutexGuard<'_, Taken> {
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Slot {
+    /// Whether it is one of the reserved slots.
+    pub fn is_reserved(&self) -> bool {
+        matches!(self.pool, Pool::Reserved(_))
+    }
+
+    /// Starts a task that works for this response. Only a few tasks of all slots are ready at a time, so they delay no other task much.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.of.writers.spawn(task);
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.of.connected.dec();
+        let mut taken = self.of.taken();
+        match self.pool {
+            Pool::Reserved(kind) => *taken.reserved.entry(kind).or_default() -= 1,
+            Pool::Common(peer) => {
+                taken.common -= 1;
+                if let Some(Entry::Occupied(mut slots)) = peer.map(|peer| taken.connections.entry(peer)) {
+                    *slots.get_mut() -= 1;
+                    if *slots.get() == 0 {
+                        slots.remove();
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn slots(common_max: u32, port_connections_max: usize) -> Arc<Slots> {
+        Slots::new(
+            common_max,
+            port_connections_max,
+            &Gauge::default(),
+            &Counter::default(),
+        )
+    }
+
+    #[test]
+    fn watches_take_half_of_the_connections_and_no_reserved_slot() {
+        let slots = slots(4_096, 4);
+        let take = |kind, port| slots.take(kind, Some(SocketAddr::from(([127, 0, 0, 1], port))));
+        let (first, _second) = (
+            take(Kind::Following, 1).unwrap(),
+            take(Kind::Following, 2).unwrap(),
+        );
+        assert_eq!(take(Kind::Following, 3).unwrap_err(), Full::Connections(2));
+        drop(first);
+        let watches: Vec<_> = std::iter::from_fn(|| take(Kind::Following, 3).ok()).collect();
+        assert_eq!(watches.len() + 1, 4_096);
+        for kind in [Kind::Finite, Kind::Single, Kind::Archiver] {
+            let others: Vec<_> = std::iter::from_fn(|| take(kind, 4).ok()).collect();
+            assert_eq!(others.len(), kind.reserved() as usize);
+        }
+    }
+
+    #[test]
+    fn a_connection_counts_until_its_last_watch_has_ended() {
+        let slots = slots(100, 4);
+        let take = |kind, port| slots.take(kind, Some(SocketAddr::from(([127, 0, 0, 1], port))));
+        let mut watches = Vec::from([1, 2, 2].map(|port| take(Kind::Following, port).unwrap()));
+        assert!(take(Kind::Finite, 3).is_ok());
+        for _ in 0..2 {
+            assert!(take(Kind::Following, 3).is_err());
+            watches.pop();
+        }
+        assert!(take(Kind::Following, 3).is_ok());
+    }
+}

@@ -1,0 +1,204 @@
+//! Shares the latest operations, so that they are read and encoded once for all responses at the end of the log.
+//!
+//! A tail keeps batches by the indexes that they cover. A response that is late finds its batch there too. If it is missing, one response
+//! at a time reads it, for all. No response can make a tail keep a batch: the oldest go when all tails together exceed their limit.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+
+/// Maximum number of batches in all tails.
+const BATCHES_MAX: usize = 8_192;
+
+/// Encoded operations.
+pub trait TailBatch {
+    /// The last index that it covers.
+    fn through(&self) -> u64;
+
+    /// The memory that it uses.
+    fn bytes(&self) -> usize;
+}
+
+/// The memory of all tails.
+#[derive(Debug)]
+pub struct Tails<B> {
+    bytes_max: usize,
+    last_id: AtomicU64,
+    kept: Mutex<Kept<B>>,
+}
+
+/// The ID of a tail, and the last index that a batch covers.
+type Key = (u64, u64);
+
+#[derive(Debug)]
+struct Kept<B> {
+    /// Each batch with the index after which it begins.
+    batches: BTreeMap<Key, (u64, Arc<B>)>,
+    /// The oldest first. Some may be gone.
+    order: VecDeque<Key>,
+    bytes: usize,
+}
+
+/// The batches for responses that want the same bytes. They go when this is dropped.
+#[derive(Debug)]
+pub struct Tail<B: TailBatch> {
+    of: Arc<Tails<B>>,
+    id: u64,
+    is_reading: AtomicBool,
+    /// Wakes all who wait for the response that reads. A lock would hand itself to them one by one.
+    has_read: Notify,
+}
+
+/// Ends the reading of a response, even if it is cancelled.
+struct Reading<'a, B: TailBatch>(&'a Tail<B>);
+
+impl<B: TailBatch> Tails<B> {
+    /// `bytes_max` has to leave enough of the batches' budget for reading another.
+    pub fn new(bytes_max: usize) -> Arc<Self> {
+        let kept = Kept {
+            batches: BTreeMap::new(),
+            order: VecDeque::new(),
+            bytes: 0,
+        };
+        Arc::new(Self {
+            bytes_max,
+            last_id: AtomicU64::new(0),
+            kept: Mutex::new(kept),
+        })
+    }
+
+    /// A tail without batches.
+    pub fn open(self: &Arc<Self>) -> Arc<Tail<B>> {
+        Arc::new(Tail {
+            of: Arc::clone(self),
+            id: self.last_id.fetch_add(1, Ordering::Relaxed),
+            is_reading: AtomicBool::new(false),
+            has_read: Notify::new(),
+        })
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Kept<B>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<B: TailBatch> Kept<B> {
+    fn remove(&mut self, key: Key) {
+        self.bytes -= self.batches.remove(&key).map_or(0, |(_, batch)| batch.bytes());
+    }
+}
+
+impl<B: TailBatch> Tail<B> {
+    /// A batch that covers the index after `after`. It may begin earlier.
+    pub fn find(&self, after: u64) -> Option<Arc<B>> {
+        let kept = self.of.kept();
+        let later = (self.id, after.checked_add(1)?)..=(self.id, u64::MAX);
+        let (_, (begins_after, batch)) = kept.batches.range(later).next()?;
+        (*begins_after <= after).then(|| Arc::clone(batch))
+    }
+
+    /// Like [`Self::find`]. If there is no such batch, `read` has to return the batch that begins after `after`.
+    pub async fn find_or_read<E, F>(&self, after: u64, read: impl FnOnce() -> F) -> Result<Arc<B>, E>
+    where
+        F: Future<Output = Result<Arc<B>, E>>,
+    {
+        loop {
+            let has_read = self.has_read.notified();
+            if let Some(batch) = self.find(after) {
+                return Ok(batch);
+            }
+            if !self.is_reading.swap(true, Ordering::AcqRel) {
+                let _reading = Reading(self);
+                // Boxed, so that the task of every response is not as large as this rare step.
+                let batch = Box::pin(read()).await?;
+                self.push(after, Arc::clone(&batch));
+                return Ok(batch);
+            }
+            has_read.await;
+        }
+    }
+
+    /// Adds a batch that begins after the index `after`.
+    pub fn push(&self, after: u64, batch: Arc<B>) {
+        let (mut kept, key) = (self.of.kept(), (self.id, batch.through()));
+        kept.remove(key);
+        kept.bytes += batch.bytes();
+        kept.batches.insert(key, (after, batch));
+        kept.order.push_back(key);
+        while (kept.bytes > self.of.bytes_max || kept.order.len() > BATCHES_MAX)
+            && let Some(oldest) = kept.order.pop_front()
+        {
+            kept.remove(oldest);
+        }
+    }
+}
+
+impl<B: TailBatch> Drop for Tail<B> {
+    fn drop(&mut self) {
+        let kept = &mut *self.of.kept();
+        let own = kept
+            .batches
+            .extract_if((self.id, 0)..=(self.id, u64::MAX), |_, _| true);
+        kept.bytes -= own.map(|(_, (_, batch))| batch.bytes()).sum::<usize>();
+    }
+}
+
+impl<B: TailBatch> Drop for Reading<'_, B> {
+    fn drop(&mut self) {
+        self.0.is_reading.store(false, Ordering::Release);
+        self.0.has_read.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    /// Has one byte, and ends at this index.
+    impl TailBatch for u64 {
+        fn through(&self) -> u64 {
+            *self
+        }
+
+        fn bytes(&self) -> usize {
+            1
+        }
+    }
+
+    #[test]
+    fn tails_keep_their_latest_batches_within_one_limit() {
+        let tails = Tails::new(3);
+        let (one, other) = (tails.open(), tails.open());
+        for (after, through) in [(0, 2_u64), (2, 4), (6, 8)] {
+            one.push(after, Arc::new(through));
+        }
+        other.push(0, Arc::new(9));
+        let found = [1, 2, 3, 4, 7, 8, u64::MAX].map(|after| one.find(after).map(|batch| *batch));
+        assert_eq!(found, [None, Some(4), Some(4), None, Some(8), None, None]);
+        drop(one);
+        assert_eq!(tails.kept().bytes, 1);
+        assert_eq!(other.find(3), Some(Arc::new(9)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_response_reads_for_all_and_another_goes_on_if_it_leaves() {
+        let (tail, reads, second) = (Tails::new(3).open(), AtomicU64::new(0), Duration::from_secs(1));
+        let get = |after| {
+            tail.find_or_read(after, || async {
+                reads.fetch_add(1, Ordering::Relaxed);
+                sleep(second).await;
+                Ok::<_, ()>(Arc::new(5_u64))
+            })
+        };
+        let (left, first, later) = tokio::join!(biased; timeout(second / 2, get(0)), get(0), get(3));
+        assert!(left.is_err());
+        assert_eq!((first, later), (Ok(Arc::new(5)), Ok(Arc::new(5))));
+        assert_eq!(reads.load(Ordering::Relaxed), 2);
+    }
+}

@@ -1,0 +1,214 @@
+//! Event streams that share a feed, at a mock of the replicator. The clock is simulated.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use axum::http::Request;
+use http_body_util::BodyExt as _;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prost::Message;
+use raftlog_net::streams::grpc::prefix;
+use raftlog_net::streams::{Kind, Outlet, PacedBody, Slot, Slots};
+use raftlog_proto::v1;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::upstream::Calls;
+use super::{Groups, Selection, follow};
+use crate::backend::Replicator;
+use crate::metrics::Metrics;
+use crate::shared::Budgets;
+
+/// Sends each operation in a message of its own, and counts its calls.
+struct Mock {
+    data_bytes: usize,
+    commit: watch::Sender<u64>,
+    watches: AtomicUsize,
+    reads: AtomicUsize,
+    slots: Arc<Slots>,
+    budgets: Budgets,
+    groups: Arc<Groups>,
+}
+
+fn operation(index: u64, data_bytes: usize) -> v1::LoggedOperation {
+    v1::LoggedOperation {
+        index,
+        running_hash: index,
+        data: vec![b'.'; data_bytes].into(),
+        ..Default::default()
+    }
+}
+
+fn token(index: u64) -> String {
+    format!("1.{:016x}{index:016x}{index:016x}", 0xc1)
+}
+
+async fn send(outlet: &mut Outlet, message: &impl Message) {
+    outlet.write(&prefix(message.encoded_len())).await;
+    outlet.write(&message.encode_to_vec()).await;
+    outlet.ready().await;
+}
+
+#[tonic::async_trait]
+impl Replicator for Mock {
+    fn slot(&self, kind: Kind, address: Option<SocketAddr>) -> Result<Arc<Slot>, Status> {
+        Ok(self.slots.take(kind, address).unwrap())
+    }
+
+    async fn read(&self, _: &Arc<Slot>, request: &v1::ReadRequest) -> Result<Body, Status> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        let first = v1::ReadResponse {
+            operations: vec![operation(request.from_index, self.data_bytes)],
+            commit_index: *self.commit.borrow(),
+            searched_through: Some(request.from_index),
+        };
+        let (mut outlet, body) = Outlet::open(None);
+        tokio::spawn(async move { send(&mut outlet, &first).await });
+        Ok(Body::new(body))
+    }
+
+    async fn watch(&self, _: &Arc<Slot>, request: &v1::WatchRequest) -> Result<Body, Status> {
+        self.watches.fetch_add(1, Ordering::Relaxed);
+        let (from, data_bytes, mut commits) = (request.from_index, self.data_bytes, self.commit.subscribe());
+        let (mut outlet, body) = Outlet::open(None);
+        let closed = outlet.closed();
+        let sending = async move {
+            // The first message is a keep-alive message.
+            for index in from - 1.. {
+                let commit_index = *commits.wait_for(|commit| *commit >= index).await.unwrap();
+                let message = v1::WatchResponse {
+                    operations: Vec::from_iter((index >= from).then(|| operation(index, data_bytes))),
+                    commit_index,
+                    resume_token: token(index),
+                    searched_through: Some(index),
+                };
+                send(&mut outlet, &message).await;
+            }
+        };
+        tokio::spawn(async move {
+            tokio::select! {
+                () = closed => {}
+                () = sending => {}
+            }
+        });
+        Ok(Body::new(body))
+    }
+}
+
+impl Mock {
+    fn new(data_bytes: usize) -> Arc<Self> {
+        Arc::new(Self {
+            data_bytes,
+            commit: watch::Sender::new(0),
+            watches: AtomicUsize::new(0),
+            reads: AtomicUsize::new(0),
+            slots: Slots::new(4_096, 2, &Gauge::default(), &Counter::default()),
+            budgets: Budgets::new(&Metrics::default()),
+            groups: Groups::new(),
+        })
+    }
+
+    /// Opens streams, and reads them until all have subscribed. They go on with operation 2.
+    async fn streams(self: &Arc<Self>, count: usize) -> Vec<Stream> {
+        let request = Request::get("/").header("accept", "text/event-stream");
+        let (request, ()) = request.body(()).unwrap().into_parts();
+        let mut streams = Vec::new();
+        for _ in 0..count {
+            let slot = self.slot(Kind::Following, None).unwrap();
+            let calls = Calls {
+                replicator: Arc::clone(self) as _,
+                slot: Arc::clone(&slot),
+                budgets: self.budgets.clone(),
+            };
+            let (selection, following) = (Selection::of(&request).unwrap(), Gauge::default());
+            let follower = follow::start(selection, calls, &self.groups, &following).await;
+            let (follower, (mut outlet, body)) = (follower.unwrap().unwrap(), Outlet::open(None));
+            slot.spawn(async move { drop(follower.run(&mut outlet).await) });
+            streams.push(Stream(body, String::new()));
+        }
+        self.commit.send_replace(1);
+        for stream in &mut streams {
+            stream.expect(1).await;
+        }
+        streams
+    }
+
+    fn calls(&self) -> [usize; 2] {
+        [&self.watches, &self.reads].map(|count| count.load(Ordering::Relaxed))
+    }
+}
+
+/// A response, and its text that is not taken yet.
+struct Stream(PacedBody, String);
+
+impl Stream {
+    /// Takes the next event with an operation, and checks its ID.
+    async fn expect(&mut self, index: u64) {
+        loop {
+            if let Some((event, rest)) = self.1.split_once("\n\n") {
+                let (id, is_position) = (
+                    format!("id: {}\n", token(index)),
+                    event.contains("\nevent: position"),
+                );
+                assert!(is_position || event.starts_with(&id), "{index}: {event:.99}");
+                self.1 = rest.to_owned();
+                if !is_position {
+                    return;
+                }
+            } else {
+                let piece = self.0.frame().await.unwrap().unwrap().into_data().unwrap();
+                self.1.push_str(str::from_utf8(&piece).unwrap());
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_of_a_large_group_do_not_pause() {
+    let mock = Mock::new(1);
+    let (mut streams, began) = (mock.streams(200).await, Instant::now());
+    for index in 2..5 {
+        mock.commit.send_replace(index);
+        for stream in &mut streams {
+            stream.expect(index).await;
+        }
+    }
+    assert_eq!(began.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_streams_catch_up_from_the_tail_without_a_call() {
+    let mock = Mock::new(100);
+    let mut streams = mock.streams(3).await;
+    mock.commit.send_replace(1_000);
+    sleep(Duration::from_mins(1)).await;
+    for stream in &mut streams {
+        for index in 2..=1_000 {
+            stream.expect(index).await;
+        }
+    }
+    assert_eq!(mock.calls(), [3, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_behind_the_tail_share_their_reads_and_open_no_watch() {
+    const LAST: u64 = 150;
+    let mock = Mock::new(64 << 10);
+    let mut streams = mock.streams(3).await;
+    mock.commit.send_replace(LAST);
+    sleep(Duration::from_mins(1)).await;
+    for index in 2..=LAST + 1 {
+        mock.commit.send_replace(index.max(LAST));
+        for stream in &mut streams {
+            stream.expect(index).await;
+        }
+    }
+    let [watches, reads] = mock.calls();
+    assert_eq!(watches, 3);
+    assert!((1..LAST).contains(&(reads as u64)), "{reads} reads");
+}

@@ -1,0 +1,99 @@
+//! Hands a message of a watch or read to its connection, in pieces.
+//!
+//! A client that does not read costs a piece, and no batch: the batch is given up when others need its memory, and read again later.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_net::budget::Budget;
+use raftlog_net::streams::Outlet;
+use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
+use tokio::time::Instant;
+
+use crate::runtime::reader::{Batch, Cursor, ReadError, Span};
+
+/// Every call may have a piece of this size.
+const SMALL_PIECE_BYTES: usize = 8 << 10;
+/// The size of pieces while the budget allows them.
+const LARGE_PIECE_BYTES: usize = 128 << 10;
+/// A message keeps its batch for this long, even if others wait for its memory.
+const KEPT_MIN: Duration = Duration::from_millis(20);
+
+/// A gRPC message: its prefix, its operations, and its other fields.
+pub(super) struct Message {
+    prefix: [u8; PREFIX_BYTES],
+    span: Option<Span>,
+    /// The operations while they are in memory, and until when they stay there in any case.
+    batch: Option<(Batch, Instant)>,
+    fields: Vec<u8>,
+    /// Number of bytes that are handed over.
+    sent: usize,
+}
+
+impl Message {
+    pub(super) fn new(batch: Option<Batch>, fields: Vec<u8>) -> Self {
+        let span = batch.as_ref().map(|batch| batch.span);
+        Self {
+            prefix: prefix(span.map_or(0, |span| span.bytes) + fields.len()),
+            span,
+            batch: batch.map(|batch| (batch, Instant::now() + KEPT_MIN)),
+            fields,
+            sent: 0,
+        }
+    }
+
+    /// Hands the rest over, and waits until the connection has written it. After a cancellation, another call goes on.
+    pub(super) async fn send(
+        &mut self,
+        outlet: &mut Outlet,
+        cursor: &Cursor,
+        copies: &Arc<Budget>,
+    ) -> Result<(), ReadError> {
+        while self.unsent() > 0 {
+            if let Some((batch, kept_until)) = &self.batch {
+                tokio::select! {
+                    biased;
+                    () = outlet.ready() => {}
+                    () = batch.wanted(*kept_until) => self.batch = None,
+                }
+            }
+            outlet.ready().await;
+            if let (Some(span), None) = (self.span, &self.batch) {
+                // Boxed, so that the task of every call is not as large as this rare step.
+                self.batch = Some((
+                    Box::pin(cursor.read_again(span)).await?,
+                    Instant::now() + KEPT_MIN,
+                ));
+            }
+            let (mut length, mut share) = (self.unsent().min(LARGE_PIECE_BYTES), copies.share());
+            if length > SMALL_PIECE_BYTES && !share.try_grow(length) {
+                length = SMALL_PIECE_BYTES;
+            }
+            outlet.send(self.take(length), Some(share));
+        }
+        self.batch = None;
+        outlet.ready().await;
+        Ok(())
+    }
+
+    fn unsent(&self) -> usize {
+        PREFIX_BYTES + self.span.map_or(0, |span| span.bytes) + self.fields.len() - self.sent
+    }
+
+    /// Copies the next bytes. The operations must be in memory.
+    fn take(&mut self, length: usize) -> Vec<u8> {
+        let operations = self.batch.iter().flat_map(|(batch, _)| batch.slices());
+        let (mut piece, mut skipped) = (Vec::with_capacity(length), self.sent);
+        for part in [&self.prefix[..]]
+            .into_iter()
+            .chain(operations)
+            .chain([&self.fields[..]])
+        {
+            let rest = part.get(skipped..).unwrap_or_default();
+            piece.extend_from_slice(&rest[..rest.len().min(length - piece.len())]);
+            skipped = skipped.saturating_sub(part.len());
+        }
+        self.sent += length;
+        piece
+    }
+}

@@ -1,0 +1,215 @@
+//! Operations as clients get them: encoded as the field `operations` of a `WatchResponse` or `ReadResponse`.
+//!
+//! They are encoded once. Each cursor selects those that it wants, without a copy.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use prometheus_client::metrics::counter::Counter;
+use raftlog_net::budget::Share;
+use raftlog_net::streams::TailBatch;
+use raftlog_proto::{OPERATION_BYTES_MAX, v1};
+use raftlog_raft::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use replicate_log::{Operation, OperationPosition};
+use tokio::time::Instant;
+
+use super::token::Token;
+use crate::runtime::subjects::Filter;
+
+/// Maximum size of the operations in a batch, in bytes. A single larger operation is a batch of its own.
+pub(super) const BATCH_BYTES: usize = 256 << 10;
+/// The share that is taken before operations are read, as their size is not known yet. The last bytes are for numbers and the resume token.
+pub(super) const ENCODED_BYTES_MAX: usize =
+    OPERATION_BYTES_MAX + ENVELOPE_BYTES_MAX + SUBMITTER_BYTES_MAX + 256;
+/// The number of the field `operations`, in both responses.
+const OPERATIONS_FIELD: u32 = 1;
+
+/// Encoded operations, in ascending order.
+#[derive(Debug)]
+pub(super) struct Encoded {
+    bytes: Vec<u8>,
+    subjects: Vec<u8>,
+    entries: Vec<Entry>,
+    pub(super) last: OperationPosition,
+    /// The cluster in their resume tokens, if they have any.
+    tokens: Option<ClusterId>,
+    share: Share,
+}
+
+/// Where an operation is in [`Encoded::bytes`] and [`Encoded::subjects`].
+#[derive(Debug)]
+struct Entry {
+    index: OperationIndex,
+    bytes: Range<usize>,
+    subject: Range<usize>,
+}
+
+/// An [`Encoded`] that has its share of the budget, and takes operations.
+pub(super) struct Draft {
+    encoded: Encoded,
+    pub(super) bytes_max: usize,
+    finished: Counter,
+}
+
+/// The operations that a cursor yields at a time, at least one.
+#[derive(Debug)]
+pub(in crate::runtime) struct Batch {
+    encoded: Arc<Encoded>,
+    ranges: Vec<Range<usize>>,
+    pub(in crate::runtime) span: Span,
+}
+
+/// Identifies a batch, so that it can be read again: it has the matches from `first` to `last`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) struct Span {
+    pub(in crate::runtime) first: OperationIndex,
+    pub(super) last: OperationIndex,
+    pub(in crate::runtime) bytes: usize,
+    pub(super) tokens: Option<ClusterId>,
+}
+
+impl TailBatch for Encoded {
+    fn through(&self) -> u64 {
+        self.last.index.0
+    }
+
+    fn bytes(&self) -> usize {
+        self.share.bytes()
+    }
+}
+
+impl Draft {
+    pub(super) fn new(share: Share, tokens: Option<ClusterId>, finished: Counter) -> Self {
+        let encoded = Encoded {
+            bytes: Vec::new(),
+            subjects: Vec::new(),
+            entries: Vec::new(),
+            last: OperationPosition::default(),
+            tokens,
+            share,
+        };
+        Self {
+            encoded,
+            bytes_max: BATCH_BYTES,
+            finished,
+        }
+    }
+
+    pub(super) fn is_half_full(&self) -> bool {
+        self.encoded.bytes.len() >= self.bytes_max / 2
+    }
+
+    pub(super) fn fits(&self, operation: &Operation) -> bool {
+        self.encoded.bytes.is_empty() || self.encoded.bytes.len() + operation.weight() <= self.bytes_max
+    }
+
+    pub(super) fn extend(&mut self, operations: Vec<Operation>) {
+        self.encoded
+            .bytes
+            .reserve(operations.iter().map(Operation::weight).sum());
+        for operation in operations {
+            self.push(operation);
+        }
+    }
+
+    pub(super) fn push(&mut self, operation: Operation) {
+        let encoded = &mut self.encoded;
+        encoded.last = operation.position();
+        let mut logged = logged(operation);
+        if let Some(cluster) = encoded.tokens {
+            logged.resume_token = Token::after(encoded.last, cluster).to_string();
+        }
+        let (start, subject_start) = (encoded.bytes.len(), encoded.subjects.len());
+        prost::encoding::message::encode(OPERATIONS_FIELD, &logged, &mut encoded.bytes);
+        encoded.subjects.extend_from_slice(logged.subject.as_bytes());
+        encoded.entries.push(Entry {
+            index: encoded.last.index,
+            bytes: start..encoded.bytes.len(),
+            subject: subject_start..encoded.subjects.len(),
+        });
+    }
+
+    /// Keeps as much of the share as the operations need. `None` if there are none.
+    pub(super) fn finish(self) -> Option<Arc<Encoded>> {
+        let mut encoded = Some(self.encoded).filter(|it| !it.entries.is_empty())?;
+        // Cutting a few bytes off a large block would leave a hole in the heap that is too short for the next such block.
+        if encoded.bytes.len() < encoded.bytes.capacity() / 8 * 7 {
+            encoded.bytes.shrink_to_fit();
+        }
+        let lookup = encoded.subjects.capacity() + encoded.entries.capacity() * size_of::<Entry>();
+        encoded
+            .share
+            .shrink_to(size_of::<Encoded>() + encoded.bytes.capacity() + lookup);
+        self.finished.inc();
+        Some(Arc::new(encoded))
+    }
+}
+
+impl Batch {
+    /// The matches from `from` on, if any.
+    pub(super) fn select(
+        encoded: Arc<Encoded>,
+        from: OperationIndex,
+        filter: Option<&Filter>,
+    ) -> Option<Self> {
+        let is_match = |entry: &&Entry| {
+            entry.index >= from
+                && filter.is_none_or(|it| it.matches(&encoded.subjects[entry.subject.clone()]))
+        };
+        let mut matches = encoded.entries.iter().filter(is_match).peekable();
+        let first = matches.peek()?.index;
+        let (mut ranges, mut last) = (Vec::<Range<usize>>::new(), first);
+        for entry in matches {
+            last = entry.index;
+            match ranges.last_mut() {
+                Some(range) if range.end == entry.bytes.start => range.end = entry.bytes.end,
+                _ => ranges.push(entry.bytes.clone()),
+            }
+        }
+        let span = Span {
+            first,
+            last,
+            bytes: ranges.iter().map(Range::len).sum(),
+            tokens: encoded.tokens,
+        };
+        Some(Self {
+            encoded,
+            ranges,
+            span,
+        })
+    }
+
+    /// The encoded operations.
+    pub(in crate::runtime) fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        self.ranges.iter().map(|range| &self.encoded.bytes[range.clone()])
+    }
+
+    /// Returns when this has to be dropped: `kept_until` has passed, and a cursor waits for its part of the budget.
+    pub(in crate::runtime) async fn wanted(&self, kept_until: Instant) {
+        self.encoded.share.evicted(kept_until).await;
+    }
+}
+
+/// An operation for clients.
+fn logged(operation: Operation) -> v1::LoggedOperation {
+    let mut logged = v1::LoggedOperation {
+        index: operation.index.0,
+        term: operation.term.0,
+        data: operation.data,
+        running_hash: operation.running_hash,
+        ..Default::default()
+    };
+    if let Some(attributes) = &operation.attributes {
+        if !attributes.envelope.is_empty() {
+            logged.subject = attributes.envelope.subject().into();
+            let headers = attributes.envelope.headers();
+            logged.headers = headers.map(|(name, value)| (name.into(), value.into())).collect();
+        }
+        logged.time_micros = attributes.time.0;
+        logged.submitter = attributes.submitter.as_str().into();
+        logged.submission_continues = attributes.continues;
+        logged.attributes_hash = attributes.hash;
+    }
+    logged
+}

@@ -1,0 +1,56 @@
+//! Why a read fails, and the status that tells a client so.
+
+use raftlog_proto::{error, reason};
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use thiserror::Error;
+use tonic::{Code, Status};
+
+/// Why a read cannot begin or go on.
+#[derive(Debug, Error)]
+pub(in crate::runtime) enum ReadError {
+    #[error(
+        "index {from} was dropped: this replicator keeps operations from {first} on, so ask another, or start there (--from {first}) \
+         if a part of the history is enough; --retain-all keeps all future operations, and the other --retain flags set limits"
+    )]
+    Dropped {
+        from: OperationIndex,
+        first: OperationIndex,
+    },
+    /// The log has too many readers now.
+    #[error(transparent)]
+    Busy(Box<dyn std::error::Error + Send + Sync>),
+    #[error("this replicator is stopping: call again later, or call another replicator")]
+    Stopping,
+    #[error(
+        "resume_token is invalid or incomplete: pass it exactly as a replicator returned it, or give from_index instead"
+    )]
+    InvalidToken,
+    #[error(
+        "this replicator does not know yet from which cluster its cluster was recovered: try again, or ask another replicator"
+    )]
+    UnknownOrigin,
+    #[error(
+        "resume_token belongs to cluster {theirs}, and this replicator to cluster {ours}: ask a replicator of that cluster, or start \
+         here with from_index"
+    )]
+    WrongCluster { theirs: ClusterId, ours: ClusterId },
+    #[error(
+        "the log here differs from the log that resume_token refers to, at or before operation {0}: start again with from_index"
+    )]
+    OtherPast(OperationIndex),
+}
+
+impl From<ReadError> for Status {
+    fn from(failed: ReadError) -> Self {
+        let (code, reason) = match failed {
+            ReadError::Dropped { first, .. } => return error::no_longer_held(first.0, failed.to_string()),
+            ReadError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),
+            ReadError::Stopping => (Code::Unavailable, reason::STOPPING),
+            ReadError::InvalidToken => (Code::InvalidArgument, reason::INVALID_REQUEST),
+            ReadError::UnknownOrigin => (Code::Unavailable, reason::NO_LEADER),
+            ReadError::WrongCluster { .. } => (Code::FailedPrecondition, reason::WRONG_CLUSTER),
+            ReadError::OtherPast(_) => (Code::FailedPrecondition, reason::OTHER_PAST),
+        };
+        error::status(code, reason, failed.to_string())
+    }
+}

@@ -1,0 +1,49 @@
+//! All that the reader needs of the replicator, besides the index of subjects.
+
+use std::fmt::Debug;
+
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_raft::replicated_state::Parent;
+use replicate_log::{Operation, OperationPosition};
+use tokio::sync::watch;
+
+use super::error::ReadError;
+
+/// The committed operations.
+#[tonic::async_trait]
+pub(in crate::runtime) trait Log: Debug + Send + Sync {
+    /// Consecutive operations from `first` up to `last`: as many as fit into `bytes_max`, and at least one if `first` is committed.
+    async fn fetch(
+        &self,
+        first: OperationIndex,
+        last: OperationIndex,
+        bytes_max: usize,
+    ) -> Result<Vec<Operation>, ReadError>;
+
+    /// One operation, if it is committed. Any number of callers may ask at once.
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<Operation>, ReadError>;
+
+    /// The commit index, and its changes. It may lag slightly behind what [`Log::fetch`] returns.
+    fn commit(&self) -> watch::Receiver<OperationIndex>;
+
+    /// The last operation that was dropped, and its changes.
+    fn dropped(&self) -> watch::Receiver<OperationPosition>;
+
+    /// The cluster, once it is known, and its changes.
+    fn cluster(&self) -> watch::Receiver<Option<ClusterId>>;
+
+    /// No operation before this has attributes, such as a subject. It is at most one above the commit index.
+    fn first_with_attributes(&self) -> OperationIndex;
+
+    /// Where the log comes from.
+    fn origin(&self) -> Origin;
+}
+
+/// The origin of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) struct Origin {
+    pub(in crate::runtime) cluster: Option<ClusterId>,
+    pub(in crate::runtime) parent: Option<Parent>,
+    /// The node has reported the parent, or that there is none.
+    pub(in crate::runtime) is_known: bool,
+}

@@ -1,0 +1,159 @@
+//! Reads committed operations: [`Reader::read`] serves history and the end of the log, with and without a filter.
+//!
+//! A read is a [`Cursor`] that yields [`Batch`]es of encoded operations. In history, it reads them for itself. At the end of the log, all
+//! cursors take them from one tail, whatever their filters. The reader knows nothing of connections, and of the replicator only the
+//! [`Log`] and the index of subjects.
+//!
+//! All batches are within a budget of bytes. It has a part for each [`Lane`], so that cursors in one lane never wait for those in another.
+//! Whoever holds a batch for long has to drop it when it is [wanted](Batch::wanted), and can [read it again](Cursor::read_again).
+
+mod batch;
+mod cursor;
+mod error;
+mod log;
+mod search;
+mod token;
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use raftlog_net::budget::Budget;
+use raftlog_net::streams::{Tail, Tails};
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use replicate_log::Operation;
+
+use super::subjects::{Filter, SubjectIndex};
+use batch::{BATCH_BYTES, Draft, ENCODED_BYTES_MAX, Encoded};
+
+pub(super) use batch::{Batch, Span};
+pub(super) use cursor::{Cursor, Step};
+pub(super) use error::ReadError;
+pub(super) use log::{Log, Origin};
+pub(super) use token::Token;
+
+/// The budget of each lane.
+const LANE_BYTES: usize = 8 << 20;
+/// The part of the budget of [`Lane::Live`] in which the latest batches stay for other cursors.
+const TAIL_BYTES: usize = LANE_BYTES / 2;
+
+/// The cursors that share a part of the budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lane {
+    /// Those at the end of the log.
+    Live,
+    /// Those of calls in reserved slots.
+    Reserved,
+    /// All others.
+    Behind,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Memory for the messages of watches and reads, of a budget of 32 MiB
+        bytes: Gauge = "raftlog_replicator_watch_buffer_bytes",
+        /// Messages that were read from the log and encoded for watches and reads; watches at the end of the log share them
+        encoded: Counter = "raftlog_replicator_watch_messages_encoded",
+        /// Messages that were read again, because their client was slow and others needed the memory
+        read_again: Counter = "raftlog_replicator_watch_messages_read_again",
+    }
+}
+
+/// The reader of a replicator.
+#[derive(Debug)]
+pub(super) struct Reader {
+    log: Box<dyn Log>,
+    index: SubjectIndex,
+    /// By [`Lane`].
+    lanes: [Arc<Budget>; 3],
+    copies: Arc<Budget>,
+    /// The tail, and the cluster in its resume tokens.
+    tail: Mutex<(Option<ClusterId>, Arc<Tail<Encoded>>)>,
+    metrics: Metrics,
+}
+
+impl Reader {
+    pub(super) fn new(log: impl Log + 'static, index: SubjectIndex) -> Arc<Self> {
+        let metrics = Metrics::default();
+        // Batches that are given up count when they are read again.
+        let budget = || Budget::new(LANE_BYTES, &metrics.bytes, &Counter::default());
+        Arc::new(Self {
+            log: Box::new(log),
+            index,
+            lanes: [budget(), budget(), budget()],
+            copies: budget(),
+            tail: Mutex::new((None, Tails::new(TAIL_BYTES).open())),
+            metrics,
+        })
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        self.metrics.register(registry);
+    }
+
+    /// The operations from `from` on that match the filter, including those that are not committed yet. `from` is at least 1.
+    pub(super) fn read(self: &Arc<Self>, from: OperationIndex, filter: Option<Filter>) -> Cursor {
+        Cursor::new(Arc::clone(self), from, filter)
+    }
+
+    pub(super) fn log(&self) -> &dyn Log {
+        &*self.log
+    }
+
+    /// The part of the budget for copies of batches that are on their way to clients.
+    pub(super) fn copies(&self) -> &Arc<Budget> {
+        &self.copies
+    }
+
+    /// The first operation from `from` on that can match. Fails if such an operation was dropped: those from before feature level 3 match
+    /// no filter, as they have no subject.
+    pub(super) fn held_from(
+        &self,
+        from: OperationIndex,
+        filter: Option<&Filter>,
+    ) -> Result<OperationIndex, ReadError> {
+        let dropped = *self.log.dropped().borrow();
+        let first = dropped.index.saturating_add(1);
+        match filter {
+            _ if from < first && (filter.is_none() || dropped.attributes_hash != 0) => {
+                Err(ReadError::Dropped { from, first })
+            }
+            Some(_) => Ok(from.max(first).max(self.log.first_with_attributes())),
+            None => Ok(from),
+        }
+    }
+
+    /// Waits until the budget allows the largest batch. Its operations are read only then.
+    async fn draft(&self, lane: Lane, tokens: Option<ClusterId>) -> Draft {
+        let mut share = self.lanes[lane as usize].share();
+        share.grow(ENCODED_BYTES_MAX).await;
+        Draft::new(share, tokens, self.metrics.encoded.clone())
+    }
+
+    /// The operations for one batch from the committed operation `first` on, at least one.
+    async fn fetch(&self, first: OperationIndex, last: OperationIndex) -> Result<Vec<Operation>, ReadError> {
+        let operations = self.log.fetch(first, last, BATCH_BYTES).await?;
+        Some(operations)
+            .filter(|it| !it.is_empty())
+            .ok_or(ReadError::Stopping)
+    }
+
+    /// Consecutive operations from the tail, among which is the committed operation `index`.
+    async fn tail_around(&self, index: OperationIndex) -> Result<Arc<Encoded>, ReadError> {
+        let cluster = *self.log.cluster().borrow();
+        let tail = {
+            let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+            if tail.0 != cluster {
+                *tail = (cluster, Tails::new(TAIL_BYTES).open());
+            }
+            Arc::clone(&tail.1)
+        };
+        let read = || async {
+            let mut draft = self.draft(Lane::Live, cluster).await;
+            draft.extend(self.fetch(index, OperationIndex::MAX).await?);
+            draft.finish().ok_or(ReadError::Stopping)
+        };
+        tail.find_or_read(index.0 - 1, read).await
+    }
+}
