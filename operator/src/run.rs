@@ -37,7 +37,7 @@ pub(crate) async fn run(flags: Flags, logging: &Logging) -> anyhow::Result<()> {
         leads: AtomicBool::new(false),
         watches: Watches::new(watch_metrics),
     });
-    let http = serve_http(&flags, logging, registry, Arc::clone(&leadership)).await?;
+    let http = serve_http(&flags, logging, registry, Arc::clone(&leadership))?;
     let namespace = flags.lease_namespace.as_deref();
     let election = flags
         .leader_elect
@@ -130,7 +130,7 @@ async fn lead(
     }
 }
 
-async fn serve_http(
+fn serve_http(
     flags: &Flags,
     logging: &Logging,
     mut registry: Registry,

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
+use raftlog_application::attributes::{Attributes, Envelope, Submitter};
+use raftlog_application::entry::running_hash;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1::LoggedOperation};
-use raftlog_raft::attributes::{Attributes, Envelope, Submitter};
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::replicated_state::running_hash;
 use raftlog_time::UnixMicros;
 
 use crate::{
@@ -336,6 +336,20 @@ fn unzigzag(number: u64) -> i64 {
     (number >> 1).cast_signed() ^ -((number & 1).cast_signed())
 }
 
+/// Whether this object of the log has that position.
+pub(crate) fn has_position(head: &Head, operations: &[Operation], position: ArchivePosition) -> bool {
+    position_at(head, operations, position.index).is_some_and(|known| known.agrees_with(position))
+}
+
+/// The position after an operation, if this object of the log knows it.
+pub(crate) fn position_at(head: &Head, operations: &[Operation], index: u64) -> Option<ArchivePosition> {
+    let positions = operations.iter().map(|operation| operation.position);
+    [head.before, head.after]
+        .into_iter()
+        .chain(positions)
+        .find(|position| position.index == index)
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -470,18 +484,4 @@ pub(crate) mod tests {
             assert!(decode(&head, body).is_err(), "{name}");
         }
     }
-}
-
-/// Whether this object of the log has that position.
-pub(crate) fn has_position(head: &Head, operations: &[Operation], position: ArchivePosition) -> bool {
-    position_at(head, operations, position.index).is_some_and(|known| known.agrees_with(position))
-}
-
-/// The position after an operation, if this object of the log knows it.
-pub(crate) fn position_at(head: &Head, operations: &[Operation], index: u64) -> Option<ArchivePosition> {
-    let positions = operations.iter().map(|operation| operation.position);
-    [head.before, head.after]
-        .into_iter()
-        .chain(positions)
-        .find(|position| position.index == index)
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{anyhow, bail};
-use raftlog_tls::ca::{Authority, Pair, Purpose};
+use raftlog_tls::ca::{Ca, Pair, Purpose};
 
 /// The CA of members, and of servers for clients.
 pub(crate) const PEERS: &str = "peer-ca";
@@ -45,16 +45,16 @@ impl Directory<'_> {
     }
 
     /// Creates a CA. The name in its certificate is unique, so that a certificate of another CA is recognised as such.
-    pub(crate) fn create_ca(&self, name: &str) -> anyhow::Result<Authority> {
+    pub(crate) fn create_ca(&self, name: &str) -> anyhow::Result<Ca> {
         self.check(name)?;
         let unique = format!("{name} {:08x}", rand::random::<u32>());
-        let ca = Authority::create(&unique, SystemTime::now())?;
+        let ca = Ca::create(&unique, SystemTime::now())?;
         self.write(name, ca.pair())?;
         Ok(ca)
     }
 
     /// The CA that was created under this name.
-    pub(crate) fn open_ca(&self, name: &str) -> anyhow::Result<Authority> {
+    pub(crate) fn open_ca(&self, name: &str) -> anyhow::Result<Ca> {
         let read = |file: PathBuf| {
             let text = fs::read(&file).map(|contents| String::from_utf8_lossy(&contents).into_owned());
             text.map_err(|error| {
@@ -64,7 +64,7 @@ impl Directory<'_> {
                 )
             })
         };
-        Ok(Authority::open(Pair {
+        Ok(Ca::open(Pair {
             certificate: read(self.certificate(name))?,
             key: read(self.key(name))?,
         })?)
@@ -73,7 +73,7 @@ impl Directory<'_> {
     /// Creates a certificate for these hosts or URIs.
     pub(crate) fn issue(
         &self,
-        ca: &Authority,
+        ca: &Ca,
         name: &str,
         hosts: &[String],
         purpose: Purpose,

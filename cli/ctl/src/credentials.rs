@@ -192,7 +192,7 @@ fn serving_authorities(certificates: &OsStr) -> Vec<PathBuf> {
 }
 
 fn has_local_name(certificate: &Path) -> bool {
-    let chain = raftlog_tls::authorities(certificate).unwrap_or_default();
+    let chain = raftlog_tls::ca_certificates(certificate).unwrap_or_default();
     let names = chain.first().and_then(|first| Names::of(first).ok());
     names.is_some_and(|names| names.dns.iter().any(|name| name == LOCAL))
 }
@@ -233,7 +233,7 @@ impl Modes {
 mod tests {
     use std::{collections::BTreeMap, fs, time::SystemTime};
 
-    use raftlog_tls::ca::{Authority, Purpose};
+    use raftlog_tls::ca::{Ca, Purpose};
 
     use super::*;
 
@@ -241,7 +241,7 @@ mod tests {
     fn commands_in_the_container_of_a_node_connect_as_the_node_does() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
-        let authority = Authority::create("peers", SystemTime::now()).unwrap();
+        let authority = Ca::create("peers", SystemTime::now()).unwrap();
         let names = [LOCAL.to_owned()];
         let pair = authority.issue("node", &names, Purpose::Member, SystemTime::now());
         let certificate = pair.unwrap().certificate;

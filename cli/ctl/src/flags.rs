@@ -68,6 +68,6 @@ pub(crate) fn subject(text: &str) -> anyhow::Result<String> {
     if text.is_empty() {
         bail!("it is empty");
     }
-    raftlog_raft::attributes::check_subject(text)?;
+    raftlog_application::attributes::check_subject(text)?;
     Ok(text.to_owned())
 }

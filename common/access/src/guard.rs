@@ -169,7 +169,7 @@ impl Guard {
         json!({
             "tls_peers": settings.modes.peers,
             "tls_clients": settings.modes.clients,
-            "trusted_authorities": settings.peer_authorities(),
+            "trusted_authorities": settings.peer_ca_fingerprints(),
             "certificate_expires": settings.expires(),
             "access_rules": self.has_rules(),
             "access_sha256": self.shared.access.borrow().sha256,

@@ -3,9 +3,9 @@
 //! ```
 //! use std::time::SystemTime;
 //!
-//! use raftlog_tls::ca::{Authority, Purpose};
+//! use raftlog_tls::ca::{Ca, Purpose};
 //!
-//! let authority = Authority::create("demo", SystemTime::now())?;
+//! let authority = Ca::create("demo", SystemTime::now())?;
 //! let names = ["node1".to_owned(), "127.0.0.1".to_owned()];
 //! let pair = authority.issue("node1", &names, Purpose::Member, SystemTime::now())?;
 //! assert!(pair.certificate.starts_with("-----BEGIN CERTIFICATE-----"));
@@ -70,12 +70,12 @@ pub enum Purpose {
 }
 
 /// A CA with its key.
-pub struct Authority {
+pub struct Ca {
     pair: Pair,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl Ca {
     /// Creates a CA with that name, which may sign certificates but no other CAs.
     pub fn create(name: &str, now: SystemTime) -> Result<Self, CaError> {
         let mut params = params(name, &[], now)?;
@@ -176,8 +176,8 @@ mod tests {
     #[test]
     fn stored_authority_signs_certificates() {
         let now = SystemTime::now();
-        let created = Authority::create("demo", now).unwrap();
-        let opened = Authority::open(created.pair().clone()).unwrap();
+        let created = Ca::create("demo", now).unwrap();
+        let opened = Ca::open(created.pair().clone()).unwrap();
         let pair = opened
             .issue("ops", &["spiffe://shop/ops".to_owned()], Purpose::Client, now)
             .unwrap();
@@ -186,12 +186,12 @@ mod tests {
             key: "no key".to_owned(),
             ..created.pair().clone()
         };
-        assert!(Authority::open(other).is_err());
+        assert!(Ca::open(other).is_err());
     }
 
     #[test]
     fn invalid_names_are_refused() {
-        let authority = Authority::create("demo", SystemTime::now()).unwrap();
+        let authority = Ca::create("demo", SystemTime::now()).unwrap();
         for name in ["", "a b", "é.example", "a\nb"] {
             let issued = authority.issue("x", &[name.to_owned()], Purpose::Server, SystemTime::now());
             assert!(issued.err().unwrap().to_string().contains("neither"), "{name:?}");

@@ -26,7 +26,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 }
 
 /// The certificates in a file, such as those of trusted CAs; at least one. The error contains the path and says what to do.
-pub fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub fn ca_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     certificates_in(&read(path)?).map_err(|why| TlsError::File(path.into(), why))
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn certificates_in(contents: &[u8]) -> Result<Vec<CertificateDer<'sta
 
 /// A certificate with its chain, and its key, which has to match. The chain may also begin with the CA.
 pub fn key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
-    let mut chain = authorities(certificate)?;
+    let mut chain = ca_certificates(certificate)?;
     let private = private_key(key)?;
     let is_own = |link: &CertificateDer<'_>| private.public_key().is_some_and(|key| has_key(link, &key));
     let own = chain.iter().position(is_own);

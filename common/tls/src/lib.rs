@@ -35,7 +35,7 @@ pub mod web;
 pub use certificate::{Names, fingerprint, sha256};
 pub use client::{Client, Connector, Stream};
 pub use error::{PemError, TlsError};
-pub use files::{authorities, key_pair};
+pub use files::{ca_certificates, key_pair};
 pub use mode::{Audience, Mode, Modes};
 pub use reload::Changes;
 pub use security::Security;

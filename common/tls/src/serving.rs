@@ -103,7 +103,7 @@ mod tests {
     use std::path::Path;
     use std::time::SystemTime;
 
-    use crate::ca::{Authority, Purpose};
+    use crate::ca::{Ca, Purpose};
 
     use super::*;
 
@@ -114,7 +114,7 @@ mod tests {
     /// Writes a new certificate with its key.
     fn write(directory: &Path, name: &str) -> [PathBuf; 2] {
         let now = SystemTime::now();
-        let authority = Authority::create(name, now).unwrap();
+        let authority = Ca::create(name, now).unwrap();
         let pair = authority
             .issue(name, &["localhost".to_owned()], Purpose::Server, now)
             .unwrap();

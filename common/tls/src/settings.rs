@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::certificate::{Usage, validity};
 use crate::client::Client;
 use crate::error::TlsError;
-use crate::files::{authorities, key_pair};
+use crate::files::{ca_certificates, key_pair};
 use crate::flaws::{self, Needs};
 use crate::mode::{Audience, Mode, Modes};
 use crate::server::{self, Certificates};
@@ -121,7 +121,7 @@ impl Material {
         };
         let roots = |path: &Option<PathBuf>| {
             let path = path.as_ref().filter(exists);
-            path.map(|path: &PathBuf| authorities(path)).transpose()
+            path.map(|path: &PathBuf| ca_certificates(path)).transpose()
         };
         let peer = pair(&files.peer_cert, &files.peer_key)?;
         let serving: Vec<_> = files.serving_cert.iter().zip(&files.serving_key).collect();
@@ -202,7 +202,7 @@ impl Material {
     /// Checks that the material suffices for the modes.
     fn check(&self, modes: Modes, for_dialing: bool) -> Result<(), TlsError> {
         let Modes { peers, clients } = modes;
-        let is_complete = self.server.is_some() && !self.trust.peer_authorities().is_empty();
+        let is_complete = self.server.is_some() && !self.trust.peer_ca_fingerprints().is_empty();
         if peers != Mode::Off && !(is_complete && (self.client.is_some() || !for_dialing)) {
             return Err(TlsError::IncompleteForMembers(peers));
         }
@@ -250,8 +250,8 @@ impl Settings {
     }
 
     /// The fingerprints of the peer CAs that are trusted.
-    pub fn peer_authorities(&self) -> &[String] {
-        self.material.trust.peer_authorities()
+    pub fn peer_ca_fingerprints(&self) -> &[String] {
+        self.material.trust.peer_ca_fingerprints()
     }
 
     /// The earliest end of the validity of an own certificate, in seconds since 1970. The operator tells by it which certificate is in use, so

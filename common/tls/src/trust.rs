@@ -86,7 +86,7 @@ impl Trust {
     }
 
     /// The fingerprints of the peer CAs.
-    pub fn peer_authorities(&self) -> &[String] {
+    pub fn peer_ca_fingerprints(&self) -> &[String] {
         &self.fingerprints
     }
 
@@ -175,7 +175,7 @@ fn refusal(label: &str, why: Option<&Error>) -> String {
 mod tests {
     use std::time::{Duration, SystemTime};
 
-    use crate::ca::{Authority as Signer, Purpose, VALIDITY};
+    use crate::ca::{Ca as Signer, Purpose, VALIDITY};
     use rustls::pki_types::pem::PemObject as _;
 
     use super::*;

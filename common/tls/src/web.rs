@@ -13,12 +13,12 @@ use crate::verifier::Verifier;
 use crate::version::Version;
 
 /// The CAs that this system trusts. A minimal container has none.
-pub fn system_authorities() -> Vec<CertificateDer<'static>> {
+pub fn system_ca_certificates() -> Vec<CertificateDer<'static>> {
     usable(rustls_native_certs::load_native_certs().certs)
 }
 
 /// The CAs in the contents of a PEM file; at least one. The error is a phrase about the file.
-pub fn authorities_in(contents: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub fn ca_certificates_in(contents: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     certificates_in(contents).map_err(TlsError::Contents)
 }
 

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
-use raftlog_tls::{Audience, Client, Files, Mode, Modes, Presented, Security, authorities, key_pair, web};
+use raftlog_tls::{
+    Audience, Client, Files, Mode, Modes, Presented, Security, ca_certificates, key_pair, web,
+};
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::pki_types::UnixTime;
@@ -121,7 +123,7 @@ fn start(files: Files) -> Security {
 }
 
 fn identify(security: &Security, made: &Made) -> Presented {
-    let chain = web::authorities_in(made.chain.as_bytes()).expect("a chain");
+    let chain = web::ca_certificates_in(made.chain.as_bytes()).expect("a chain");
     security.current().identify(&chain, UnixTime::now())
 }
 
@@ -343,7 +345,7 @@ fn bundles_and_pairs_are_read_however_they_were_saved() {
     let (root, directory) = (authority("root", None), Directory::new());
     let member = leaf("node", &authority("members", Some(&root)));
     let (certificate, key) = directory.pair("plain", &member);
-    let expected = authorities(&certificate).unwrap();
+    let expected = ca_certificates(&certificate).unwrap();
     let (first, second) = member.chain.split_at(member.certificate.len());
     let saved: [fn(&str) -> Vec<u8>; 5] = [
         |text| format!("\u{feff}{text}").into(),
@@ -366,7 +368,7 @@ fn bundles_and_pairs_are_read_however_they_were_saved() {
     }
     let reversed = directory.write("reversed.crt", [&root.certificate, second, first].concat());
     assert_eq!(key_pair(&reversed, &key).unwrap().cert[..2], expected);
-    let error = authorities(&directory.write("der.crt", &expected[0])).unwrap_err();
+    let error = ca_certificates(&directory.write("der.crt", &expected[0])).unwrap_err();
     assert!(error.to_string().contains("DER"), "{error}");
 }
 
@@ -393,7 +395,7 @@ async fn self_signed_server_is_trusted_by_its_own_certificate() {
             as_authority(params);
             change(params);
         });
-        let trusted = web::authorities_in(own.certificate.as_bytes()).unwrap();
+        let trusted = web::ca_certificates_in(own.certificate.as_bytes()).unwrap();
         let client = Client::new(&trusted, None).unwrap();
         match (client.connect(host, connection(&own).await).await, words) {
             (Ok(_), None) => {}
@@ -418,7 +420,7 @@ async fn large_bundle_is_not_listed_in_the_client_hello() {
         .map(|number| authority(&format!("Public CA {number}"), None))
         .collect();
     let bundle: String = all.iter().map(|made| made.certificate.as_str()).collect();
-    let trusted = web::authorities_in(bundle.as_bytes()).unwrap();
+    let trusted = web::ca_certificates_in(bundle.as_bytes()).unwrap();
     let listener = TcpListener::bind((HOST, 0)).await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let client = Client::new(&trusted, None).unwrap();

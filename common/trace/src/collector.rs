@@ -206,8 +206,8 @@ fn tls(to: &Destination) -> anyhow::Result<Arc<ClientConfig>> {
     let has_tls = to.url.scheme_str() == Some("https");
     let authorities = match &to.ca_file {
         _ if !has_tls => Vec::new(),
-        Some(file) => raftlog_tls::authorities(file)?,
-        None => web::system_authorities(),
+        Some(file) => raftlog_tls::ca_certificates(file)?,
+        None => web::system_ca_certificates(),
     };
     if has_tls && authorities.is_empty() {
         bail!("there is no usable CA; give the collector's CA in OTEL_EXPORTER_OTLP_CERTIFICATE");

@@ -15,7 +15,7 @@ use opentelemetry::Context;
 use opentelemetry::trace::{Span as _, Tracer as _};
 use prometheus_client::metrics::counter::Counter;
 use prost::Message as _;
-use raftlog_tls::ca::{Authority, Purpose};
+use raftlog_tls::ca::{Ca, Purpose};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
 use rustls::{RootCertStore, ServerConfig};
@@ -219,7 +219,7 @@ async fn spans_can_be_exported_as_json() {
 #[tokio::test]
 async fn collector_and_client_verify_each_other() {
     let (directory, now) = (tempfile::tempdir().unwrap(), SystemTime::now());
-    let [ca, other] = ["ca", "other"].map(|name| Authority::create(name, now).unwrap());
+    let [ca, other] = ["ca", "other"].map(|name| Ca::create(name, now).unwrap());
     let pair = ca
         .issue("test", &["127.0.0.1".into()], Purpose::Member, now)
         .unwrap();
@@ -234,7 +234,7 @@ async fn collector_and_client_verify_each_other() {
         std::fs::write(file, text).unwrap();
     }
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(raftlog_tls::authorities(&files[0]).unwrap());
+    roots.add_parsable_certificates(raftlog_tls::ca_certificates(&files[0]).unwrap());
     let _ = rustls::crypto::ring::default_provider().install_default();
     let identity = SingleCertAndKey::from(raftlog_tls::key_pair(&files[2], &files[3]).unwrap());
     let mut config = ServerConfig::builder()

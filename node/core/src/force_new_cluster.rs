@@ -8,7 +8,7 @@
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::identity::{Identity, Program, RecoveredFrom};
+use raftlog_storage::identity::{Binary, Identity, RecoveredFrom};
 use raftlog_storage::{Disk, OpenError};
 
 use super::api::SnapshotPolicy;
@@ -50,7 +50,7 @@ impl OfflineMember {
         let refused = |why: &str| OpenError::Identity(format!("data directory {directory} {why}"));
         let identity = Identity::load(disk)?
             .ok_or_else(|| refused("has no identity file: give the data directory of a node"))?;
-        identity.check(Program::Node, identity.node, &directory)?;
+        identity.check(Binary::Node, identity.node, &directory)?;
         let cluster = identity.cluster.filter(|_| identity.formed);
         let cluster = cluster.ok_or_else(|| {
             refused(

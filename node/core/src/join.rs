@@ -3,16 +3,16 @@
 //!
 //! The log gets its first batch, then the identity file records the membership, and only then does the node act as a member.
 
-use raftlog_raft::effect::RequestId;
-use raftlog_raft::entry::{Entry, HardState};
+use raftlog_application::entry::Entry;
+use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_storage::{Append, WalEvent};
 use raftlog_time::Time;
 
 use super::api::{
-    BootstrapRefusal, FromReplicator, Input, MembershipRefusal, Output, Query, QueryRefusal, Refusal,
+    BootstrapRefusal, ChangeRefusal, FromReplicator, Input, Output, Query, QueryRefusal, Refusal,
     ReplicatorEvent, SnapshotRefusal, StreamEnd, TransferRefusal,
 };
 use super::joining::formation::Decision;
@@ -67,7 +67,7 @@ impl Node {
         }
         match self.config.supports.check(level) {
             Ok(()) => self.join(PendingMembership::of_formed(cluster, members)),
-            Err(why) => self.decline(cluster, &why),
+            Err(why) => self.decline(cluster, &why.to_string()),
         }
     }
 
@@ -168,7 +168,7 @@ impl Node {
         }
     }
 
-    /// The identity file had no room on the disk: it is written again later.
+    /// The identity file had no space on the disk: it is written again later.
     pub(super) fn identity_refused(&mut self, now: Time, error: &str) {
         if let State::Joining(joining) = &mut self.state {
             joining.identity_waits = true;
@@ -235,16 +235,9 @@ impl Node {
 fn refuse(input: Input, outputs: &mut Vec<Output>) {
     let leader = None;
     let refusal = match input {
-        Input::Submit(proposals) => {
-            outputs.extend(proposals.into_iter().map(|proposal| Output::Answer {
+        Input::Submit(request) => {
+            outputs.extend(request.proposals.into_iter().map(|proposal| Output::Answer {
                 id: proposal.id,
-                result: Err(Refusal::NotLeader { leader: None }),
-            }));
-            return;
-        }
-        Input::Append(request) => {
-            outputs.extend(request.into_iter().map(|append| Output::Answer {
-                id: append.id,
                 result: Err(Refusal::NotLeader { leader: None }),
             }));
             return;
@@ -260,7 +253,7 @@ fn refuse(input: Input, outputs: &mut Vec<Output>) {
         },
         Input::ChangeMembership(change) => Output::MembershipChanged {
             id: change.id,
-            result: Err(MembershipRefusal::NotLeader { leader }),
+            result: Err(ChangeRefusal::NotLeader { leader }),
         },
         Input::Query(Query { id, .. }) => Output::QueryAnswered {
             id,

@@ -22,8 +22,8 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use raftlog_raft::Raft;
-use raftlog_raft::entry::Entry;
+use raftlog_application::Replica;
+use raftlog_application::entry::Entry;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::snapshots::SnapshotEvent;
@@ -32,14 +32,14 @@ use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
-    Append, BootstrapRefusal, Bounds, Change, Committed, Condition, ConditionUse, Disks, ElectedBy, Found,
-    FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, KeyUse, Leader, Leading, LookupId,
-    MemberProgress, MembershipChange, MembershipRefusal, NodeConfig, OperationPosition, Output, Parent,
-    PeerReport, Position, Progress, Proposal, Proposed, Query, QueryRefusal, QueryRefused, QueryResult,
-    ReadCounts, Refusal, ReplicatorEvent, ReplicatorView, RequestId, RetainedLog, Role, SessionUse,
-    SnapshotAnswer, SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy,
-    SnapshotRefusal, StartAction, StateSnapshot, Status, StreamEnd, StreamId, TakenSnapshot, ToReplicator,
-    TransferRefusal, Transferred, Unreachable, WhyRefused,
+    BootstrapRefusal, Bounds, Change, ChangeRefusal, Committed, Condition, ConditionUse, Disks, ElectedBy,
+    Found, FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, KeyUse, Leader, Leading,
+    LookupId, MemberProgress, MembershipChange, NodeConfig, OperationPosition, Output, Parent, PeerReport,
+    Position, Progress, Proposal, Query, QueryRefusal, QueryRefused, QueryResult, ReadCounts, Refusal,
+    ReplicatorEvent, ReplicatorView, Request, RequestId, RetainedLog, Role, SessionUse, SnapshotAnswer,
+    SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, SnapshotRefusal, StartAction,
+    StateSnapshot, Status, StreamEnd, StreamId, TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
+    Unreachable, WhyRefused,
 };
 pub use force_new_cluster::{MemberIdentity, OfflineMember};
 pub use notice::Notice;
@@ -92,7 +92,7 @@ impl Node {
     }
 
     /// The consensus core; `None` while the node belongs to no cluster.
-    pub fn raft(&self) -> Option<&Raft> {
+    pub fn raft(&self) -> Option<&Replica> {
         match &self.state {
             State::Joining(_) => None,
             State::Member(member) => Some(member.raft()),
@@ -116,7 +116,7 @@ impl Node {
         }
     }
 
-    /// Whether the caller may pass the next [`FromReplicator::Snapshot`]: the disk has room in its queue.
+    /// Whether the caller may pass the next [`FromReplicator::Snapshot`]: the disk has space in its queue.
     pub fn takes_snapshot(&self) -> bool {
         match &self.state {
             State::Joining(_) => true,
@@ -150,12 +150,12 @@ impl Node {
             return;
         };
         let (store, outputs) = (&mut self.store, &mut self.outputs);
-        let is_deferred = || !self.deferred.is_empty() || member.raft().submissions_wait_until(now).is_some();
+        let is_deferred = || !self.deferred.is_empty() || member.raft().proposals_wait_until(now).is_some();
         match input {
-            Input::Submit(_) | Input::Append(_) | Input::StreamClosed(_) if is_deferred() => {
+            Input::Submit(_) | Input::StreamClosed(_) if is_deferred() => {
                 self.deferred.push(input);
             }
-            Input::Append(request) => member.raft_mut().append(now, request),
+            Input::Submit(request) => member.raft_mut().submit(now, request),
             Input::WallClock(wall_clock) => member.raft_mut().set_wall_clock(now, wall_clock),
             Input::RaiseFeatureLevel => member.raft_mut().end_feature_level_delay(now),
             Input::SubjectsFound { id, found } => member.raft_mut().subjects_found(now, id, found),
@@ -176,7 +176,6 @@ impl Node {
             }
             Input::InstallSnapshotResponse(response) => member.snapshot_response(now, response, outputs),
             Input::SnapshotStreamBroken(id) => member.snapshot_stream_broken(id),
-            Input::Submit(proposals) => member.submit(now, proposals),
             Input::StreamClosed(stream) => member.raft_mut().stream_closed(stream),
             Input::OperationHashed { id, hash } => member.raft_mut().first_copy_hashed(now, id, hash),
             Input::ExecutionAwaited => member.execution_awaited(now),
@@ -219,7 +218,7 @@ impl Node {
 
     fn release_deferred(&mut self, now: Time) {
         let raft = self.raft().filter(|_| !self.deferred.is_empty());
-        let until = raft.and_then(|raft| raft.submissions_wait_until(now));
+        let until = raft.and_then(|raft| raft.proposals_wait_until(now));
         self.deferred_until = until.unwrap_or(Time::NEVER);
         if until.is_none() {
             for input in std::mem::take(&mut self.deferred) {
@@ -247,7 +246,7 @@ impl Node {
         let full = match result {
             Ok(_) => None,
             Err(error) if error.kind == DiskErrorKind::Full => Some(error),
-            Err(error) => return self.stop(error.to_string()),
+            Err(error) => return self.stop(error),
         };
         match (&mut self.state, full) {
             (State::Member(member), full) => member.removal_stored(now, full.is_none()),
@@ -266,7 +265,7 @@ impl Node {
                     }
                 }
             }
-            Err(fatal) => self.stop(fatal.to_string()),
+            Err(fatal) => self.stop(fatal),
         }
     }
 
@@ -310,8 +309,8 @@ impl Node {
             .push(Output::Notice(Notice::Plain { node, what: line }));
     }
 
-    fn stop(&mut self, why: String) {
+    fn stop(&mut self, why: impl std::fmt::Display) {
         self.stopped = true;
-        self.outputs.push(Output::Stop(why));
+        self.outputs.push(Output::Stop(why.to_string()));
     }
 }

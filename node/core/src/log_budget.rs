@@ -9,7 +9,7 @@ use super::log_size::LogSize;
 /// Upper bound of the default for bytes between two snapshots.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// By default, this fraction of the volume lies between two snapshots. The log reaches back to the older of two snapshots, and the
-/// replicator on the same volume keeps as much. Both allocate segments of a sixteenth of the volume; together they leave room.
+/// replicator on the same volume keeps as much. Both allocate segments of a sixteenth of the volume; together they leave space.
 const SNAPSHOTS_PER_VOLUME: u64 = 16;
 /// The log may grow to this multiple of the bytes between two snapshots. In normal operation it reaches twice that size.
 const LOG_BYTES_PER_SNAPSHOT: u64 = 3;

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_raft::entry::Entry;
+use raftlog_application::entry::Entry;
 use raftlog_raft::ids::LogIndex;
 
 /// Sums of entry weights and batch overhead, accurate to one stride. Truncated entries no longer count, although they stay on disk
@@ -106,7 +106,7 @@ impl LogSize {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::entry::Payload;
+    use raftlog_application::entry::Payload;
     use raftlog_raft::ids::{OperationIndex, Term};
 
     use super::*;

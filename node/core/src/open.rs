@@ -1,10 +1,10 @@
 //! Opens a node's data directory and starts the node in the state that the directory holds.
 
-use raftlog_raft::Raft;
+use raftlog_application::Replica;
+use raftlog_planted::Bug;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
-use raftlog_raft::planted::Bug;
-use raftlog_storage::identity::{Identity, Program};
+use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Disk, OpenError};
 use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
@@ -30,7 +30,7 @@ impl Node {
     ) -> Result<Self, OpenError> {
         let found = Identity::load(disk)?;
         if let Some(identity) = &found {
-            identity.check(Program::Node, config.node, &disk.directory())?;
+            identity.check(Binary::Node, config.node, &disk.directory())?;
         }
         let is_new = found.is_none();
         let identity = found.unwrap_or_else(|| new_identity(&config, &mut random));
@@ -83,7 +83,7 @@ fn new_identity(config: &NodeConfig, random: &mut ChaCha8Rng) -> Identity {
     } else {
         MemberId::random(random)
     };
-    Identity::new(Program::Node, config.node, member)
+    Identity::new(Binary::Node, config.node, member)
 }
 
 /// Starts a member of a cluster with the log that its disk holds.
@@ -110,7 +110,8 @@ pub(super) fn start_member(
     } = recovered;
     let base = log.base().position.index;
     let raft_config = raft_config(config, log_budget, reserved_bytes, identity.member);
-    let mut raft = Raft::new(raft_config, hard_state, log, random.clone(), now);
+    let mut raft = Replica::new(raft_config, hard_state, log, random.clone(), now);
+    raft.set_subjects_max(config.bounds.subjects_max);
     raft.set_history_start(history_start);
     if suspect {
         raft.set_suspect();
@@ -170,7 +171,7 @@ fn raft_config(
         in_flight_bytes_max,
         uncommitted_bytes_max,
         sessions_max: _,
-        subjects_max,
+        subjects_max: _,
     } = config.bounds;
     let reserved_bytes = usize::try_from(reserved_bytes).unwrap_or(usize::MAX);
     raftlog_raft::Config {
@@ -182,7 +183,6 @@ fn raft_config(
         supports: config.supports,
         feature_level_delay: config.feature_level_delay,
         founding_wait: config.founding_wait,
-        subjects_max,
         recent_bytes_max,
         retain_all: config.retain_all,
         append_bytes_max,

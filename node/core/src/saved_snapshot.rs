@@ -7,13 +7,14 @@
 
 use std::path::Path;
 
-use raftlog_raft::entry::{Entry, HardState};
+use raftlog_application::entry::Entry;
+use raftlog_application::replicated_state::{Decoder, Parent, ReplicatedState};
+use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
-use raftlog_raft::replicated_state::{Decoder, Parent, ReplicatedState};
-use raftlog_storage::identity::{Identity, Program, RecoveredFrom};
+use raftlog_storage::identity::{Binary, Identity, RecoveredFrom};
 use raftlog_storage::snapshots::{FileError, Refused, SnapshotFile, Snapshots};
 use raftlog_storage::{Append, Disk, OpenError, Wal, WalOptions};
 use raftlog_time::UnixMicros;
@@ -82,11 +83,12 @@ impl SavedSnapshot {
         file.check(seen)?;
         let manifest = file.manifest().clone();
         let unusable = |why| unusable(&file, why);
-        let contents = Contents::of(&manifest).map_err(unusable)?;
+        let contents = Contents::of(&manifest).map_err(|why| unusable(why.to_string()))?;
         let decoder = read_replicated_state(&file, contents)?;
         let replicated_state = replicated_state::decoded(&manifest, decoder, Supports::default()).map_err(
             |error| match error {
-                ReplicatedStateError::Corrupt(why) | ReplicatedStateError::Unsupported(why) => unusable(why),
+                ReplicatedStateError::Corrupt(why) => unusable(why),
+                ReplicatedStateError::Unsupported(why) => unusable(why.to_string()),
             },
         )?;
         let Contents {
@@ -149,7 +151,7 @@ impl SavedSnapshot {
             formed: true,
             recovered: Some(recovered),
             bootstrap: vec![member.clone()],
-            ..Identity::new(Program::Node, member.node, member.id)
+            ..Identity::new(Binary::Node, member.node, member.id)
         };
         disk.execute(&identity.store()).map_err(OpenError::Disk)?;
         force_new_cluster::complete(disk, &identity)?;

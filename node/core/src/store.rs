@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use raftlog_raft::entry::Entry;
+use raftlog_application::consensus::Log;
+use raftlog_application::entry::Entry;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::log::{Base, Log};
+use raftlog_raft::log::Base;
 use raftlog_storage::snapshots::{SnapshotEvent, Snapshots};
 use raftlog_storage::{Disk, DiskError, Fatal, Op, OpId, OpenError, Outcome, Wal, WalEvent};
 

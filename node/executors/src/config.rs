@@ -1,8 +1,8 @@
 //! Who executes, and how many operations an executor gets at a time.
 
 use clap::ValueEnum;
+use raftlog_planted::Planted;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::planted::Planted;
 
 use crate::snapshot_header::ExecutorKind;
 

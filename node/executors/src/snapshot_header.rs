@@ -6,7 +6,7 @@ use std::fmt;
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use clap::ValueEnum;
-use raftlog_raft::parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED};
+use raftlog_application::parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED};
 
 /// Size of the header before the executor's own state: `version u8, executor u8`.
 pub const STATE_HEADER_BYTES: usize = 2;

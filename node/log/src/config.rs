@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raftlog_planted::Planted;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::planted::Planted;
 
 use crate::log::retention::Retention;
 

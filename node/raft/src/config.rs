@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use raftlog_planted::Planted;
+
 use crate::feature::Supports;
 use crate::ids::{MemberId, NodeNumber};
-use crate::planted::Planted;
 
 /// The longest minimum election timeout that a voter accepts from a leader, as it grants no votes for that long after
 /// it has heard the leader.
@@ -17,7 +18,7 @@ pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_hours(1);
 /// clock error loses, changes or duplicates an operation.
 pub const CLOCK_DRIFT_MAX_MILLIONTHS: u32 = 100_000;
 
-/// Settings of one member. Limits in bytes count [`crate::entry::Entry::weight`].
+/// Settings of one member. Limits in bytes count [`crate::log::Entry::weight`].
 #[derive(Debug, Clone)]
 pub struct Config {
     /// This member's ID.
@@ -57,8 +58,6 @@ pub struct Config {
     pub feature_level_delay: Duration,
     /// How long the members of a new cluster wait for their replicators, so that the first operation has the highest level.
     pub founding_wait: Duration,
-    /// Approximate limit on the subjects whose last operation a leader keeps in memory. It asks its replicator for others.
-    pub subjects_max: usize,
     /// The log on disk keeps the entries that a snapshot covers, and no snapshot replaces it.
     pub retain_all: bool,
     /// A planted bug, in tests of the simulator.
@@ -85,7 +84,6 @@ impl Config {
             supports: Supports::default(),
             feature_level_delay: Duration::from_mins(10),
             founding_wait: Duration::from_secs(3),
-            subjects_max: 200_000,
             retain_all: false,
             planted: Planted::default(),
         }

@@ -1,9 +1,62 @@
-//! Tracks which writes have reached the disk.
+//! The hard state, and which writes have reached the disk.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
-use crate::ids::LogIndex;
+use bytes::{Buf as _, BufMut as _, Bytes};
 use raftlog_time::Time;
+use thiserror::Error;
+
+use crate::ids::{LogIndex, MemberId, Term};
+
+/// Raft's persistent state other than the log (Raft figure 2), and values that speed up recovery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HardState {
+    /// Highest term seen.
+    pub term: Term,
+    /// The candidate that this member voted for in `term`.
+    pub voted_for: Option<MemberId>,
+    /// The commit index when this was written: recovery may apply entries that far without keeping undo records.
+    pub commit: LogIndex,
+    /// The largest minimum election timeout that a leader has stated.
+    pub leader_timeout_min: Duration,
+}
+
+/// The bytes are not a hard state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum BadHardState {
+    /// The bytes end too early.
+    #[error("cut short")]
+    Short,
+    /// Bytes are left after the end.
+    #[error("{0} bytes too long")]
+    Long(usize),
+}
+
+impl HardState {
+    /// Appends the encoding: `term u64, voted_for u64 (0: none), commit u64, leader_timeout_min u64 (microseconds)`.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.term.0);
+        out.put_u64_le(self.voted_for.map_or(0, MemberId::get));
+        out.put_u64_le(self.commit.0);
+        out.put_u64_le(u64::try_from(self.leader_timeout_min.as_micros()).unwrap_or(u64::MAX));
+    }
+
+    /// Decodes the output of [`HardState::encode`].
+    pub fn decode(mut from: Bytes) -> Result<Self, BadHardState> {
+        let mut next = || from.try_get_u64_le().map_err(|_| BadHardState::Short);
+        let state = Self {
+            term: Term(next()?),
+            voted_for: MemberId::new(next()?),
+            commit: LogIndex(next()?),
+            leader_timeout_min: Duration::from_micros(next()?),
+        };
+        if from.has_remaining() {
+            return Err(BadHardState::Long(from.remaining()));
+        }
+        Ok(state)
+    }
+}
 
 /// Number of a write: 1, 2, 3, ... The completion of one write includes all earlier writes.
 pub type Ticket = u64;
@@ -157,5 +210,18 @@ mod tests {
         assert_eq!(disk.committed_unwritten_since(), Some(Time(6)));
         disk.complete(second, Time(8));
         assert_eq!(disk.committed_unwritten_since(), None);
+    }
+
+    #[test]
+    fn hard_state_decodes_to_itself() {
+        let state = HardState {
+            term: Term(9),
+            voted_for: MemberId::new(3),
+            commit: LogIndex(8),
+            leader_timeout_min: Duration::from_millis(1500),
+        };
+        let mut bytes = Vec::new();
+        state.encode(&mut bytes);
+        assert_eq!(HardState::decode(bytes.into()), Ok(state));
     }
 }

@@ -1,9 +1,9 @@
 //! The cluster's feature level: a version number for the rules of the log and of messages that all members follow.
 //!
 //! A new version may add rules that an earlier version does not know: a new form of a message, or a new effect
-//! of an entry on the [replicated state](crate::replicated_state). During an upgrade, members of both versions run in
+//! of an entry on the [state](crate::log::State). During an upgrade, members of both versions run in
 //! one cluster. So each new rule is tied to a feature level, and the level is part of the log: once every member
-//! supports a higher level, the leader appends [`Payload::FeatureLevel`](crate::entry::Payload::FeatureLevel), and the
+//! supports a higher level, the leader appends [`Control::FeatureLevel`](crate::log::Control::FeatureLevel), and the
 //! new rules apply to the entries after it. Every member thus changes its rules at the same entry, which keeps the
 //! replicated state equal everywhere. If that entry is truncated with an uncommitted tail, the level is rewound with
 //! it.
@@ -15,6 +15,8 @@ use std::fmt;
 use std::num::NonZeroU8;
 use std::time::Duration;
 
+use thiserror::Error;
+
 use crate::ids::NodeNumber;
 
 /// A feature level: 1, 2, 3, ...
@@ -24,12 +26,12 @@ pub struct FeatureLevel(NonZeroU8);
 impl FeatureLevel {
     /// The level at which every log begins, and that of members that state none: their version knows no levels.
     pub const FIRST: Self = Self(NonZeroU8::MIN);
-    /// Operations have [attributes](crate::attributes), and are appended as [submissions](crate::entry::Submission).
+    /// Operations have attributes, so replicators have to support the level as well.
     pub const ATTRIBUTES: Self = Self(NonZeroU8::MIN.saturating_add(2));
     /// The highest level that this version supports.
     pub const LATEST: Self = Self::ATTRIBUTES;
-    /// One more than any binary supports. Tests use it to run two versions in one cluster; its only rule is
-    /// [`ReplicatedState::rehearsed`](crate::replicated_state::ReplicatedState::rehearsed).
+    /// One more than any binary supports. Tests use it to run two versions in one cluster; its only rule is that
+    /// the replicated state counts its entries.
     pub const REHEARSED: Self = Self(Self::LATEST.0.saturating_add(1));
 
     /// `None` for 0, which is not a level.
@@ -157,23 +159,29 @@ impl Supports {
         self.max
     }
 
-    /// Checks that the range contains `level`; the error says which version to run.
-    pub fn check(self, level: FeatureLevel) -> Result<(), String> {
-        let Self { min, max } = self;
-        if level > max {
-            return Err(format!(
-                "the cluster is at feature level {level}, which cannot be lowered, and this version supports {self}: run a version that \
-                 supports level {level}"
-            ));
+    /// Checks that the range contains `level`.
+    pub fn check(self, level: FeatureLevel) -> Result<(), Unsupported> {
+        if level > self.max {
+            Err(Unsupported::TooHigh(level, self))
+        } else if level < self.min {
+            Err(Unsupported::TooLow(level, self))
+        } else {
+            Ok(())
         }
-        if level < min {
-            return Err(format!(
-                "the cluster is at feature level {level}, and this version supports {self}: first run a version that supports both \
-                 {level} and {min} on all nodes"
-            ));
-        }
-        Ok(())
     }
+}
+
+/// The level of the cluster is outside the range of this version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum Unsupported {
+    /// A later version is needed.
+    #[error(
+        "the cluster is at feature level {0}, which cannot be lowered, and this version supports {1}: run a version that supports level {0}"
+    )]
+    TooHigh(FeatureLevel, Supports),
+    /// An earlier version has to raise the level first.
+    #[error("the cluster is at feature level {0}, and this version supports {1}: first run a version that supports both {0} and {min} on all nodes", min = .1.min)]
+    TooLow(FeatureLevel, Supports),
 }
 
 impl Default for Supports {
@@ -205,7 +213,10 @@ mod tests {
     #[test]
     fn default_range_excludes_the_rehearsed_level() {
         assert!(Supports::default().check(FeatureLevel::LATEST).is_ok());
-        let error = Supports::default().check(FeatureLevel::REHEARSED).unwrap_err();
+        let error = Supports::default()
+            .check(FeatureLevel::REHEARSED)
+            .unwrap_err()
+            .to_string();
         assert_eq!(
             error,
             "the cluster is at feature level 4, which cannot be lowered, and this version supports levels 1 to 3: run a version that \
@@ -218,7 +229,7 @@ mod tests {
         let level = |level| FeatureLevel::new(level).unwrap();
         let supports = Supports::new(level(2), level(3)).unwrap();
         assert!(supports.check(level(2)).is_ok() && supports.check(level(3)).is_ok());
-        let error = supports.check(level(1)).unwrap_err();
+        let error = supports.check(level(1)).unwrap_err().to_string();
         assert!(
             error.contains("supports levels 2 to 3: first run a version that supports both 1 and 2"),
             "{error}"

@@ -136,6 +136,9 @@ ordinal! {
     Term
 }
 
+/// Number of a request from the runtime; its response carries the same number.
+pub type RequestId = u64;
+
 /// 1-based number of a node: the N of "Node N".
 pub type NodeNumber = u32;
 

@@ -6,13 +6,14 @@ use raftlog_time::Time;
 
 use crate::ids::OperationIndex;
 
-/// The load is high once this many operations arrive within [`WINDOW`], which is 2,000 a second.
-pub(crate) const OPERATIONS_MAX: u64 = 100;
-pub(crate) const WINDOW: Duration = Duration::from_millis(50);
+/// The load is high once this many operations arrive within [`PERIOD`], which is 2,000 a second.
+pub const OPERATIONS_MAX: u64 = 100;
+/// The time over which operations are counted.
+pub const PERIOD: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub(crate) struct Load {
-    /// When the window began, and the last operation at that time.
+    /// When the period began, and the last operation at that time.
     start: (Time, OperationIndex),
     is_high: bool,
 }
@@ -21,7 +22,7 @@ impl Load {
     /// Takes the last operation of the log, which a truncation lowers.
     pub(crate) fn observe(&mut self, now: Time, last: OperationIndex) {
         let is_full = last >= self.start.1.saturating_add(OPERATIONS_MAX);
-        if is_full || now >= self.start.0 + WINDOW {
+        if is_full || now >= self.start.0 + PERIOD {
             (self.start, self.is_high) = ((now, last), is_full);
         }
     }

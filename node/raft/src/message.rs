@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
-use crate::entry::Entry;
 use crate::feature::{FeatureLevel, Supports};
 use crate::ids::{LogIndex, MemberId, OperationIndex, Term};
-use raftlog_time::UnixMicros;
 
-/// A message from one member to another.
+/// A message from one member to another, with entries `E` and an attachment `T`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Message {
+pub struct Message<E, T> {
     /// The sender.
     pub from: MemberId,
     /// The receiver.
@@ -19,24 +17,15 @@ pub struct Message {
     pub term: Term,
     /// The committed feature level of the sender, whose rules this message follows.
     pub level: FeatureLevel,
-    /// The sender's wall clock when it sent the message. Members of earlier versions do not report it.
-    pub wall_clock: Option<WallClock>,
+    /// For the receiver's application. Members of earlier versions attach nothing.
+    pub attachment: Option<T>,
     /// The request or response.
-    pub body: Body,
-}
-
-/// The time of day according to a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WallClock {
-    /// By the clock of its host.
-    pub own: UnixMicros,
-    /// By the clock of the cluster, without the jumps that have not lasted. `None` until a leader has set it, and from version 0.2.0.
-    pub trusted: Option<UnixMicros>,
+    pub body: Body<E>,
 }
 
 /// The kinds of messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Body {
+pub enum Body<E> {
     /// A candidate's request (Raft 5.2), or a pre-vote (thesis 9.6).
     RequestVote(RequestVote),
     /// The response to [`Body::RequestVote`].
@@ -47,7 +36,7 @@ pub enum Body {
         answer: VoteAnswer,
     },
     /// A leader's request to append entries, also its heartbeat (Raft 5.3).
-    AppendEntries(AppendEntries),
+    AppendEntries(AppendEntries<E>),
     /// The response to [`Body::AppendEntries`].
     AppendEntriesResponse(AppendEntriesResponse),
     /// Leadership transfer (thesis 3.10): the receiver campaigns at once.
@@ -63,7 +52,7 @@ pub enum Body {
 pub struct Comparison {
     /// The entry, which the sender holds.
     pub position: LogPosition,
-    /// [`crate::replicated_state::running_hash`] over all operations through that entry.
+    /// The hash over all operations through that entry.
     pub running_hash: u64,
 }
 
@@ -89,13 +78,13 @@ pub struct LogPosition {
 
 /// AppendEntries: entries, the commit index, and a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AppendEntries {
+pub struct AppendEntries<E> {
     /// The entry right before `entries`, for the consistency check.
     pub previous: LogPosition,
     /// The leader's running hash at `previous`, if it is in memory.
     pub previous_hash: Option<u64>,
     /// Consecutive entries; empty in a heartbeat.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<E>,
     /// The leader's commit index.
     pub commit: LogIndex,
     /// Number of this round, which the response echoes: the send time in microseconds, or the previous number plus one,

@@ -1,9 +1,9 @@
 //! The first message of a stream.
 
+use raftlog_application::replicated_state::Parent;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::replicated_state::Parent;
 
 use crate::Malformed;
 

@@ -2,11 +2,10 @@
 
 use crate::Malformed;
 use bytes::Bytes;
+use raftlog_application::attributes::{Attributes, Envelope, Submitter};
+use raftlog_application::entry::{Entry, Hashes, Payload, running_hash};
 use raftlog_proto::v1;
-use raftlog_raft::attributes::{Attributes, Envelope, Submitter};
-use raftlog_raft::entry::{Entry, Hashes, Payload};
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::replicated_state::running_hash;
 use raftlog_time::UnixMicros;
 
 /// One operation of the log, committed or not yet.

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftlog_application::parked::{OperationState, ParkedSet};
 use raftlog_proto::v1::{self, ExecutionOutcome};
-use raftlog_raft::parked::{Fate, ParkedSet};
 
 use crate::Malformed;
 
@@ -44,12 +44,12 @@ pub enum Cause {
     Unknown,
 }
 
-impl From<Fate> for Cause {
-    fn from(fate: Fate) -> Self {
+impl From<OperationState> for Cause {
+    fn from(fate: OperationState) -> Self {
         match fate {
-            Fate::Waiting | Fate::Retrying | Fate::GivenUp => Self::Parked,
-            Fate::Dropped => Self::Dropped,
-            Fate::Skipped => Self::Skipped,
+            OperationState::Waiting | OperationState::Retrying | OperationState::GivenUp => Self::Parked,
+            OperationState::Dropped => Self::Dropped,
+            OperationState::Skipped => Self::Skipped,
         }
     }
 }

@@ -3,24 +3,24 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use raftlog_application::consensus::AppendEntries;
+use raftlog_application::entry::Operation;
 use raftlog_proto::v1;
-use raftlog_raft::entry::Operation;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Member;
-use raftlog_raft::message::AppendEntries;
 use raftlog_time::UnixMicros;
 
-use crate::grpc::append::checks::{self, Sender};
 use crate::grpc::operation;
-use crate::grpc::runs::Reorder;
-use crate::grpc::submit_stream::Requests;
+use crate::grpc::submit::append::checks::{self, Sender};
+use crate::grpc::submit::stream::Requests;
+use crate::grpc::submit::stream::runs::Reorder;
 use crate::handle::StreamResults;
 use crate::peers::header;
 use crate::wire;
 use raftlog_core::{
-    Append, Committed, FromReplicator, Input, MembershipChange, PeerReport, ReplicatorEvent, RequestId,
-    SnapshotId,
+    Committed, FromReplicator, Input, MembershipChange, PeerReport, Proposal, ReplicatorEvent, Request,
+    RequestId, SnapshotId,
 };
 
 /// The kinds of messages between members.
@@ -158,20 +158,21 @@ pub fn operation(bytes: Bytes) -> Option<Operation> {
 }
 
 /// An `AppendRequest` of an anonymous client: its valid submissions, with IDs from `first_id` on.
-pub fn append(first_id: RequestId, bytes: Bytes) -> Option<Vec<Append>> {
+pub fn append(first_id: RequestId, bytes: Bytes) -> Option<Request> {
     let request = v1::AppendRequest::decode(bytes).ok()?;
     checks::request(&request).ok()?;
-    let mut sender = Sender::anonymous(&request);
+    let mut sender = Sender::new(&request, None);
     let valid = request
         .submissions
         .into_iter()
         .filter_map(|submission| sender.checked(submission).ok());
-    Some(
-        valid
-            .zip(first_id..)
-            .map(|(append, id)| Append { id, ..append })
-            .collect(),
-    )
+    let proposals = valid
+        .zip(first_id..)
+        .map(|(proposal, id)| Proposal { id, ..proposal });
+    Some(Request {
+        needs_attributes: true,
+        ..Request::of(proposals)
+    })
 }
 
 /// A `ReplicateLogResponse`.
@@ -233,7 +234,7 @@ impl Stream {
             not_compared: false,
             time: UnixMicros(0),
         });
-        let results = vec![result];
+        let results = [result].into();
         self.reorder.take(StreamResults { position, results });
         let runs = self.reorder.take_ready().runs.into_iter();
         runs.map(|run| (run.first_index, run.count)).collect()

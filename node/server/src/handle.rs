@@ -4,22 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_application::consensus::Message;
 use raftlog_process::volume::{Volume, VolumeSpace};
 use raftlog_proto::v1;
-use raftlog_raft::attributes::Submitter;
-use raftlog_raft::entry::Operation;
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
-use raftlog_raft::membership::{Configuration, Member};
-use raftlog_raft::message::Message;
+use raftlog_raft::ids::{MemberId, NodeNumber};
+use raftlog_raft::membership::Configuration;
 use raftlog_trace::TraceContext;
+use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::grpc::limits::{OVERHEAD_BYTES, Reservation};
 use crate::telemetry::timings::Timings;
 use raftlog_core::{
-    Append, BootstrapRefusal, Committed, Input, MembershipChange, MembershipRefusal, Proposed, Query,
-    QueryRefusal, QueryResult, Refusal, SnapshotChunk, SnapshotId, SnapshotRefusal, Status, StreamEnd,
-    StreamId, TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
+    ChangeRefusal, Committed, Input, MembershipChange, Output, Query, QueryRefusal, QueryResult, Refusal,
+    Request, RequestId, SnapshotChunk, SnapshotId, SnapshotRefusal, Status, StreamEnd, TakenSnapshot,
+    ToReplicator, TransferRefusal, Transferred,
 };
 
 /// Maximum number of commands queued for the core.
@@ -28,77 +27,47 @@ pub(crate) const COMMANDS_MAX: usize = 4_096;
 /// The sending end of a stream of responses to a leader. It is weak: the stream itself keeps the channel open.
 pub(crate) type ResponseSender<T> = mpsc::WeakSender<Result<T, tonic::Status>>;
 
-/// The results of the operations or submissions of a command, in their order.
-pub(crate) type BatchResults = Vec<Result<Committed, Refusal>>;
+/// The answers to the proposals of a request, in their order.
+pub(crate) type Answers = SmallVec<[Result<Committed, Refusal>; 1]>;
 
 /// The results of consecutive operations of a stream.
 #[derive(Debug)]
 pub(crate) struct StreamResults {
     /// Position of the first operation in the stream, from 0.
     pub(crate) position: u64,
-    pub(crate) results: BatchResults,
+    pub(crate) results: Answers,
 }
 
-/// Who waits for [`BatchResults`].
-pub(crate) enum BatchWaiter {
-    Call(oneshot::Sender<BatchResults>),
+/// Who waits for [`Answers`].
+pub(crate) enum Recipient {
+    Call(oneshot::Sender<Answers>),
     Stream {
-        stream: StreamId,
         position: u64,
-        /// Must have room for the results of all commands in progress.
+        /// Must have space for the results of all commands in progress.
         answers: mpsc::Sender<StreamResults>,
     },
+}
+
+/// A client's request on its way to the log. Only a [`Permit`](crate::grpc::submit::Permit) makes one.
+pub(crate) struct Submit {
+    /// It has proposals. The core task sets their IDs.
+    pub(crate) request: Request,
+    /// Kept until the answer, also if the caller gives up: the request may wait in the core.
+    pub(crate) reservation: Reservation,
+    pub(crate) recipient: Recipient,
+    pub(crate) trace: Option<Box<TraceContext>>,
 }
 
 /// A command to the core task. The result goes to `answer`.
 pub(crate) enum Command {
     /// Passes an input to the node.
     Input(Input),
-    Submit {
-        proposed: Proposed,
-        submitter: Submitter,
-        answer: oneshot::Sender<Result<Committed, Refusal>>,
-    },
-    SubmitMany {
-        /// Not empty.
-        operations: Vec<Operation>,
-        submitter: Submitter,
-        /// Kept until the answer, whether or not the caller takes it.
-        reservation: Reservation,
-        answer: BatchWaiter,
-    },
-    Append {
-        /// Not empty. The core task sets the IDs.
-        request: Vec<Append>,
-        /// Kept until the answer, also if the caller gives up: the request may wait in the core.
-        reservation: Reservation,
-        answer: oneshot::Sender<BatchResults>,
-    },
-    /// A submission with its trace context.
-    Traced(Box<(TraceContext, Command)>),
-    Transfer {
-        target: Option<NodeNumber>,
-        answer: oneshot::Sender<Result<Transferred, TransferRefusal>>,
-    },
-    ChangeMembership {
-        /// The core task sets its ID.
-        change: MembershipChange,
-        answer: oneshot::Sender<Result<Configuration, MembershipRefusal>>,
-    },
-    TakeSnapshot {
-        within: Duration,
-        answer: oneshot::Sender<Result<TakenSnapshot, SnapshotRefusal>>,
-    },
-    ReadSnapshot {
-        snapshot: SnapshotId,
-        offset: u64,
-        answer: oneshot::Sender<Option<Bytes>>,
-    },
-    Bootstrap {
-        cluster_id: ClusterId,
-        to_member: MemberId,
-        members: Vec<Member>,
-        answer: oneshot::Sender<Result<(), BootstrapRefusal>>,
+    Submit(Submit),
+    /// A request that one output answers.
+    Ask {
+        /// Takes the ID of the request.
+        input: Box<dyn FnOnce(RequestId) -> Input + Send>,
+        answer: oneshot::Sender<Output>,
     },
     RequestVote {
         message: Message,
@@ -118,11 +87,6 @@ pub(crate) enum Command {
         member: MemberId,
         responses: ResponseSender<v1::InstallSnapshotResponse>,
     },
-    Query {
-        /// The core task sets its ID.
-        query: Query,
-        answer: oneshot::Sender<Result<QueryResult, QueryRefusal>>,
-    },
     /// A stream to the replicator is open, and the hello is sent.
     ReplicatorOpened(mpsc::Sender<Result<ToReplicator, StreamEnd>>),
     /// A chunk of the replicator's snapshot has arrived. The sender waits for `taken` before it passes on the next chunk.
@@ -137,27 +101,9 @@ impl Command {
     /// About the memory that a command would add to the log; `None` unless it submits something.
     pub(crate) fn submitted_bytes(&self) -> Option<usize> {
         match self {
-            Self::Submit { proposed, .. } => Some(match proposed {
-                Proposed::Operation(operation) => OVERHEAD_BYTES + operation.data.len(),
-                Proposed::OpenSession => OVERHEAD_BYTES,
-            }),
-            Self::SubmitMany { reservation, .. } | Self::Append { reservation, .. } => {
-                Some(reservation.bytes())
-            }
-            Self::Traced(traced) => traced.1.submitted_bytes(),
+            Self::Submit(submit) => Some(submit.reservation.bytes().max(OVERHEAD_BYTES)),
             _ => None,
         }
-    }
-
-    /// Adds the trace context of the current call to a submission.
-    fn traced(self) -> Self {
-        if raftlog_trace::is_on()
-            && self.submitted_bytes().is_some()
-            && let Some(context) = TraceContext::current().filter(TraceContext::is_observed)
-        {
-            return Self::Traced(Box::new((context, self)));
-        }
-        self
     }
 }
 
@@ -210,62 +156,46 @@ impl Handle {
         status.await.unwrap_or_else(|_| self.published())
     }
 
-    /// Queues a command as soon as there is room. Once the core has ended, the command is dropped together with the sender of its
+    /// Queues a command as soon as there is space. Once the core has ended, the command is dropped together with the sender of its
     /// answer.
     pub(crate) async fn command(&self, command: Command) {
-        let _ = self.commands.send(command.traced()).await;
+        let _ = self.commands.send(command).await;
     }
 
-    /// Queues an input for the node as soon as there is room.
+    /// Queues an input for the node as soon as there is space.
     pub(crate) async fn input(&self, input: Input) {
         self.command(Command::Input(input)).await;
     }
 
-    /// Submits a proposal and waits for its outcome. Refuses at once if the queue is full.
-    pub(crate) async fn submit(
-        &self,
-        proposed: Proposed,
-        submitter: Submitter,
-    ) -> Result<Committed, Refusal> {
-        let (answer, result) = oneshot::channel();
-        self.try_submit(Command::Submit {
-            proposed,
-            submitter,
-            answer,
-        })?;
-        // The outcome of a proposal in progress is unknown once the core has ended.
-        result.await.unwrap_or(Err(Refusal::LeadershipLost))
-    }
-
-    /// Like [`Handle::submit`], for the submissions of a request.
-    pub(crate) async fn append(
-        &self,
-        request: Vec<Append>,
-        reservation: Reservation,
-    ) -> Result<BatchResults, Refusal> {
-        let (answer, results) = oneshot::channel();
-        self.try_submit(Command::Append {
-            request,
-            reservation,
-            answer,
-        })?;
-        results.await.map_err(|_| Refusal::LeadershipLost)
-    }
-
-    fn try_submit(&self, command: Command) -> Result<(), Refusal> {
+    /// Queues a request, or refuses it at once if the queue is full.
+    pub(crate) fn try_submit(&self, submit: Submit) -> Result<(), Refusal> {
         self.commands
-            .try_send(command.traced())
+            .try_send(Command::Submit(submit))
             .map_err(|error| match error {
                 mpsc::error::TrySendError::Full(_) => Refusal::Backpressure,
                 mpsc::error::TrySendError::Closed(_) => Refusal::NotAppended("the node is stopping"),
             })
     }
 
+    /// The output that answers an input; `None` once the core has ended.
+    pub(crate) async fn ask(
+        &self,
+        input: impl FnOnce(RequestId) -> Input + Send + 'static,
+    ) -> Option<Output> {
+        let ((answer, output), input) = (oneshot::channel(), Box::new(input));
+        self.command(Command::Ask { input, answer }).await;
+        output.await.ok()
+    }
+
     /// Queries the executor of this node's replicator; `None` once the core has ended. Refuses at once if the queue is full.
     pub(crate) async fn query(&self, query: Query) -> Option<Result<QueryResult, QueryRefusal>> {
-        let (answer, result) = oneshot::channel();
-        match self.commands.try_send(Command::Query { query, answer }) {
-            Ok(()) => result.await.ok(),
+        let (answer, output) = oneshot::channel();
+        let input = Box::new(move |id| Input::Query(Query { id, ..query }));
+        match self.commands.try_send(Command::Ask { input, answer }) {
+            Ok(()) => match output.await {
+                Ok(Output::QueryAnswered { result, .. }) => Some(result),
+                _ => None,
+            },
             Err(mpsc::error::TrySendError::Full(_)) => Some(Err(QueryRefusal::Backpressure)),
             Err(mpsc::error::TrySendError::Closed(_)) => None,
         }
@@ -274,39 +204,40 @@ impl Handle {
     pub(crate) async fn change_membership(
         &self,
         change: MembershipChange,
-    ) -> Result<Configuration, MembershipRefusal> {
-        let (answer, result) = oneshot::channel();
-        self.command(Command::ChangeMembership { change, answer }).await;
-        result.await.unwrap_or(Err(MembershipRefusal::LeadershipLost))
+    ) -> Result<Configuration, ChangeRefusal> {
+        match self
+            .ask(move |id| Input::ChangeMembership(MembershipChange { id, ..change }))
+            .await
+        {
+            Some(Output::MembershipChanged { result, .. }) => result,
+            _ => Err(ChangeRefusal::LeadershipLost),
+        }
     }
 
     /// Takes a snapshot of everything that is executed when this is called.
     pub(crate) async fn take_snapshot(&self, within: Duration) -> Result<TakenSnapshot, SnapshotRefusal> {
-        let (answer, result) = oneshot::channel();
-        self.command(Command::TakeSnapshot { within, answer }).await;
-        result
-            .await
-            .unwrap_or(Err(SnapshotRefusal::Failed("the node stopped")))
+        match self.ask(move |id| Input::TakeSnapshot { id, within }).await {
+            Some(Output::SnapshotTaken { result, .. }) => result,
+            _ => Err(SnapshotRefusal::Failed("the node stopped")),
+        }
     }
 
     /// Reads a piece of a snapshot's data, from `offset` on; `None` if the snapshot no longer exists.
     pub(crate) async fn read_snapshot(&self, snapshot: SnapshotId, offset: u64) -> Option<Bytes> {
-        let (answer, data) = oneshot::channel();
-        let read = Command::ReadSnapshot {
-            snapshot,
-            offset,
-            answer,
-        };
-        self.command(read).await;
-        data.await.ok().flatten()
+        match self
+            .ask(move |id| Input::ReadSnapshot { id, snapshot, offset })
+            .await
+        {
+            Some(Output::SnapshotRead { data, .. }) => data,
+            _ => None,
+        }
     }
 
     /// Transfers leadership to `target`, or to a voter that the leader chooses.
     pub(crate) async fn transfer(&self, target: Option<NodeNumber>) -> Result<Transferred, TransferRefusal> {
-        let (answer, result) = oneshot::channel();
-        self.command(Command::Transfer { target, answer }).await;
-        result
-            .await
-            .unwrap_or_else(|_| Err(TransferRefusal::Failed("the node stopped".into())))
+        match self.ask(move |id| Input::TransferLeadership { id, target }).await {
+            Some(Output::Transferred { result, .. }) => result,
+            _ => Err(TransferRefusal::Failed("the node stopped".into())),
+        }
     }
 }

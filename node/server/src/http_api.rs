@@ -16,9 +16,9 @@ use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Request, Status};
 
-use crate::grpc::append::fail;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::origin::Origin;
+use crate::grpc::submit::append::fail;
 use crate::relay::Relay;
 use crate::telemetry::probe::NodeProbe;
 
@@ -92,6 +92,7 @@ impl HttpBackend {
         let published = service.core.published();
         let mut origin = Origin::of(&request((), client), published.member_id)?;
         origin.from = client.address;
+        origin.time = Some((Instant::now(), timeout));
         let lacks_level = published.feature_level < Some(FeatureLevel::ATTRIBUTES);
         drop(published);
         let fallback = plain(&submission).filter(|_| lacks_level);
@@ -101,7 +102,7 @@ impl HttpBackend {
             wait_for: wait_for.into(),
             ..Default::default()
         };
-        let status = match service.append_request(append, &origin, Some(timeout)).await {
+        let status = match service.submit(append, &origin).await {
             Ok(mut response) => return response.outcomes.pop().ok_or_else(no_outcome),
             Err(status) => status,
         };
@@ -130,7 +131,7 @@ impl HttpBackend {
         let mut request = request(message, client);
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));
         let mut outcome = v1::SubmissionOutcome::default();
-        match self.operations.submit_unary(request).await {
+        match self.operations.unary(request).await {
             Ok(response) => {
                 let response = response.into_inner();
                 outcome.first_index = response.index;

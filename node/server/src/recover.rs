@@ -95,7 +95,7 @@ fn write_report(file: &Path, member: &OfflineMember) -> Result<(), RecoverError>
     })
 }
 
-/// The error, with the place of a removed member's data if the directory holds such data.
+/// The error, with the directory of a removed member's data if the directory holds such data.
 fn with_hint(directory: &Path, error: &OpenError) -> RecoverError {
     let holds_removed = quarantine::holds_removed(directory).unwrap_or_default();
     let hint = if holds_removed {

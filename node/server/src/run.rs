@@ -10,11 +10,11 @@ use raftlog_access::{AccessFiles, Guard};
 use raftlog_http_api::Api;
 use raftlog_net::listener;
 use raftlog_net::listener::{BoundedListener, Connections};
+use raftlog_planted::Planted;
 use raftlog_process::clock;
 use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::Planted;
 use raftlog_storage::retain_all::RetainAll;
 use raftlog_storage::{FileDisk, IN_USE_MAX, OpenError, quarantine};
 use raftlog_telemetry::http;
@@ -34,7 +34,7 @@ use crate::driver::core_task::{Core, Edges};
 use crate::driver::disk_thread;
 use crate::driver::formation::Formation;
 use crate::grpc::cluster::ClusterService;
-use crate::grpc::download::DOWNLOADS_MAX;
+use crate::grpc::cluster::download::DOWNLOADS_MAX;
 use crate::grpc::forward::Forwarder;
 use crate::grpc::health::Health;
 use crate::grpc::limits::Limits;
@@ -94,8 +94,8 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         _ = signals.next() => return Ok(()),
     };
     // A previous process that is still stopping releases its ports before it releases the data directory.
-    let listeners = bind(&config, &security).await?;
-    let mut running = start((&config, guard, security), (node, disk), listeners, logging)?;
+    let listeners = bind(&config, &security)?;
+    let mut running = start(&config, guard, security, node, disk, listeners, logging)?;
     if let Some(notice) = raftlog_version::DEBUG_NOTICE {
         tracing::warn!("{notice}");
     }
@@ -117,7 +117,7 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     result
 }
 
-async fn bind(config: &Config, security: &Security) -> Result<Listeners, String> {
+fn bind(config: &Config, security: &Security) -> Result<Listeners, String> {
     let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));
     let clients = connections.bound_with_reserve(
         "clients",
@@ -223,11 +223,11 @@ fn open_directory(
     drop((node, disk));
     // The files are closed while they are moved.
     let disk = lock()?;
-    let place = quarantine::move_aside(directory, &member).map_err(cannot_move)?;
+    let aside = quarantine::move_aside(directory, &member).map_err(cannot_move)?;
     tracing::info!(
         "Node {} was removed from its cluster as member {member}: its data are in {} now",
         config.node,
-        place.display()
+        aside.display()
     );
     open_in(disk)
 }
@@ -261,8 +261,11 @@ struct Engine {
 }
 
 fn start(
-    (config, guard, security): (&Arc<Config>, Guard, Security),
-    (node, disk): (Node, FileDisk),
+    config: &Arc<Config>,
+    guard: Guard,
+    security: Security,
+    node: Node,
+    disk: FileDisk,
     listeners: Listeners,
     logging: &Logging,
 ) -> Result<Running, String> {
@@ -295,7 +298,8 @@ fn start(
     let results = Results::new(shared.metrics.results_waiting.clone());
     let services = services(
         &shared,
-        (executed_watch, connected.subscribe()),
+        executed_watch,
+        connected.subscribe(),
         results.clone(),
         health.clone(),
         listeners.connections.max(),
@@ -399,7 +403,8 @@ fn start_engine(
 
 fn services(
     shared: &Shared,
-    (executed, replicator): (watch::Receiver<OperationIndex>, watch::Receiver<Connected>),
+    executed: watch::Receiver<OperationIndex>,
+    replicator: watch::Receiver<Connected>,
     results: Results,
     health: Health,
     connections_max: usize,
@@ -428,7 +433,11 @@ fn services(
         config: Arc::clone(&config),
         core: core.clone(),
         forwarder: Arc::clone(&forwarder),
-        members: Arc::new(MemberStatuses::new(core.clone(), addresses.dialer.clone())),
+        members: Arc::new(MemberStatuses::new(
+            core.clone(),
+            addresses.dialer.clone(),
+            &metrics,
+        )),
         limits: Limits::new(&metrics),
         metrics: metrics.clone(),
         stories,

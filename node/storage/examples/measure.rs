@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftlog_raft::entry::{Entry, Operation, Payload};
+use raftlog_application::entry::{Entry, Operation, Payload};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::{Append, Disk, FileDisk, Visit, Wal, WalOptions};
 

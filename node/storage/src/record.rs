@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use raftlog_raft::entry::{DecodeError, Entry};
+use raftlog_application::codec::DecodeError;
+use raftlog_application::entry::Entry;
 use raftlog_raft::ids::LogIndex;
 
 use crate::error::{Problem, Refusal};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use anyhow::anyhow;
-use raftlog_tls::ca::{Authority, Pair, Purpose, VALIDITY};
+use raftlog_tls::ca::{Ca, Pair, Purpose, VALIDITY};
 use raftlog_tls::secrets::pem_problem;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -60,7 +60,7 @@ impl Certified {
     /// A new CA with that name.
     pub fn new_ca(name: &str, now: Seconds) -> anyhow::Result<Self> {
         // Nodes tell CAs apart by their names, so each has its own.
-        let ca = Authority::create(&format!("{name} {now}"), time(now)).map_err(anyhow::Error::msg)?;
+        let ca = Ca::create(&format!("{name} {now}"), time(now)).map_err(anyhow::Error::msg)?;
         Self::new(ca.pair().clone())
     }
 
@@ -72,7 +72,7 @@ impl Certified {
         names: &[String],
         now: Seconds,
     ) -> anyhow::Result<Self> {
-        let ca = Authority::open(self.pair.clone()).map_err(anyhow::Error::msg)?;
+        let ca = Ca::open(self.pair.clone()).map_err(anyhow::Error::msg)?;
         Self::new(
             ca.issue(name, names, purpose, time(now))
                 .map_err(anyhow::Error::msg)?,

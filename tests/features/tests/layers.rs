@@ -33,6 +33,7 @@ fn the_core_has_no_runtime_and_clients_have_no_consensus() {
     for (package, used, unused) in [
         ("raftlog-core", "raftlog-raft", "tokio"),
         ("raftlog-health", "raftlog-proto", "tokio"),
+        ("raftlog-raft", "raftlog-time", "raftlog-application"),
         ("raft-operator", "tokio", "raftlog-raft"),
         ("raftlog-client", "tokio", "raftlog-raft"),
     ] {

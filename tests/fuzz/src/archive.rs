@@ -30,7 +30,8 @@ pub(crate) fn decoded(bytes: &Bytes) -> bool {
         let head = Head::new(
             Kind::Segment,
             CLUSTER,
-            ArchivePosition::at(0), after,
+            ArchivePosition::at(0),
+            after,
             Times::at(0),
             bytes,
         );

@@ -5,9 +5,10 @@
 //! The whole input is decoded as each of these types.
 
 use bytes::Bytes;
-use raftlog_raft::entry::{Entry, HardState};
+use raftlog_application::entry::Entry;
+use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_replicator::core::Operation;
 use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::Record;

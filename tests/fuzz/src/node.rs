@@ -7,21 +7,20 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use raftlog_application::Replica;
+use raftlog_application::entry::{Entry, running_hash};
 use raftlog_archive::object::ArchivePosition;
 use raftlog_archive::snapshot::Metadata;
 use raftlog_core::{
-    Bounds, Found, Input, InstallSnapshot, LookupId, Node, NodeConfig, Output, PeerReport, Proposal,
-    Proposed, Query, ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
+    Bounds, Found, Input, InstallSnapshot, LookupId, Node, NodeConfig, Output, PeerReport, Proposal, Query,
+    ReplicatorEvent, Request, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
 };
+use raftlog_planted::Planted;
 use raftlog_proto::v1;
-use raftlog_raft::attributes::Submitter;
-use raftlog_raft::entry::Entry;
+use raftlog_raft::RoleName;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Member;
-use raftlog_raft::planted::Planted;
-use raftlog_raft::replicated_state::running_hash;
-use raftlog_raft::{Raft, RoleName};
 use raftlog_replicator::core::Operation;
 use raftlog_server::fuzzing::{self, PeerMessage};
 use raftlog_storage::simulated::MemoryDisk;
@@ -280,16 +279,14 @@ impl Rig {
             kind::APPEND_ENTRIES_RESPONSE => self.message(PeerMessage::AppendEntriesResponse, from, bytes)?,
             kind::TIMEOUT_NOW => self.message(PeerMessage::TimeoutNow, from, bytes)?,
             kind::SUBMIT => {
-                let proposed = Proposed::Operation(fuzzing::operation(bytes)?);
+                let proposal = Proposal::plain(id, fuzzing::operation(bytes)?);
                 let stream = (chunk.kind & 0x80 != 0).then_some(CLIENT_STREAM);
-                Input::Submit(vec![Proposal {
-                    id,
+                Input::Submit(Request {
                     stream,
-                    proposed,
-                    submitter: Submitter::default(),
-                }])
+                    ..Request::of([proposal])
+                })
             }
-            kind::APPEND if chunk.kind & 0x80 == 0 => Input::Append(fuzzing::append(id, bytes)?),
+            kind::APPEND if chunk.kind & 0x80 == 0 => Input::Submit(fuzzing::append(id, bytes)?),
             kind::APPEND => Input::SubjectsFound {
                 id: self.lookup,
                 found: v1::LookUpSubjectsResponse::decode(bytes)
@@ -318,13 +315,7 @@ impl Rig {
                 Input::PeerReport { node: 2, report }
             }
             kind::SESSION_OR_TRANSFER if bytes.is_empty() => {
-                let proposed = Proposed::OpenSession;
-                Input::Submit(vec![Proposal {
-                    id,
-                    stream: None,
-                    proposed,
-                    submitter: Submitter::default(),
-                }])
+                Input::Submit(Request::of([Proposal::open_session(id)]))
             }
             kind::SESSION_OR_TRANSFER => {
                 let target = Some(u32::from(first_byte(chunk))).filter(|&target| target > 0);
@@ -384,7 +375,7 @@ impl Rig {
     }
 
     /// A term that another member may lead.
-    fn leaders_term(&self, raft: &Raft) -> u64 {
+    fn leaders_term(&self, raft: &Replica) -> u64 {
         let more = u64::from(raft.role() == RoleName::Leader);
         raft.term().saturating_add(more).max(Term(1)).0
     }
@@ -441,7 +432,7 @@ impl Rig {
     }
 
     /// An `AppendEntriesRequest` without entries that commits the whole log.
-    fn heartbeat(&self, raft: &Raft) -> v1::AppendEntriesRequest {
+    fn heartbeat(&self, raft: &Replica) -> v1::AppendEntriesRequest {
         let last = raft.log().last();
         v1::AppendEntriesRequest {
             term: self.leaders_term(raft),

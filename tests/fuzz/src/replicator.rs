@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::attributes::Attributes;
+use raftlog_application::attributes::Attributes;
+use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::replicated_state::running_hash;
 use raftlog_replicator::core::{
     Config, Effect, Event, FetchId, Operation, ReadIndexId, Replicator, StreamId, ToReplicator,
 };

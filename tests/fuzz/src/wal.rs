@@ -5,7 +5,7 @@
 //! first segment with valid CRCs, which replaces a chunk of kind 0.
 
 use bytes::Bytes;
-use raftlog_raft::entry::{Entry, Payload};
+use raftlog_application::entry::{Entry, Payload};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_replicator::core::Operation;
 use raftlog_replicator_log::OperationRecord;

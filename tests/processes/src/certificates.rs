@@ -1,7 +1,7 @@
 //! CAs and certificates in files, for processes that a test starts.
 
-use raftlog_tls::ca::{Authority, Purpose};
-use raftlog_tls::{Client, authorities, key_pair};
+use raftlog_tls::ca::{Ca, Purpose};
+use raftlog_tls::{Client, ca_certificates, key_pair};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,8 +12,8 @@ pub struct Certificates {
     directory: PathBuf,
     /// The host names and addresses of the members.
     names: Vec<String>,
-    peers: Authority,
-    clients: Authority,
+    peers: Ca,
+    clients: Ca,
 }
 
 impl Certificates {
@@ -32,7 +32,7 @@ impl Certificates {
     pub fn for_members(directory: &Path, names: Vec<String>) -> Self {
         fs::create_dir_all(directory).expect("a new directory");
         let now = SystemTime::now();
-        let [peers, clients] = ["peers", "clients"].map(|name| Authority::create(name, now).expect("a CA"));
+        let [peers, clients] = ["peers", "clients"].map(|name| Ca::create(name, now).expect("a CA"));
         let certificates = Self {
             directory: directory.to_owned(),
             names,
@@ -70,7 +70,7 @@ impl Certificates {
     /// # Panics
     /// When it cannot be created.
     pub fn replace_authority(&mut self) {
-        let new = Authority::create("peers", SystemTime::now()).expect("a CA");
+        let new = Ca::create("peers", SystemTime::now()).expect("a CA");
         let both = [&new, &self.peers].map(|authority| authority.pair().certificate.clone());
         self.write("peer-ca.crt", &both.concat());
         self.peers = new;
@@ -129,7 +129,7 @@ impl Certificates {
     /// # Panics
     /// When it cannot be created.
     pub fn stranger(&self) -> Client {
-        let authority = Authority::create("strangers", SystemTime::now()).expect("a CA");
+        let authority = Ca::create("strangers", SystemTime::now()).expect("a CA");
         self.client_of(&authority, Purpose::Client, "stranger", SystemTime::now())
     }
 
@@ -138,17 +138,17 @@ impl Certificates {
     /// # Panics
     /// When the CA cannot be read.
     pub fn anonymous(&self) -> Client {
-        let trusted = authorities(&self.path("peer-ca.crt")).expect("the peer CA");
+        let trusted = ca_certificates(&self.path("peer-ca.crt")).expect("the peer CA");
         Client::new(&trusted, None).expect("settings of a client")
     }
 
-    fn client_of(&self, authority: &Authority, purpose: Purpose, name: &str, at: SystemTime) -> Client {
+    fn client_of(&self, authority: &Ca, purpose: Purpose, name: &str, at: SystemTime) -> Client {
         let pair = authority.issue(name, &[], purpose, at).expect("a certificate");
         let [certificate, key] = ["crt", "key"].map(|kind| format!("client-{name}.{kind}"));
         self.write(&certificate, &pair.certificate);
         self.write(&key, &pair.key);
         let own = key_pair(&self.path(&certificate), &self.path(&key)).expect("the pair that was written");
-        let trusted = authorities(&self.path("peer-ca.crt")).expect("the peer CA");
+        let trusted = ca_certificates(&self.path("peer-ca.crt")).expect("the peer CA");
         Client::new(&trusted, Some(Arc::new(own))).expect("settings of a client")
     }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_core::{Proposed, RequestId};
-use raftlog_raft::attributes::Submitter;
-use raftlog_raft::entry::{Operation, SessionStamp};
+use raftlog_application::attributes::Submitter;
+use raftlog_application::entry::{Operation, SessionStamp};
+use raftlog_application::session::owner;
+use raftlog_core::{Proposal, RequestId};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::session::owner;
 use raftlog_time::Time;
 
 use crate::cluster::Attempt;
@@ -143,7 +143,7 @@ impl Request {
     }
 
     /// The proposal for a node; `None` for a read and for a writer's submission.
-    pub(crate) fn proposed(&self) -> Option<Proposed> {
+    pub(crate) fn proposal(&self, id: RequestId) -> Option<Proposal> {
         match self {
             Self::Operation {
                 client,
@@ -151,25 +151,31 @@ impl Request {
                 data,
                 acknowledged_through,
                 session,
-            } => Some(Proposed::Operation(Operation {
-                data: data.clone(),
-                session: session.as_ref().map(|client_id| SessionStamp {
-                    // Every second client has an identity, as with TLS and access rules.
-                    client_id: if client % 4 == 1 || client % 4 == 2 {
-                        owner::claim(client_id, &client.to_string())
-                    } else {
-                        Arc::clone(client_id)
-                    },
-                    sequence: *sequence,
-                    acknowledged_through: *acknowledged_through,
-                }),
-            })),
-            Self::Measured { data, .. } => Some(Proposed::Operation(Operation {
-                data: data.clone(),
-                session: None,
-            })),
-            Self::Shared(operation) => Some(Proposed::Operation(operation.clone())),
-            Self::OpenSession { .. } => Some(Proposed::OpenSession),
+            } => Some(Proposal::plain(
+                id,
+                Operation {
+                    data: data.clone(),
+                    session: session.as_ref().map(|client_id| SessionStamp {
+                        // Every second client has an identity, as with TLS and access rules.
+                        client_id: if client % 4 == 1 || client % 4 == 2 {
+                            owner::claim(client_id, &client.to_string())
+                        } else {
+                            Arc::clone(client_id)
+                        },
+                        sequence: *sequence,
+                        acknowledged_through: *acknowledged_through,
+                    }),
+                },
+            )),
+            Self::Measured { data, .. } => Some(Proposal::plain(
+                id,
+                Operation {
+                    data: data.clone(),
+                    session: None,
+                },
+            )),
+            Self::Shared(operation) => Some(Proposal::plain(id, operation.clone())),
+            Self::OpenSession { .. } => Some(Proposal::open_session(id)),
             Self::Read { .. } | Self::Append(_) => None,
         }
     }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::hash::{Hash as _, Hasher};
 use std::time::Duration;
 
+use raftlog_application::consensus::{Body, Message};
 use raftlog_core::{
     Committed, Condition, Found, Input, InstallSnapshot, InstallSnapshotResponse, LookupId, PeerReport,
     Refusal, RequestId, SnapshotPart,
 };
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
-use raftlog_raft::message::{Body, Message};
 use raftlog_time::Time;
 
 use crate::client::ClientNumber;

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
-use raftlog_raft::planted::Bug;
+use raftlog_planted::Bug;
 use simulation::coverage::Seen;
 use simulation::invariants::Violation;
 use simulation::{Options, Summary, Variation, run_seed, run_seeds};

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use raftlog_application::session::SESSIONS_MAX;
 use raftlog_core::Bounds;
+use raftlog_planted::Planted;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::planted::Planted;
-use raftlog_raft::session::SESSIONS_MAX;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

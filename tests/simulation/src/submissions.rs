@@ -6,11 +6,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_core::{Append, Committed, Condition, Refusal};
-use raftlog_raft::attributes::{Attributes, Submitter};
-use raftlog_raft::entry::Submission;
+use raftlog_application::attributes::{Attributes, Submitter};
+use raftlog_application::entry::{Operations, Submission};
+use raftlog_application::keys::Digest;
+use raftlog_core::{Committed, Condition, Proposal, Refusal};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::keys::Digest;
 use raftlog_time::UnixMicros;
 
 use crate::invariants::{Verdict, demand};
@@ -26,7 +26,7 @@ pub(crate) type SubmissionNumber = usize;
 
 #[derive(Debug)]
 struct Sent {
-    append: Append,
+    append: Proposal,
     /// Attempts that no node has answered.
     unanswered: u32,
     /// Attempts have overlapped, so that one may arrive after the refusal of another.
@@ -80,10 +80,16 @@ impl Submissions {
     }
 
     /// Records a new submission of a writer.
-    pub(crate) fn begin(&mut self, append: Append) -> SubmissionNumber {
+    pub(crate) fn begin(&mut self, append: Proposal) -> SubmissionNumber {
         let number = self.next_number();
-        self.by_data
-            .extend(append.operations.iter().take(1).map(|(_, data)| (data, number)));
+        self.by_data.extend(
+            append
+                .operations
+                .iter()
+                .flat_map(Operations::iter)
+                .take(1)
+                .map(|(_, data)| (data, number)),
+        );
         self.sent.push(Sent {
             append,
             unanswered: 0,
@@ -94,7 +100,7 @@ impl Submissions {
         number
     }
 
-    pub(crate) fn get(&self, number: SubmissionNumber) -> &Append {
+    pub(crate) fn get(&self, number: SubmissionNumber) -> &Proposal {
         &self.sent[number].append
     }
 
@@ -313,7 +319,7 @@ impl Submissions {
     }
 
     /// `None` if the refusal is not final.
-    fn is_true(&self, append: &Append, refusal: &Refusal, known: OperationIndex) -> Option<bool> {
+    fn is_true(&self, append: &Proposal, refusal: &Refusal, known: OperationIndex) -> Option<bool> {
         let mut conditions = append.conditions.iter();
         Some(match refusal {
             Refusal::ConditionFailed { subject, index } => {
@@ -330,11 +336,12 @@ impl Submissions {
             Refusal::InvalidOperation(_) => conditions.any(|it| it.unchanged_since > known),
             Refusal::KeyReused(first) => self.at(*first).is_some_and(|found| {
                 let keys = found.key.as_ref().zip(append.key);
-                keys.is_some_and(|(one, other)| one.key == other.key) && found.operations != append.operations
+                keys.is_some_and(|(one, other)| one.key == other.key)
+                    && Some(&found.operations) != append.operations.as_ref()
             }),
-            Refusal::SequenceReused(first) => self
-                .at(*first)
-                .is_some_and(|found| has_sequence(found, append) && found.operations != append.operations),
+            Refusal::SequenceReused(first) => self.at(*first).is_some_and(|found| {
+                has_sequence(found, append) && Some(&found.operations) != append.operations.as_ref()
+            }),
             _ => return None,
         })
     }
@@ -387,23 +394,22 @@ pub(crate) fn is_tick(submission: &Submission) -> bool {
         && operations.any(|(envelope, data)| envelope.subject() == "$tick" && data == TICK)
 }
 
-fn is_copy(submission: &Submission, append: &Append) -> bool {
-    submission.operations == append.operations
+fn is_copy(submission: &Submission, append: &Proposal) -> bool {
+    Some(&submission.operations) == append.operations.as_ref()
         && submission.submitter == append.submitter
         && submission.key.as_deref() == append.key.as_ref()
         && (has_sequence(submission, append) || submission.session.is_none() && append.session.is_none())
 }
 
-fn has_sequence(submission: &Submission, append: &Append) -> bool {
+fn has_sequence(submission: &Submission, append: &Proposal) -> bool {
     let stamps = submission.session.as_ref().zip(append.session.as_ref());
     stamps.is_some_and(|(one, other)| (&one.client_id, one.sequence) == (&other.client_id, other.sequence))
 }
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::attributes::Envelope;
-    use raftlog_raft::entry::Operations;
-    use raftlog_raft::keys::KeyStamp;
+    use raftlog_application::attributes::Envelope;
+    use raftlog_application::keys::KeyStamp;
 
     use super::*;
 
@@ -417,9 +423,9 @@ mod tests {
             subject: "s".to_owned(),
             unchanged_since: OperationIndex(since),
         });
-        seen.begin(Append {
+        seen.begin(Proposal {
             id: 0,
-            operations: Operations::new(&[operation(0), operation(1)]).unwrap(),
+            operations: Some(Operations::new(&[operation(0), operation(1)]).unwrap()),
             conditions: condition.into_iter().collect(),
             session: None,
             key: key.map(|key| KeyStamp {
@@ -434,7 +440,7 @@ mod tests {
         let append = seen.get(number).clone();
         let submission = Submission {
             key: append.key.map(Box::new),
-            ..Submission::new(append.operations, append.submitter, UnixMicros(time))
+            ..Submission::new(append.operations.unwrap(), append.submitter, UnixMicros(time))
         };
         let first = OperationIndex(seen.attributes.len() as u64 + 1);
         violated(seen.commit(first, &submission))
@@ -493,11 +499,7 @@ mod tests {
             (0, failed(3), "final refusals are true"),
             (2, failed(2), "final refusals are true"),
             (0, too_old(), "final refusals are true"),
-            (
-                2,
-                Refusal::InvalidOperation(String::new()),
-                "final refusals are true",
-            ),
+            (2, Refusal::InvalidOperation(""), "final refusals are true"),
             (
                 0,
                 Refusal::KeyReused(OperationIndex(1)),
@@ -516,7 +518,7 @@ mod tests {
         assert_eq!(refuse(&mut seen, 0, failed(2)), "refusals are final");
         let number = begin(&mut seen, Some(4), None);
         assert_eq!(
-            refuse(&mut seen, number, Refusal::InvalidOperation(String::new())),
+            refuse(&mut seen, number, Refusal::InvalidOperation("")),
             "nothing"
         );
         seen.sent[number].append.conditions.clear();

@@ -1,6 +1,6 @@
 //! Changes to the options that a seed draws.
 
-use raftlog_raft::planted::{Bug, Planted};
+use raftlog_planted::{Bug, Planted};
 
 use crate::options::Options;
 use crate::runner::run_seed;

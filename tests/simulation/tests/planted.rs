@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use raftlog_raft::planted::Bug;
+use raftlog_planted::Bug;
 use simulation::{Variation, run_seed};
 
 /// Maximum number of seeds to find a bug.

@@ -1,7 +1,7 @@
 //! Clusters elect, commit and execute in a single thread, with the same events for the same seed.
 
+use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::Planted;
 use simulation::coverage::{Coverage, Seen};
 use simulation::{Cluster, Options, Outcome, Variation, run_delivery};
 

@@ -130,7 +130,7 @@ impl Http {
     fn build(builder: fn() -> ClientBuilder, trust: Trust<'_>) -> Result<Self, Error> {
         let authorities = match trust.file {
             Some(file) => certificates(file, trust.variable)?,
-            None => web::system_authorities(),
+            None => web::system_ca_certificates(),
         };
         let tls = web::config(authorities, None)
             .map_err(|why| Error::lasting(format!("{why} ({})", trust.variable)))?;
@@ -308,7 +308,7 @@ fn certificates(file: &Path, variable: &str) -> Result<Vec<CertificateDer<'stati
         ))
     };
     let text = fs::read(file).map_err(|error| failed(&error))?;
-    web::authorities_in(&text).map_err(|why| failed(&why))
+    web::ca_certificates_in(&text).map_err(|why| failed(&why))
 }
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
 //! Writes the data directory of a node.
 
 use bytes::Bytes;
-use raftlog_raft::{
-    entry::{Entry, HardState},
-    ids::{ClusterId, MemberId},
-    membership::Member,
-    message::LogPosition,
-};
+use raftlog_application::entry::Entry;
+use raftlog_raft::durability::HardState;
+use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::membership::Member;
+use raftlog_raft::message::LogPosition;
 use raftlog_storage::{
     Append, Disk, Op, OpenError, Outcome, Wal, WalOptions,
-    identity::{Identity, Program, RecoveredFrom},
+    identity::{Binary, Identity, RecoveredFrom},
     snapshots::{CHUNK_BYTES, Manifest, Refused, Snapshots, Whole},
 };
 
@@ -148,7 +147,7 @@ impl<'a> Directory<'a> {
                 after: self.last.index,
             }),
             bootstrap: vec![member.clone()],
-            ..Identity::new(Program::Node, member.node, member.id)
+            ..Identity::new(Binary::Node, member.node, member.id)
         };
         let stored = self.disk.execute(&identity.store());
         stored

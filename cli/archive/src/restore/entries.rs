@@ -1,15 +1,13 @@
 //! Turns archived operations into the entries of a log: an entry for each submission, as in the archived cluster.
 
-use raftlog_raft::{
-    attributes::Attributes,
-    entry::{self, Entry, Operations, Payload, SessionStamp, Submission},
-    feature::FeatureLevel,
-    ids::{OperationIndex, Term},
-    message::LogPosition,
-    parked::ParkedSet,
-    replicated_state::ReplicatedState,
-    restored,
-};
+use raftlog_application::attributes::Attributes;
+use raftlog_application::entry::{self, Entry, Operations, Payload, SessionStamp, Submission};
+use raftlog_application::parked::ParkedSet;
+use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_application::restored;
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_raft::message::LogPosition;
 
 use crate::{error::Error, segment::Operation};
 

@@ -20,16 +20,13 @@ mod target;
 use std::ops::RangeInclusive;
 
 use futures::TryStreamExt as _;
-use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_raft::{
-    entry::OPERATIONS_MAX,
-    feature::FeatureLevel,
-    ids::{ClusterId, MemberId},
-    membership::{Configuration, Member},
-    message::LogPosition,
-    parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED},
-    replicated_state::{Decoder, ReplicatedState},
-};
+use raftlog_application::entry::OPERATIONS_MAX;
+use raftlog_application::parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED};
+use raftlog_application::replicated_state::{Decoder, ReplicatedState};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::message::LogPosition;
 use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
 use raftlog_time::UnixMicros;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::{Stream, TryStreamExt as _};
-use raftlog_raft::replicated_state::Parent;
+use raftlog_application::replicated_state::Parent;
 use serde::{Deserialize, Serialize};
 
 use crate::{

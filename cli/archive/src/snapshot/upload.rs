@@ -1,9 +1,9 @@
 //! Copies a snapshot from a node to the archive.
 
 use bytes::{Bytes, BytesMut};
+use raftlog_application::replicated_state::{Decoder, ReplicatedState};
 use raftlog_proto::v1::SnapshotManifest;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::replicated_state::{Decoder, ReplicatedState};
 
 use super::{Manifest, Metadata, PART_BYTES, ParentView, REMEDY, read_manifest};
 use crate::{

@@ -1,6 +1,6 @@
 //! Feature level 3: attributes, submissions, archivers of earlier versions, and clusters that retain all operations.
 
-use raftlog_raft::replicated_state::Decoder;
+use raftlog_application::replicated_state::Decoder;
 use raftlog_storage::{retain_all::RetainAll, snapshots::Snapshots};
 
 use super::{

@@ -19,14 +19,12 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::{join, pending};
+use raftlog_application::entry::{Entry, Payload};
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_raft::{
-    entry::{Entry, Payload},
-    feature::FeatureLevel,
-    membership::{Configuration, Member},
-    replicated_state::ReplicatedState,
-};
+use raftlog_raft::membership::{Configuration, Member};
 use raftlog_storage::{FileDisk, Visit, Wal, WalOptions, identity::Identity};
 use tokio::time::{Instant, sleep};
 

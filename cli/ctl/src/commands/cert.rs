@@ -194,7 +194,7 @@ fn print(format: Format, created: &Vec<Created>, next: &str) -> Result<(), Failu
 mod tests {
     use std::{fs, os::unix::fs::PermissionsExt as _};
 
-    use raftlog_tls::{authorities, key_pair};
+    use raftlog_tls::{ca_certificates, key_pair};
 
     use super::*;
 
@@ -232,7 +232,7 @@ mod tests {
         }
         let error = issue(directory, Purpose::Client, "shop", &[], PEERS).unwrap_err();
         assert!(error.to_string().contains("would be a member"), "{error}");
-        let member = authorities(&directory.certificate("node1")).unwrap();
+        let member = ca_certificates(&directory.certificate("node1")).unwrap();
         let names = raftlog_tls::Names::of(&member[0]).unwrap();
         assert_eq!(names.dns, ["node1", "localhost"]);
     }

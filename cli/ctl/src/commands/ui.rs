@@ -42,7 +42,7 @@ pub(crate) async fn run(common: &Common, arguments: &UiArgs) -> Result<(), Failu
         name: arguments.name.clone().or_else(|| common.name.clone()),
         ..common.clone()
     };
-    let page = Page::open(&common, flag, address, arguments.host.clone()).await?;
+    let page = Page::open(&common, flag, address, arguments.host.clone())?;
     let mut output = Output::stdout();
     output.line(&format!("{} shows the cluster; Ctrl-C ends it", page.url()))?;
     output.flush()?;

@@ -31,7 +31,7 @@ pub(crate) fn on_localhost(port: u16) -> SocketAddr {
 
 impl Page {
     /// Listens at the address, which is the value of `flag`. `names`: host names by which browsers may open the page, besides localhost.
-    pub(crate) async fn open(
+    pub(crate) fn open(
         common: &Common,
         flag: &str,
         address: SocketAddr,

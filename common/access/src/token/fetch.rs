@@ -10,7 +10,7 @@ use http::{Request, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use raftlog_tls::{Client, Stream, authorities, saved};
+use raftlog_tls::{Client, Stream, ca_certificates, saved};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
@@ -76,7 +76,7 @@ impl ApiServer {
         };
         let failed =
             |error: &dyn std::fmt::Display| anyhow!("cannot connect to the API server at {origin}: {error}");
-        let client = Client::new(&authorities(&self.credentials.join("ca.crt"))?, None)?;
+        let client = Client::new(&ca_certificates(&self.credentials.join("ca.crt"))?, None)?;
         let stream = match self.connect(&client, &self.host).await {
             Ok(stream) => stream,
             Err(first) => self

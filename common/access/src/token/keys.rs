@@ -222,7 +222,7 @@ mod tests {
     use hyper::service::service_fn;
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use raftlog_net::listener::Connections;
-    use raftlog_tls::ca::{Authority, Purpose};
+    use raftlog_tls::ca::{Ca, Purpose};
     use raftlog_tls::{Audience, Files, Mode, Modes, Security};
     use serde_json::json;
     use tempfile::TempDir;
@@ -242,7 +242,7 @@ mod tests {
             fs::write(directory.path().join(name), text).unwrap();
             vec![directory.path().join(name)]
         };
-        let authority = Authority::create("kubernetes", SystemTime::now()).unwrap();
+        let authority = Ca::create("kubernetes", SystemTime::now()).unwrap();
         let pair = authority.issue("api", &[name.to_owned()], Purpose::Server, SystemTime::now());
         let pair = pair.unwrap();
         write("ca.crt", &authority.pair().certificate);

@@ -271,13 +271,13 @@ fn unsent(error: anyhow::Error) -> Failed {
 
 /// Trusts these CAs only.
 fn trusting(authorities: &[u8]) -> anyhow::Result<ClientConfig> {
-    let authorities = web::authorities_in(authorities).map_err(anyhow::Error::msg)?;
+    let authorities = web::ca_certificates_in(authorities).map_err(anyhow::Error::msg)?;
     web::config(authorities, None).map_err(anyhow::Error::msg)
 }
 
 /// Trusts the CAs of the system, which `http://` does not need.
 fn trusting_the_system(url: &SecretUrl, flags: &HttpFlags) -> anyhow::Result<ClientConfig> {
-    let authorities = web::system_authorities();
+    let authorities = web::system_ca_certificates();
     let mut urls = flags.http_proxy.iter().chain([url]);
     if let Some(url) = urls.find(|url| url.expose().scheme() == "https")
         && authorities.is_empty()

@@ -363,7 +363,7 @@ mod tests {
     use std::path::Path;
     use std::time::SystemTime;
 
-    use raftlog_tls::ca::{Authority, Purpose};
+    use raftlog_tls::ca::{Ca, Purpose};
     use raftlog_tls::{Files, Mode, Modes, Presented};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tonic::transport::server::Connected as _;
@@ -447,7 +447,7 @@ mod tests {
     /// Writes a certificate with its CA to a directory.
     fn files(directory: &Path) -> Files {
         let now = SystemTime::now();
-        let authority = Authority::create("peers", now).unwrap();
+        let authority = Ca::create("peers", now).unwrap();
         let pair = authority
             .issue("node1", &["127.0.0.1".to_owned()], Purpose::Member, now)
             .unwrap();

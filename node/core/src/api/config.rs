@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftlog_application::session::SESSIONS_MAX;
+use raftlog_planted::Planted;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::planted::Planted;
-use raftlog_raft::session::SESSIONS_MAX;
 
 /// The settings of a node, which stay the same while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Default for SnapshotPolicy {
     }
 }
 
-/// Limits on the data that a node keeps in memory and sends. Entries count with their [`raftlog_raft::entry::Entry::weight`].
+/// Limits on the data that a node keeps in memory and sends. Entries count with their [`raftlog_application::entry::Entry::weight`].
 /// Binaries use the default; lower limits make tests reach them sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
@@ -92,7 +92,7 @@ impl Default for Bounds {
             in_flight_bytes_max: 4 << 20,
             uncommitted_bytes_max: 16 << 20,
             sessions_max: SESSIONS_MAX,
-            subjects_max: 200_000,
+            subjects_max: raftlog_application::SUBJECTS_MAX,
         }
     }
 }

@@ -8,22 +8,25 @@ mod status;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_application::consensus::Message;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::{Configuration, Member};
-use raftlog_raft::message::Message;
 use raftlog_storage::{DiskError, Op, OpId, Outcome};
 use raftlog_time::{Time, UnixMicros};
 
 use super::notice::Notice;
 
-pub use raftlog_raft::membership::change::{Change, MembershipChange};
+pub use raftlog_raft::membership::change::{Change, ChangeRefusal, MembershipChange};
 
-pub use raftlog_raft::ReadCounts;
-pub use raftlog_raft::effect::{
-    Append, Condition, ElectedBy, Found, LookupId, Proposal, Proposed, RequestId, StreamId,
+pub use raftlog_application::proposal::{
+    Committed, Condition, Found, LookupId, Proposal, Refusal, Request, StreamId,
 };
-pub use raftlog_raft::replicated_state::Parent;
+pub use raftlog_application::replicated_state::Parent;
+pub use raftlog_raft::ReadCounts;
+pub use raftlog_raft::effect::ElectedBy;
+pub use raftlog_raft::ids::RequestId;
+pub use raftlog_raft::membership::Leader;
 pub use replicate_log::{
     FromReplicator, Leading, OperationPosition, Position, Progress, QueryRefused, SnapshotChunk, StartAction,
     StateSnapshot, ToReplicator, WhyRefused,
@@ -34,8 +37,7 @@ pub use install_snapshot::{
     InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId, SnapshotPart,
 };
 pub use response::{
-    BootstrapRefusal, Committed, Leader, MembershipRefusal, QueryRefusal, QueryResult, Refusal,
-    SnapshotRefusal, TakenSnapshot, TransferRefusal, Transferred,
+    BootstrapRefusal, QueryRefusal, QueryResult, SnapshotRefusal, TakenSnapshot, TransferRefusal, Transferred,
 };
 pub use status::{
     ConditionUse, Disks, KeyUse, MemberProgress, ReplicatorView, RetainedLog, Role, SessionUse,
@@ -57,10 +59,8 @@ pub enum Input {
     InstallSnapshotResponse(InstallSnapshotResponse),
     /// Parts of a snapshot that were sent to this member may be lost.
     SnapshotStreamBroken(MemberId),
-    /// Proposals of clients, in order.
-    Submit(Vec<Proposal>),
-    /// The submissions of one request, in order. [`Output::Answer`] answers each.
-    Append(Vec<Append>),
+    /// A request of a client. [`Output::Answer`] answers each of its proposals.
+    Submit(Request),
     /// The wall clock of this host. It is needed before the first message, and again whenever it may have been set.
     WallClock(UnixMicros),
     /// Ends the delay before a leader raises the feature level. The status shows the result.
@@ -205,7 +205,7 @@ pub enum ReplicatorEvent {
     Opened,
     /// The replicator sent a message. A [`FromReplicator::Snapshot`] may only follow another while `Node::takes_snapshot` allows it.
     Received(FromReplicator),
-    /// The stream has taken a [`ToReplicator::Restore`], and has room for the next.
+    /// The stream has taken a [`ToReplicator::Restore`], and has space for the next.
     RestoreTaken,
     /// Whether clients watch the replicator. A new stream begins without.
     Watched(bool),
@@ -258,7 +258,7 @@ pub enum Output {
         /// The request's ID.
         id: RequestId,
         /// The configuration that resulted from the change, or would result from it if it is a dry run.
-        result: Result<Configuration, MembershipRefusal>,
+        result: Result<Configuration, ChangeRefusal>,
     },
     /// The answer to [`Input::TakeSnapshot`].
     SnapshotTaken {
@@ -311,7 +311,7 @@ pub enum Output {
     },
     /// To this node's own replicator.
     Replicator(ToReplicator),
-    /// Ask the replicator for the [`raftlog_raft::entry::ContentHash`] of a committed submission. A proposal waits until
+    /// Ask the replicator for the [`raftlog_application::entry::ContentHash`] of a committed submission. A proposal waits until
     /// [`Input::OperationHashed`] answers.
     HashOperation {
         /// The ID of the proposal.

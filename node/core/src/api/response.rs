@@ -1,94 +1,11 @@
 //! Results of requests, and the reasons why requests are refused.
 
 use bytes::Bytes;
-use raftlog_raft::feature::Holdback;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::session::opened_id;
+use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_raft::membership::Leader;
 use raftlog_storage::snapshots::Manifest;
-use raftlog_time::UnixMicros;
 
 use super::{OperationPosition, QueryRefused};
-
-/// The leader, and where clients reach it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leader {
-    /// Its member ID.
-    pub member_id: MemberId,
-    /// Its node number.
-    pub node: NodeNumber,
-    /// `HOST:PORT`.
-    pub client_address: String,
-}
-
-/// A proposal that is committed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
-    /// The index of the first operation. For a session, the index of the last operation before it.
-    pub operation_index: OperationIndex,
-    /// The entry's index.
-    pub log_index: LogIndex,
-    /// The entry's term.
-    pub term: Term,
-    /// The proposal repeats the sequence of that operation, and their data were not compared.
-    pub not_compared: bool,
-    /// Time of the operations; 0 below feature level 3, and possibly for a duplicate in a session.
-    pub time: UnixMicros,
-}
-
-impl Committed {
-    /// The ID of the session that the entry opened. Only for a proposal that opens a session.
-    pub fn session_id(&self) -> String {
-        opened_id(self.term, self.log_index)
-    }
-}
-
-/// Why a proposal failed. No entry was appended, unless the reason says otherwise.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
-    /// This node does not lead.
-    NotLeader {
-        /// The leader, if it is known.
-        leader: Option<Leader>,
-    },
-    /// The leader cannot append it now, for this reason.
-    NotAppended(&'static str),
-    /// The leader has too many entries in memory that are not committed, or not on its own disk.
-    Backpressure,
-    /// The disk is full.
-    DiskFull,
-    /// The leader's log has reached its limit, and its replicator has to execute more before it can be compacted.
-    LogFull,
-    /// The operation is invalid, for this reason.
-    InvalidOperation(String),
-    /// The session was evicted, or never existed.
-    SessionExpired,
-    /// The result for this sequence number is no longer kept: the operation may have been appended long ago.
-    SequenceForgotten,
-    /// The session has appended another operation under this sequence number, at that index.
-    SequenceReused(OperationIndex),
-    /// The session belongs to another client.
-    ForeignSession,
-    /// The feature level is too low, for that reason.
-    FeatureUnavailable(Holdback),
-    /// An operation with the subject of a condition has a higher index than the condition allows.
-    ConditionFailed {
-        /// The subject.
-        subject: String,
-        /// Its last operation.
-        index: OperationIndex,
-    },
-    /// The history does not reach back as far as a condition needs.
-    ConditionTooOld {
-        /// The first operation that is kept.
-        first_index: OperationIndex,
-    },
-    /// The idempotency key was used for other operations, which begin at that index.
-    KeyReused(OperationIndex),
-    /// The limit on idempotency keys is reached, and none is old enough to be evicted.
-    KeysFull,
-    /// The entry was appended, and then the node lost leadership: the outcome is unknown.
-    LeadershipLost,
-}
 
 /// A completed transfer of leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,33 +28,6 @@ pub enum TransferRefusal {
     BadTarget(String),
     /// The transfer timed out, or another node was elected. The text is for people.
     Failed(String),
-}
-
-/// Why a membership change failed. The configuration is unchanged, unless the reason says otherwise.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MembershipRefusal {
-    /// This node does not lead.
-    NotLeader {
-        /// The leader, if it is known.
-        leader: Option<Leader>,
-    },
-    /// The change cannot be made now, for this reason.
-    NotNow(&'static str),
-    /// The configuration in force has this version, not the expected version.
-    OtherVersion(LogIndex),
-    /// The change is invalid, for this reason.
-    Invalid(String),
-    /// This member does not hold enough of the log to be promoted.
-    NotCaughtUp(MemberId),
-    /// No majority of the new voters responds.
-    WouldLoseQuorum {
-        /// New voters that respond.
-        responsive: usize,
-        /// All new voters.
-        voters: usize,
-    },
-    /// The change was started, and then the node lost leadership: the outcome is unknown.
-    LeadershipLost,
 }
 
 /// A snapshot on disk.

@@ -4,13 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_application::replicated_state::Parent;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ReadCounts;
 use raftlog_raft::effect::ElectedBy;
 use raftlog_raft::feature::{FeatureLevel, Holdback, Supports};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
-use raftlog_raft::replicated_state::Parent;
 
 use super::{Leader, Progress};
 
@@ -224,8 +224,8 @@ pub struct Disks {
     pub full: bool,
     /// This node's disk has completed no operation for longer than the minimum election timeout.
     pub stalled: bool,
-    /// This node leads, and refuses submissions until its own disk, or the disks of a majority, have room.
-    pub lack_room: bool,
+    /// This node leads, and refuses submissions until its own disk, or the disks of a majority, have space.
+    pub lack_space: bool,
 }
 
 /// The progress of a follower, as its leader knows it.

@@ -8,8 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftlog_application::Replica;
+use raftlog_raft::Progress;
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_raft::{Progress, Raft};
 use raftlog_time::Time;
 
 use crate::snapshot::sender::{Sending, SnapshotSender};
@@ -59,14 +60,14 @@ enum Seen {
 
 impl CatchingUp {
     /// Checks the progress of all members if that is due.
-    pub(super) fn check(&mut self, now: Time, raft: &Raft, sender: &mut SnapshotSender) {
+    pub(super) fn check(&mut self, now: Time, raft: &Replica, sender: &mut SnapshotSender) {
         if now >= self.next_check {
             sender.end_unrequested(now, absent_max(raft));
             self.check_now(now, raft, sender);
         }
     }
 
-    pub(super) fn check_now(&mut self, now: Time, raft: &Raft, sender: &SnapshotSender) {
+    pub(super) fn check_now(&mut self, now: Time, raft: &Replica, sender: &SnapshotSender) {
         self.next_check = now + CHECK_INTERVAL;
         let base = raft.log().base().position.index;
         let mut members = BTreeMap::new();
@@ -129,11 +130,11 @@ impl CatchingUp {
 }
 
 /// With long election timeouts, members answer rarely.
-fn absent_max(raft: &Raft) -> Duration {
+fn absent_max(raft: &Replica) -> Duration {
     ABSENT_MAX.max(raft.config().election_timeout_max * 3)
 }
 
-fn seen(now: Time, raft: &Raft, (id, progress): (MemberId, &Progress), sending: Option<Sending>) -> Seen {
+fn seen(now: Time, raft: &Replica, (id, progress): (MemberId, &Progress), sending: Option<Sending>) -> Seen {
     match sending {
         _ if raft.sends_history_to(id) => Seen::Nothing,
         Some(Sending::Refused) => Seen::Nothing,

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use raftlog_application::Replica;
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_raft::Raft;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
@@ -100,7 +100,7 @@ impl ExecutionHealth {
 
 impl ReplicatorLink {
     /// Since when the replicator cannot execute; `None` while it can.
-    pub(super) fn execution_fails_since(&mut self, now: Time, raft: &Raft) -> Option<Time> {
+    pub(super) fn execution_fails_since(&mut self, now: Time, raft: &Replica) -> Option<Time> {
         let feed = &self.feed;
         let leading_term = feed.reported_progress().leading_term;
         let for_all = || ForAll {

@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
-use raftlog_raft::Raft;
-use raftlog_raft::effect::RequestId;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_application::Replica;
+use raftlog_raft::ids::{NodeNumber, OperationIndex, RequestId};
 use raftlog_time::Time;
 
-use super::ClusterMember;
-use super::replicator::{ReplicatorLink, view};
+use super::replicator::ReplicatorLink;
+use super::{ClusterMember, view};
 
 /// Between two marks. Each is one entry that covers everything executed since the last.
 const MARK_INTERVAL: Duration = Duration::from_millis(100);
@@ -18,7 +17,7 @@ const FULL_DISK_MARK_DELAY: Duration = Duration::from_secs(10);
 
 impl ReplicatorLink {
     /// The last operation that this leader's replicator has executed, if the log does not record it or the parked set yet.
-    fn unmarked(&self, raft: &Raft) -> Option<OperationIndex> {
+    fn unmarked(&self, raft: &Replica) -> Option<OperationIndex> {
         if !self.feed.is_on_leader() {
             return None;
         }
@@ -27,11 +26,11 @@ impl ReplicatorLink {
         (is_new && !raft.is_marking_execution()).then_some(through)
     }
 
-    pub(super) fn mark_deadline(&self, raft: &Raft) -> Time {
+    pub(super) fn mark_deadline(&self, raft: &Replica) -> Time {
         self.unmarked(raft).map_or(Time::NEVER, |_| self.mark_due(raft))
     }
 
-    fn mark_due(&self, raft: &Raft) -> Time {
+    fn mark_due(&self, raft: &Replica) -> Time {
         if raft.writes_into_reserves() && self.feed.unrecorded_parking(raft.log()).is_none() {
             self.next_mark + FULL_DISK_MARK_DELAY
         } else {
@@ -40,11 +39,11 @@ impl ReplicatorLink {
     }
 
     /// Appends a mark if the interval has passed; whether it did.
-    pub(super) fn poll_mark(&mut self, now: Time, raft: &mut Raft) -> bool {
+    pub(super) fn poll_mark(&mut self, now: Time, raft: &mut Replica) -> bool {
         now >= self.mark_due(raft) && self.mark_execution(now, raft)
     }
 
-    fn mark_execution(&mut self, now: Time, raft: &mut Raft) -> bool {
+    fn mark_execution(&mut self, now: Time, raft: &mut Replica) -> bool {
         let Some(through) = self.unmarked(raft) else {
             return false;
         };

@@ -12,7 +12,8 @@ impl ClusterMember {
         if !self.raft.config().retain_all {
             return;
         }
-        self.raft.set_history_start(store.history_start(self.raft.log()));
+        let start = store.history_start(self.raft.log());
+        self.raft.set_history_start(start);
         store.wal.verify_skipped();
         // A start begins with the older snapshot, whose last entry it compares with the log.
         let older = store
@@ -25,9 +26,9 @@ impl ClusterMember {
             .checkpoint(older.min(self.raft.commit()).saturating_sub(1));
     }
 
-    /// Tells the core whether the disk is full. That of a replicator counts if the replicator can drop nothing to make room.
+    /// Tells the core whether the disk is full. That of a replicator counts if the replicator can drop nothing to free space.
     pub(super) fn report_disk_space(&mut self, now: Time, store: &Store) {
-        let is_full = store.wal.is_full_disk() || self.replicator.feed.has_no_room_for_history();
+        let is_full = store.wal.is_full_disk() || self.replicator.feed.has_no_space_for_history();
         if is_full != self.raft.disk_full() {
             self.raft.set_disk_full(now, is_full);
         }

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
+use raftlog_application::consensus::Persist;
+use raftlog_application::entry::Entry;
 use raftlog_raft::durability::Ticket;
-use raftlog_raft::effect::{Persist, RequestId};
-use raftlog_raft::entry::Entry;
-use raftlog_raft::ids::{LogIndex, MemberId};
+use raftlog_raft::ids::{LogIndex, MemberId, RequestId};
 use raftlog_raft::log::Base;
 use raftlog_raft::message::Comparison;
 use raftlog_storage::{Append, Wal};

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
+use raftlog_application::consensus::Log;
+use raftlog_planted::Bug;
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
-use raftlog_raft::log::Log;
-use raftlog_raft::planted::Bug;
 use raftlog_storage::snapshots::{Manifest, Snapshots};
 
 use super::ClusterMember;
@@ -67,7 +67,7 @@ impl LogRetention {
     }
 
     /// The snapshot to compact the log up to instead of `target`, so that the entries after `needed` stay: an earlier snapshot, or none.
-    /// When the log is nearly full and no earlier snapshot would make room, it is still `target`.
+    /// When the log is nearly full and no earlier snapshot would free space, it is still `target`.
     fn target_within<'a>(
         &self,
         snapshots: &'a Snapshots,

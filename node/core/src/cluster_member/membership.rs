@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::Raft;
+use raftlog_application::Replica;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::Configuration;
 use raftlog_time::Time;
@@ -24,7 +24,7 @@ pub(super) struct Membership {
 
 impl Membership {
     pub(super) fn new(
-        raft: &Raft,
+        raft: &Replica,
         cluster: ClusterId,
         bootstrap: Configuration,
         was_listed: bool,
@@ -41,7 +41,7 @@ impl Membership {
     }
 
     /// Takes over the configuration in force.
-    pub(super) fn update(&mut self, raft: &Raft) {
+    pub(super) fn update(&mut self, raft: &Replica) {
         if raft.configuration() != &*self.configuration {
             self.configuration = Arc::new(raft.configuration().clone());
             self.was_listed |= self.configuration.member(raft.id()).is_some();
@@ -60,7 +60,7 @@ impl Membership {
     }
 
     /// The version to record in the identity file, if it has to change; 0 for none.
-    pub(super) fn removal_to_store(&mut self, now: Time, raft: &Raft) -> Option<LogIndex> {
+    pub(super) fn removal_to_store(&mut self, now: Time, raft: &Replica) -> Option<LogIndex> {
         if self.removal.is_empty() {
             return None;
         }
@@ -84,7 +84,7 @@ impl Membership {
 
     /// The version of the configuration that removed this member, if any. While the end of the log is in doubt there is no answer: the
     /// member may have been added again, and count in a majority.
-    pub(super) fn removed_by(&self, raft: &Raft) -> Option<LogIndex> {
+    pub(super) fn removed_by(&self, raft: &Replica) -> Option<LogIndex> {
         let reported = self.removal.version(raft.configuration().version);
         let removed_by = reported
             .filter(|_| self.was_listed)
@@ -93,7 +93,7 @@ impl Membership {
     }
 
     /// The same, by the member's own log alone.
-    fn removed_by_log(&self, raft: &Raft) -> Option<LogIndex> {
+    fn removed_by_log(&self, raft: &Replica) -> Option<LogIndex> {
         let (configuration, committed) = (raft.configuration(), raft.committed_configuration());
         let is_removed =
             self.was_listed && committed.member(raft.id()).is_none() && configuration == committed;

@@ -19,15 +19,18 @@ mod status;
 mod ticks;
 mod transfer;
 
-use raftlog_raft::Raft;
-use raftlog_raft::effect::{Effect, Persist, RequestId};
-use raftlog_raft::entry::Entry;
-use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
+use raftlog_application::Replica;
+use raftlog_application::consensus::{Effect, Persist};
+use raftlog_application::entry::Entry;
+use raftlog_application::proposal::ClientEffect;
+use raftlog_planted::Bug;
+use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, RequestId};
 use raftlog_raft::membership::Configuration;
 use raftlog_storage::WalEvent;
 use raftlog_time::Time;
 
-use super::api::{Output, Proposal, Query};
+use super::api::{Output, Query};
+use super::feed::View;
 use super::log_budget::LogBudget;
 use super::log_size::LogSize;
 use super::notice::Notice;
@@ -45,7 +48,7 @@ use transfer::Transfers;
 
 #[derive(Debug)]
 pub(super) struct ClusterMember {
-    raft: Raft,
+    raft: Replica,
     membership: Membership,
     log_io: LogIo,
     log_retention: LogRetention,
@@ -76,7 +79,7 @@ pub(super) struct Parts {
 }
 
 impl ClusterMember {
-    pub(super) fn new(raft: Raft, parts: Parts) -> Self {
+    pub(super) fn new(raft: Replica, parts: Parts) -> Self {
         let Parts {
             cluster,
             bootstrap,
@@ -102,11 +105,11 @@ impl ClusterMember {
         }
     }
 
-    pub(super) fn raft(&self) -> &Raft {
+    pub(super) fn raft(&self) -> &Replica {
         &self.raft
     }
 
-    pub(super) fn raft_mut(&mut self) -> &mut Raft {
+    pub(super) fn raft_mut(&mut self) -> &mut Replica {
         &mut self.raft
     }
 
@@ -162,10 +165,6 @@ impl ClusterMember {
             .expire(now, self.replicator.feed.executed_by_now(), outputs);
         self.raft.tick(now);
         event
-    }
-
-    pub(super) fn submit(&mut self, now: Time, proposals: Vec<Proposal>) {
-        self.raft.propose_all(now, proposals);
     }
 
     pub(super) fn query(&mut self, now: Time, query: Query, outputs: &mut Vec<Output>) {
@@ -245,7 +244,7 @@ impl ClusterMember {
         now: Time,
         store: &mut Store,
         outputs: &mut Vec<Output>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         self.raft
             .set_replicator_level(now, self.replicator.feed.replicator_level());
         self.report_disk_space(now, store);
@@ -268,10 +267,10 @@ impl ClusterMember {
         now: Time,
         store: &mut Store,
         outputs: &mut Vec<Output>,
-    ) -> Result<bool, String> {
+    ) -> anyhow::Result<bool> {
         let contradiction = self.log_retention.snapshot_check.contradiction();
         if let Some(why) = self.raft.corrupt().or(contradiction) {
-            return Err(why.to_owned());
+            anyhow::bail!("{why}");
         }
         let mut has_more = false;
         for effect in self.raft.flush(now) {
@@ -294,10 +293,11 @@ impl ClusterMember {
         match effect {
             Effect::Persist(persist) => self.persist(persist, store),
             Effect::Send(message) => outputs.push(Output::Send(message)),
-            Effect::Answer(id, result) => outputs.push(self.proposal_response(id, result)),
+            Effect::Application(ClientEffect::Answer(id, result)) => {
+                outputs.push(Output::Answer { id, result });
+            }
             Effect::Transferred(id, result) => outputs.push(self.transfer_response(id, result)),
             Effect::MembershipChanged(id, result) => {
-                let result = result.map_err(|refusal| self.membership_refusal(refusal));
                 outputs.push(Output::MembershipChanged { id, result });
             }
             Effect::ReadReady(id, index) => self.read_ready(id, index, outputs),
@@ -318,15 +318,17 @@ impl ClusterMember {
                 let range = ReadRange::one(theirs.position.index);
                 return self.read(now, ReadPurpose::CompareLogs(member, theirs), range, store);
             }
-            Effect::ReadFirstCopy { id, at } => {
+            Effect::Application(ClientEffect::ReadFirstCopy { id, at }) => {
                 return self.read(now, ReadPurpose::CompareOperations(id), ReadRange::one(at), store);
             }
-            Effect::HashFirstCopy { id, first } => outputs.push(Output::HashOperation { id, index: first }),
-            Effect::LookUpSubjects {
+            Effect::Application(ClientEffect::HashFirstCopy { id, first }) => {
+                outputs.push(Output::HashOperation { id, index: first });
+            }
+            Effect::Application(ClientEffect::LookUpSubjects {
                 id,
                 through,
                 conditions,
-            } => outputs.push(Output::LookUpSubjects {
+            }) => outputs.push(Output::LookUpSubjects {
                 id,
                 through,
                 conditions,
@@ -355,7 +357,7 @@ impl ClusterMember {
         if let Some(message) = self.replicator.read_ready(id, index) {
             outputs.push(Output::Replicator(message));
         } else {
-            let index = index.ok_or_else(|| self.leader());
+            let index = index.ok_or_else(|| self.raft.known_leader());
             outputs.extend(self.queries.read_ready(id, index));
         }
     }
@@ -364,5 +366,26 @@ impl ClusterMember {
     fn notice(&self, line: String) -> Output {
         let node = self.raft.config().node;
         Output::Notice(Notice::Plain { node, what: line })
+    }
+}
+
+/// The part of the log that the feed may see, without the snapshots.
+fn view(raft: &Replica) -> View<'_> {
+    let planted = raft.config().planted;
+    View {
+        log: raft.log(),
+        commit: raft.commit(),
+        persisted: if planted.has(Bug::ExecutedBeyondPersisted) {
+            raft.log().last().index
+        } else {
+            raft.persisted_index()
+        },
+        snapshot: None,
+        first_snapshot: None,
+        start: *raft.history_start(),
+        may_wait: false,
+        planted,
+        executes_in: raft.executes_in(),
+        mark: raft.execution_mark(),
     }
 }

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::bail;
 use bytes::Bytes;
 use raftlog_proto::QUERIES_MAX;
-use raftlog_raft::effect::RequestId;
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_raft::ids::{OperationIndex, RequestId, Term};
 use raftlog_time::Time;
 
 use crate::api::{Leader, Output, Query, QueryRefusal, QueryRefused, QueryResult, ToReplicator, WhyRefused};
@@ -128,9 +128,10 @@ impl Queries {
     pub(super) fn response(
         &mut self,
         id: RequestId,
-        (index, term): (OperationIndex, Term),
+        index: OperationIndex,
+        term: Term,
         result: Result<Bytes, QueryRefused>,
-    ) -> Result<Option<Output>, String> {
+    ) -> anyhow::Result<Option<Output>> {
         let stage = self.pending.get(&id).map(|query| query.stage);
         let response = match stage {
             // The state machine restarted after the query was sent, and executes operations again.
@@ -149,7 +150,7 @@ impl Queries {
             }),
             Some(Stage::TimedOut) => None,
             Some(Stage::ReadIndex | Stage::Executing(_)) | None => {
-                return Err("the replicator answered a query that it was not asked".to_owned());
+                bail!("the replicator answered a query that it was not asked");
             }
         };
         self.pending.remove(&id);
@@ -239,7 +240,7 @@ mod tests {
             "it is sent once"
         );
         let respond = |queries: &mut Queries, id, index| {
-            let response = queries.response(id, (index, Term(3)), Ok("x".into()));
+            let response = queries.response(id, index, Term(3), Ok("x".into()));
             response.map(summary)
         };
         assert_eq!(
@@ -255,6 +256,7 @@ mod tests {
         assert!(
             respond(&mut queries, 1, OperationIndex(8))
                 .unwrap_err()
+                .to_string()
                 .contains("not asked")
         );
     }
@@ -272,7 +274,7 @@ mod tests {
         assert_eq!(poll(&mut queries, Some(OperationIndex(5))), ["send 4 last"]);
         assert!(
             queries
-                .response(3, (OperationIndex(5), Term(1)), Ok("x".into()))
+                .response(3, OperationIndex(5), Term(1), Ok("x".into()))
                 .is_err()
         );
     }
@@ -303,7 +305,7 @@ mod tests {
             "it has timed out"
         );
         assert!(matches!(
-            queries.response(3, (OperationIndex(4), Term(1)), Ok("x".into())),
+            queries.response(3, OperationIndex(4), Term(1), Ok("x".into())),
             Ok(None)
         ));
         assert!(queries.pending.is_empty());
@@ -323,7 +325,7 @@ mod tests {
             "unanswered queries count after they have timed out"
         );
         queries
-            .response(1, (OperationIndex(1), Term(1)), Ok("x".into()))
+            .response(1, OperationIndex(1), Term(1), Ok("x".into()))
             .unwrap();
         assert_eq!(queries.begin(query(1_000, true)), Ok(()));
     }

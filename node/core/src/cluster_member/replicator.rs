@@ -3,18 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftlog_raft::Raft;
-use raftlog_raft::effect::RequestId;
-use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
-use raftlog_raft::planted::Bug;
+use raftlog_application::Replica;
+use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, RequestId};
 use raftlog_storage::snapshots::Manifest;
 use raftlog_time::Time;
 
-use super::ClusterMember;
 use super::execution_health::ExecutionHealth;
 use super::feed_pace::FeedPace;
 use super::log_io::{ReadPurpose, ReadRange};
 use super::snapshots::builder_progress;
+use super::{ClusterMember, view};
 use crate::api::{FromReplicator, Output, ReplicatorEvent, StreamEnd, ToReplicator};
 use crate::feed::{Feed, Step, View};
 use crate::snapshot::contents::Contents;
@@ -49,7 +47,7 @@ impl ReplicatorLink {
         }
     }
 
-    pub(super) fn deadline(&self, raft: &Raft) -> Time {
+    pub(super) fn deadline(&self, raft: &Replica) -> Time {
         self.mark_deadline(raft)
             .min(self.pace.deadline())
             .min(self.next_tick)
@@ -146,7 +144,7 @@ impl ClusterMember {
             FromReplicator::Executor(status) => self.replicator.feed.executor(Arc::from(status)),
             FromReplicator::Parking(report) => {
                 if let Err(why) = self.replicator.feed.parking_reported(report, view(&self.raft)) {
-                    self.close_stream(why, store, outputs);
+                    self.close_stream(why.to_string(), store, outputs);
                 }
             }
             FromReplicator::ReadIndex { id } => match self.replicator.reads.begin(id) {
@@ -158,9 +156,9 @@ impl ClusterMember {
                 index,
                 term,
                 result,
-            } => match self.queries.response(id, (index, term), result) {
+            } => match self.queries.response(id, index, term, result) {
                 Ok(response) => outputs.extend(response),
-                Err(why) => self.close_stream(why, store, outputs),
+                Err(why) => self.close_stream(why.to_string(), store, outputs),
             },
             FromReplicator::Snapshot(chunk) => {
                 let progress = builder_progress(&self.raft, &self.log_retention.size, &self.replicator.feed);
@@ -168,7 +166,7 @@ impl ClusterMember {
                     .snapshot_builder
                     .chunk(chunk, progress, &mut store.snapshots, now);
                 if let Err(why) = received {
-                    self.close_stream(why, store, outputs);
+                    self.close_stream(why.to_string(), store, outputs);
                 }
             }
             // The runtime passes results directly to the clients that wait for them.
@@ -236,27 +234,6 @@ impl ClusterMember {
     /// and a client that reads there until the replicator knows its read index to be committed.
     fn is_read_waiting(&self) -> bool {
         !self.queries.is_empty() || self.replicator.is_read_awaited()
-    }
-}
-
-/// The part of the log that the feed may see, without the snapshots.
-pub(super) fn view(raft: &Raft) -> View<'_> {
-    let planted = raft.config().planted;
-    View {
-        log: raft.log(),
-        commit: raft.commit(),
-        persisted: if planted.has(Bug::ExecutedBeyondPersisted) {
-            raft.log().last().index
-        } else {
-            raft.persisted_index()
-        },
-        snapshot: None,
-        first_snapshot: None,
-        start: *raft.history_start(),
-        may_wait: false,
-        planted,
-        executes_in: raft.executes_in(),
-        mark: raft.execution_mark(),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Compares snapshots with the log. A snapshot may come from a corrupt member, and the entry that it ends with may have left memory here,
 //! or may arrive later. So before the log is compacted up to a snapshot, that entry is read from disk and compared.
 
-use raftlog_raft::Raft;
-use raftlog_raft::entry::Entry;
+use raftlog_application::Replica;
+use raftlog_application::entry::Entry;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::log::Base;
 use raftlog_raft::message::LogPosition;
@@ -30,7 +30,7 @@ impl SnapshotCheck {
     }
 
     /// The end of the next snapshot to compare. The caller reads that entry and passes it to [`SnapshotCheck::finish`].
-    pub(super) fn begin(&mut self, raft: &Raft, snapshots: &Snapshots) -> Option<Base> {
+    pub(super) fn begin(&mut self, raft: &Replica, snapshots: &Snapshots) -> Option<Base> {
         if self.is_reading {
             return None;
         }

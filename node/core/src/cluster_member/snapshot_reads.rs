@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_raft::effect::RequestId;
-use raftlog_raft::ids::LogIndex;
+use raftlog_raft::ids::{LogIndex, RequestId};
 use raftlog_storage::snapshots::Snapshots;
 
 use crate::api::SnapshotId;

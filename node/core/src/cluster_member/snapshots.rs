@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use raftlog_raft::Raft;
-use raftlog_raft::effect::RequestId;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_application::Replica;
+use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
 use raftlog_time::Time;
 
-use super::ClusterMember;
 use super::log_io::{ReadPurpose, ReadRange};
-use super::replicator::view;
 use super::snapshot_reads::Reader;
+use super::{ClusterMember, view};
 use crate::api::{Output, SnapshotId};
 use crate::feed::Feed;
 use crate::log_size::LogSize;
@@ -71,7 +69,7 @@ impl ClusterMember {
                 return;
             }
             SnapshotEvent::Full(_) => return self.schedule_disk_retry(now, store),
-            SnapshotEvent::Synced(_) => return,
+            SnapshotEvent::Fsynced(_) => return,
             SnapshotEvent::Read { id, data } => (id, Some(data)),
             SnapshotEvent::Gone { id } => (id, None),
             SnapshotEvent::Corrupt { id, corruption } => {
@@ -134,7 +132,7 @@ impl ClusterMember {
 }
 
 /// The last end of a submission at or before `executed`. An executor may stay inside a submission for any time, and no snapshot ends there.
-fn whole_submissions(raft: &Raft, executed: OperationIndex) -> OperationIndex {
+fn whole_submissions(raft: &Replica, executed: OperationIndex) -> OperationIndex {
     let log = raft.log();
     match log.log_index_of(executed) {
         Some(at) if log.operation_index_at(at) != executed => log.operation_index_at(at - 1),
@@ -142,7 +140,7 @@ fn whole_submissions(raft: &Raft, executed: OperationIndex) -> OperationIndex {
     }
 }
 
-pub(super) fn builder_progress<'a>(raft: &'a Raft, log_size: &'a LogSize, feed: &Feed) -> Progress<'a> {
+pub(super) fn builder_progress<'a>(raft: &'a Replica, log_size: &'a LogSize, feed: &Feed) -> Progress<'a> {
     Progress {
         log: raft.log(),
         log_size,

@@ -31,7 +31,7 @@ impl ClusterMember {
         status.feature_level = Some(raft.committed_feature_level());
         status.feature_level_holdback = raft.feature_level_holdback(now);
         status.is_founding = raft.founding_until(now).is_some();
-        status.attributes_from = log.committed_attributes_from();
+        status.attributes_from = log.state().committed_attributes_from();
         status.attributes_hash = log.replicated_state().attributes_hash;
         status.keys = self.key_use();
         let (subjects, lookups) = raft.condition_counts();
@@ -41,7 +41,7 @@ impl ClusterMember {
         };
         status.ticks = raft.ticks_appended();
         status.log_time_offset_micros = raft.log_time_offset(now);
-        status.leader = self.leader();
+        status.leader = self.raft.known_leader();
         status.leader_is_live = raft.has_live_leader(now);
         status.commit_index = log.operation_index_at(raft.commit());
         status.last_index = log.replicated_state().operation_index;
@@ -62,7 +62,7 @@ impl ClusterMember {
         status.disks = Disks {
             full: raft.disk_full(),
             stalled: raft.disk_stalled(),
-            lack_room: raft.space_refusal(now).is_some(),
+            lack_space: raft.shortage(now).is_some(),
         };
         status.memory_bytes = u64::try_from(log.recent_bytes()).unwrap_or(u64::MAX);
         status.was_removed = self.removed_by().is_some();
@@ -73,7 +73,7 @@ impl ClusterMember {
         let state = self.raft.log().replicated_state();
         KeyUse {
             count: state.keys.len() as u64,
-            spared: self.raft.log().spared_keys() as u64,
+            spared: self.raft.log().state().spared_keys() as u64,
             oldest_age: state.time - state.keys.oldest().unwrap_or(state.time),
             oldest_time: state.keys.oldest(),
         }
@@ -84,9 +84,9 @@ impl ClusterMember {
         let log = self.raft.log();
         SessionUse {
             count: number(log.replicated_state().sessions.len()),
-            bytes: number(log.session_bytes()),
-            evicted: log.sessions_evicted(),
-            answers_forgotten: log.session_answers_forgotten(),
+            bytes: number(log.state().session_bytes()),
+            evicted: log.state().sessions_evicted(),
+            answers_forgotten: log.state().session_answers_forgotten(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Passes the deadline of the own state machine to the consensus core, which appends a tick when it is due.
 
-use raftlog_raft::{Raft, Wake};
+use raftlog_application::Replica;
+use raftlog_application::Wake;
 use raftlog_time::Time;
 
 use super::replicator::ReplicatorLink;
@@ -10,7 +11,7 @@ impl ReplicatorLink {
     ///
     /// The last report counts even while the replicator is away: it is a fact about the state after its executed index, and the state
     /// machines of the other members wait for the tick too.
-    pub(super) fn poll_tick(&mut self, now: Time, raft: &mut Raft) -> bool {
+    pub(super) fn poll_tick(&mut self, now: Time, raft: &mut Replica) -> bool {
         self.next_tick = Time::NEVER;
         let progress = self.feed.reported_progress();
         let Some(wake_at) = progress.wake_at else {

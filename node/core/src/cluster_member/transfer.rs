@@ -1,7 +1,8 @@
 //! Snapshots between members: a leader sends them to followers, and a follower installs them.
 
+use anyhow::{Error, anyhow};
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_raft::{Installed, Progress, RoleName};
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent};
 use raftlog_time::Time;
@@ -58,7 +59,7 @@ impl ClusterMember {
         message: InstallSnapshot,
         store: &mut Store,
         outputs: &mut Vec<Output>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let steps = self
             .transfers
             .receiver
@@ -107,7 +108,7 @@ impl ClusterMember {
         event: &SnapshotEvent,
         store: &mut Store,
         outputs: &mut Vec<Output>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let (read, data) = match event {
             SnapshotEvent::Read { id, data } => (*id, Some(data.clone())),
             SnapshotEvent::Gone { id } | SnapshotEvent::Corrupt { id, .. } => (*id, None),
@@ -128,7 +129,7 @@ impl ClusterMember {
         now: Time,
         store: &mut Store,
         outputs: &mut Vec<Output>,
-    ) -> Result<bool, String> {
+    ) -> anyhow::Result<bool> {
         if self.raft.role() == RoleName::Leader {
             self.transfers.sender.poll(&mut store.snapshots);
         } else {
@@ -151,13 +152,13 @@ impl ClusterMember {
         step: Step,
         store: &mut Store,
         outputs: &mut Vec<Output>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         match step {
             Step::Respond(to, id, answer) => outputs.push(self.install_snapshot_response(to, id, answer)),
             Step::Install(from, manifest, replicated_state) => {
                 self.install(now, from, &manifest, *replicated_state, store, outputs)?;
             }
-            Step::Stop(why) => return Err(why),
+            Step::Stop(why) => return Err(Error::msg(why)),
         }
         Ok(())
     }
@@ -171,20 +172,22 @@ impl ClusterMember {
         replicated_state: ReplicatedState,
         store: &mut Store,
         outputs: &mut Vec<Output>,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let position = contents::position(manifest);
         let committed = self.raft.log().operation_index_at(self.raft.commit());
         let builder_state = replicated_state.clone();
         let installed = self.raft.snapshot_installed(now, position, replicated_state);
-        let installed = installed.and_then(|installed| match installed {
-            Installed::LogReplaced if store.wal.last_index() >= position.index => {
-                Err(format!("the log on disk holds another entry {}", position.index))
-            }
-            installed => Ok(installed),
-        });
+        let installed = installed
+            .map_err(Error::msg)
+            .and_then(|installed| match installed {
+                Installed::LogReplaced if store.wal.last_index() >= position.index => {
+                    Err(anyhow!("the log on disk holds another entry {}", position.index))
+                }
+                installed => Ok(installed),
+            });
         let installed = installed.map_err(|why| {
             let file = store.snapshots.file(position.index);
-            format!("{file} contradicts the log: {why}: the snapshot or the log is corrupt; {REPLACE}")
+            anyhow!("{file} contradicts the log: {why}: the snapshot or the log is corrupt; {REPLACE}")
         })?;
         let node = self.membership.node_of(leader);
         if installed == Installed::LogReplaced {

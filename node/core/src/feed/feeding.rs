@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_raft::entry::Entry;
+use raftlog_application::entry::Entry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use replicate_log::Operation;
 

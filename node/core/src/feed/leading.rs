@@ -2,10 +2,11 @@
 //! replicators of leaders have executed according to the log. The replicator continues after the mark. So it never receives a mark above
 //! the commit index that it knows.
 
+use anyhow::bail;
+use raftlog_application::consensus::Log;
+use raftlog_planted::Bug;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::log::Log;
-use raftlog_raft::planted::Bug;
 use replicate_log::ParkingReport;
 
 use super::parking::ParkingFeed;
@@ -61,12 +62,10 @@ impl Feed {
     }
 
     /// Takes a report of the replicator. The error is its violation of the protocol.
-    pub(crate) fn parking_reported(&mut self, report: ParkingReport, view: View<'_>) -> Result<(), String> {
+    pub(crate) fn parking_reported(&mut self, report: ParkingReport, view: View<'_>) -> anyhow::Result<()> {
         let (last, committed) = (report.set.last(), view.committed());
         if last > committed {
-            return Err(format!(
-                "the replicator has parked operation {last}, but the commit index is {committed}"
-            ));
+            bail!("the replicator has parked operation {last}, but the commit index is {committed}");
         }
         self.parking.reported(report);
         Ok(())
@@ -107,11 +106,11 @@ impl Feed {
         let knows_parking = self.level >= Some(FeatureLevel::ATTRIBUTES);
         // A replicator must know all marked operations before it begins to execute.
         let leads = view.executes_in.filter(|&term| {
-            view.mark <= known && (last.leads == Some(term) || ParkingFeed::can_begin_turn(view.log, known))
+            view.mark <= known && (last.leads == Some(term) || ParkingFeed::can_begin_epoch(view.log, known))
         });
         if leads.is_some() && leads != last.leads {
-            self.parking.begin_turn();
-        } else if leads.is_some() && !view.log.has_uncommitted_mark() {
+            self.parking.begin_epoch();
+        } else if leads.is_some() && !view.log.state().has_uncommitted_mark() {
             self.parking.confirm();
         }
         let now = Leading {

@@ -22,12 +22,13 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftlog_application::consensus::Log;
+use raftlog_application::entry::Entry;
+use raftlog_planted::Planted;
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_raft::entry::Entry;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-use raftlog_raft::log::{Base, Log};
-use raftlog_raft::planted::Planted;
+use raftlog_raft::log::Base;
 
 use super::api::{Leading, Position, Progress, ReplicatorView, StreamEnd, ToReplicator};
 use super::snapshot::Contents;
@@ -237,8 +238,8 @@ impl Feed {
         ))
     }
 
-    /// Whether the replicator's disk is full, and it drops nothing to make room.
-    pub(super) fn has_no_room_for_history(&self) -> bool {
+    /// Whether the replicator's disk is full, and it drops nothing to free space.
+    pub(super) fn has_no_space_for_history(&self) -> bool {
         self.retain_all && self.progress.disk_full && self.is_connected()
     }
 

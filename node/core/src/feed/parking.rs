@@ -6,9 +6,10 @@
 
 use std::sync::Arc;
 
+use raftlog_application::consensus::Log;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::log::Log;
+use raftlog_raft::log::State as _;
 use replicate_log::{CommittedParking, ParkingReport};
 
 /// The exchange on one stream.
@@ -37,17 +38,18 @@ struct Sent {
 }
 
 fn revision(log: &Log) -> Option<u64> {
-    (log.committed_feature_level() >= FeatureLevel::ATTRIBUTES).then(|| log.committed_parked_revision())
+    (log.state().committed_feature_level() >= FeatureLevel::ATTRIBUTES)
+        .then(|| log.state().committed_parked_revision())
 }
 
 impl ParkingFeed {
     /// Whether a replicator that knows of commits up to `known` can start from the committed set.
-    pub(super) fn can_begin_turn(log: &Log, known: OperationIndex) -> bool {
+    pub(super) fn can_begin_epoch(log: &Log, known: OperationIndex) -> bool {
         revision(log).is_none()
-            || !log.has_uncommitted_mark() && log.replicated_state().parked.last() <= known
+            || !log.state().has_uncommitted_mark() && log.replicated_state().parked.last() <= known
     }
 
-    pub(super) fn begin_turn(&mut self) {
+    pub(super) fn begin_epoch(&mut self) {
         (self.report, self.recorded, self.confirmed) = (None, 0, 0);
         self.turn += 1;
     }
@@ -88,7 +90,7 @@ impl ParkingFeed {
 
     pub(super) fn next_message(&mut self, log: &Log, known: OperationIndex) -> CommittedParking {
         let revision = revision(log);
-        let mut set = revision.map(|_| log.committed_parked());
+        let mut set = revision.map(|_| log.state().committed_parked());
         let beyond = set.as_mut().filter(|set| set.last() > known);
         let truncated_at = beyond.map(|set| {
             Arc::make_mut(set).truncate(known);

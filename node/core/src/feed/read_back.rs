@@ -1,6 +1,6 @@
 //! Entries that have left memory and are read back from disk for the feed.
 
-use raftlog_raft::entry::Entry;
+use raftlog_application::entry::Entry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 
 use super::{BATCH_BYTES_MAX, Step};
@@ -22,7 +22,7 @@ impl ReadBack {
         Some(Step::Read(first, last, BATCH_BYTES_MAX))
     }
 
-    /// Ends the pending read. With `keeps_earlier`, the entries of earlier reads stay: two places may have to be compared, and if the second
+    /// Ends the pending read. With `keeps_earlier`, the entries of earlier reads stay: two positions may have to be compared, and if the second
     /// displaced the first, both would be read again and again.
     pub(super) fn finish(&mut self, entries: Vec<Entry>, keeps_earlier: bool) {
         self.is_reading = false;
@@ -61,7 +61,7 @@ impl ReadBack {
     }
 
     /// Removes the entries for one message if they begin with this entry, and otherwise drops all. A read is limited by the bytes on disk,
-    /// where the operations of a submission take much less room than in a message.
+    /// where the operations of a submission take much less space than in a message.
     pub(super) fn take_from(&mut self, first: LogIndex) -> Option<Vec<Entry>> {
         if self.entries.first().is_none_or(|entry| entry.log_index != first) {
             self.entries.clear();
@@ -79,10 +79,10 @@ impl ReadBack {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::attributes::{Envelope, Submitter};
-    use raftlog_raft::entry::{Operations, Payload, Submission};
+    use raftlog_application::attributes::{Envelope, Submitter};
+    use raftlog_application::entry::{Operations, Payload, Submission};
+    use raftlog_application::replicated_state::ReplicatedState;
     use raftlog_raft::ids::Term;
-    use raftlog_raft::replicated_state::ReplicatedState;
     use raftlog_time::UnixMicros;
 
     use super::*;

@@ -1,9 +1,9 @@
 //! Decides where a replicator continues, by comparing its log with the node's.
 
-use raftlog_raft::entry::Entry;
+use raftlog_application::entry::Entry;
+use raftlog_planted::Bug;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::Base;
-use raftlog_raft::planted::Bug;
 use replicate_log::Operation;
 
 use super::feeding::Feeding;
@@ -16,7 +16,7 @@ use crate::api::{OperationPosition, Position, StartAction, StateSnapshot, ToRepl
 enum Obstacle {
     /// This entry has to be read back from disk first.
     Unread(LogIndex),
-    /// The replicator has committed another operation at this place than the cluster.
+    /// The replicator has committed another operation at this position than the cluster.
     Differs(OperationPosition),
     /// The replicator lacks compacted operations, and no usable snapshot covers them.
     NoSnapshot,
@@ -24,7 +24,7 @@ enum Obstacle {
     Gap,
 }
 
-/// The result of comparing a place in the replicator's log with the node's.
+/// The result of comparing a position in the replicator's log with the node's.
 enum Comparison {
     Equal,
     Different,
@@ -129,13 +129,13 @@ impl Feed {
             self.restores_at = None;
         }
         if !matches!(action, StartAction::WaitUntil(_)) {
-            // These entries were read to compare places, and need not be the next to feed.
+            // These entries were read to compare positions, and need not be the next to feed.
             self.read_back.clear();
         }
         steps.push(Step::Send(ToReplicator::Start {
             action,
             commit,
-            attributes_from: view.log.committed_attributes_from(),
+            attributes_from: view.log.state().committed_attributes_from(),
         }));
     }
 }
@@ -161,7 +161,7 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
         restore(view)
     };
     if last.index <= view.held() {
-        match compare_place(last, view, read_back) {
+        match compare_position(last, view, read_back) {
             Comparison::Equal => return Ok(StartAction::ResumeFrom(last.index + 1)),
             Comparison::Compacted => return replace_log(),
             Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
@@ -174,7 +174,7 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
         }
         return Ok(StartAction::WaitUntil(commit.index));
     }
-    match compare_place(commit, view, read_back) {
+    match compare_position(commit, view, read_back) {
         Comparison::Equal => return Ok(StartAction::CutTo(commit.index)),
         Comparison::Compacted => return replace_log(),
         Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
@@ -195,7 +195,7 @@ fn restore(view: View<'_>) -> Result<StartAction, Obstacle> {
     }))
 }
 
-fn compare_place(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> Comparison {
+fn compare_position(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> Comparison {
     if place.index < view.start.operation_index {
         return Comparison::Compacted;
     }
@@ -203,7 +203,7 @@ fn compare_place(place: OperationPosition, view: View<'_>, read_back: &ReadBack)
         // The running hash includes the term.
         Some(end) => place.running_hash == end.running_hash,
         None => match entry_with(place.index, view, read_back) {
-            Ok(entry) => entry.and_then(|entry| place_in(entry, place.index)) == Some(place),
+            Ok(entry) => entry.and_then(|entry| position_in(entry, place.index)) == Some(place),
             Err(index) => return Comparison::Unread(index),
         },
     };
@@ -248,8 +248,8 @@ fn entry_to_feed(agreed: OperationIndex, view: View<'_>, read_back: &ReadBack) -
     found.map_or(view.start.position.index + 1, |entry| entry.log_index)
 }
 
-/// The place of an operation of that entry.
-fn place_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
+/// The position of an operation of that entry.
+fn position_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
     let mut operations = Vec::new();
     Operation::extend_from(&mut operations, entry);
     operations
@@ -258,12 +258,12 @@ fn place_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
         .map(Operation::position)
 }
 
-/// The reason for closing the stream to a replicator that has committed another operation at this place than the cluster.
+/// The reason for closing the stream to a replicator that has committed another operation at this position than the cluster.
 fn difference(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> String {
     let index = place.index;
     let entry = entry_with(index, view, read_back).ok().flatten();
     let end = known_end(index, view).unwrap_or(*view.log.base());
-    let (name, theirs, own) = match entry.and_then(|entry| place_in(entry, index)) {
+    let (name, theirs, own) = match entry.and_then(|entry| position_in(entry, index)) {
         Some(own) if own.running_hash == place.running_hash => {
             ("attributes", place.attributes_hash, own.attributes_hash)
         }

@@ -3,8 +3,7 @@
 
 pub(super) mod formation;
 
-use raftlog_raft::effect::RequestId;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, RequestId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_time::Time;
 
@@ -20,7 +19,7 @@ pub(super) struct Joining {
     pub(super) declined: Option<String>,
     /// When writes to a full disk are tried again.
     pub(super) retry_full_disk: Time,
-    /// The log has its first batch, but the disk had no room for the identity file.
+    /// The log has its first batch, but the disk had no space for the identity file.
     pub(super) identity_waits: bool,
 }
 

@@ -3,11 +3,11 @@
 //! The base is the oldest intact snapshot that covers all compacted entries. The log then still reaches back far enough if the newer
 //! snapshot turns out to be corrupt.
 
+use raftlog_application::consensus::Log;
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::log::Log;
 use raftlog_raft::message::LogPosition;
-use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_storage::snapshots::{Corruption, Snapshots};
 use raftlog_storage::{Append, Disk, OpenError};
 

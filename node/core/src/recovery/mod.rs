@@ -5,15 +5,17 @@ mod base;
 mod new_cluster;
 mod replay;
 
-use raftlog_raft::entry::{Entry, HardState};
+use raftlog_application::consensus::Log;
+use raftlog_application::entry::Entry;
+use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_application::session::Sessions;
+use raftlog_planted::{Bug, Planted};
+use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::log::{Base, Log};
+use raftlog_raft::log::Base;
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
-use raftlog_raft::planted::{Bug, Planted};
-use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_raft::session::Sessions;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::snapshots::{Corruption, Snapshots};
 use raftlog_storage::{Disk, OpenError, Wal, WalOptions};
@@ -148,7 +150,7 @@ pub(super) fn read(
     let level = replay.log.replicated_state().feature_level;
     supports
         .check(level)
-        .map_err(|why| unsupported(&directory, &why))?;
+        .map_err(|why| unsupported(&directory, why))?;
     let (wal, recovery) = opened?;
     if !planted.has(Bug::LogDeletedIdentityKept) {
         Identity::check_log(Some(identity), &recovery, &directory)?;

@@ -1,10 +1,11 @@
 //! Appends the first entry of a new cluster that was forced after a disaster. The identity file records the new cluster; the next start
 //! of the node appends the entry.
 
-use raftlog_raft::entry::{HardState, Payload};
+use raftlog_application::entry::Payload;
+use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::membership::{Configuration, Member};
-use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Append, Disk, OpenError};
 

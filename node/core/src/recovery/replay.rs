@@ -3,9 +3,10 @@
 //! Records up to the base are skipped. They may have diverged from the entries that the snapshot covers and have been given up since, so
 //! records after the base count only once the log has reached the base's own entry.
 
-use raftlog_raft::entry::{Entry, HardState};
+use raftlog_application::consensus::Log;
+use raftlog_application::entry::Entry;
+use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_raft::log::Log;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::Visit;
 use raftlog_storage::snapshots::Snapshots;
@@ -138,9 +139,9 @@ impl Replay {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::entry::Payload;
+    use raftlog_application::entry::Payload;
+    use raftlog_application::replicated_state::ReplicatedState;
     use raftlog_raft::ids::{OperationIndex, Term};
-    use raftlog_raft::replicated_state::ReplicatedState;
 
     use super::*;
 

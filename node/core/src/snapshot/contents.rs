@@ -5,8 +5,9 @@
 //! length of the replicator's state u64, cluster u64 and member u64 that took the snapshot`. Version 2, for a snapshot with operations
 //! of feature level 3, adds `attributes hash u64`.
 
+use anyhow::bail;
 use bytes::{Buf, BufMut, Bytes};
-use raftlog_raft::entry::OPERATIONS_MAX;
+use raftlog_application::entry::OPERATIONS_MAX;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::log::Base;
 use raftlog_raft::message::LogPosition;
@@ -61,13 +62,13 @@ impl Contents {
     }
 
     /// Decodes and checks the metadata of a snapshot, which may come from another member. That member prints the error in its log.
-    pub(crate) fn of(manifest: &Manifest) -> Result<Self, String> {
+    pub(crate) fn of(manifest: &Manifest) -> anyhow::Result<Self> {
         let mut from = manifest.metadata.clone();
         let (length, version) = (from.len(), from.try_get_u8().ok());
         let has_attributes =
             (length, version) == (CONTENTS_BYTES + 8, Some(CONTENTS_VERSION_WITH_ATTRIBUTES));
         if !has_attributes && (length, version) != (CONTENTS_BYTES, Some(CONTENTS_VERSION)) {
-            return Err("its metadata are of another version".to_owned());
+            bail!("its metadata are of another version");
         }
         let mut place = OperationPosition {
             index: OperationIndex(from.get_u64_le()),
@@ -81,31 +82,34 @@ impl Contents {
             MemberId::new(from.get_u64_le()),
         );
         let (Some(cluster), Some(member)) = (cluster, member) else {
-            return Err("its metadata do not say where it was taken".to_owned());
+            bail!("its metadata do not say where it was taken");
         };
         let origin = Origin { cluster, member };
         if has_attributes {
             place.attributes_hash = from.get_u64_le();
         }
         if manifest.index > INDEX_MAX {
-            return Err(format!(
+            bail!(
                 "it ends with entry {}, which is above the maximum log index",
                 manifest.index
-            ));
+            );
         }
         let per_entry = if has_attributes { OPERATIONS_MAX as u64 } else { 1 };
         let operations_max = manifest.index.0.saturating_mul(per_entry).min(INDEX_MAX.0);
         if place.index == OperationIndex(0) || place.index.0 > operations_max || place.term > manifest.term {
-            return Err(format!(
+            bail!(
                 "its metadata name operation {} of term {}, which a log up to entry {} of term {} does not hold",
-                place.index, place.term, manifest.index, manifest.term
-            ));
+                place.index,
+                place.term,
+                manifest.index,
+                manifest.term
+            );
         }
         if state_bytes > manifest.whole.bytes {
-            return Err(format!(
+            bail!(
                 "its metadata name a state of {state_bytes} bytes, but the whole snapshot has only {}",
                 manifest.whole.bytes
-            ));
+            );
         }
         Ok(Self {
             place,
@@ -124,7 +128,7 @@ pub(crate) fn position(manifest: &Manifest) -> LogPosition {
 }
 
 /// The base of a log that is compacted up to a snapshot.
-pub(crate) fn base(manifest: &Manifest) -> Result<Base, String> {
+pub(crate) fn base(manifest: &Manifest) -> anyhow::Result<Base> {
     let OperationPosition {
         index, running_hash, ..
     } = Contents::of(manifest)?.place;
@@ -208,7 +212,7 @@ pub(super) mod tests {
         for (name, contents, bytes, accepted) in cases {
             let decoded = Contents::of(&manifest(contents, bytes));
             assert_eq!(decoded.is_ok(), accepted, "{name}: {decoded:?}");
-            assert!(decoded.is_err() || decoded == Ok(contents), "{name}");
+            assert!(decoded.ok().is_none_or(|decoded| decoded == contents), "{name}");
         }
     }
 

@@ -4,12 +4,14 @@
 //!
 //! The leader prints the reason of a refusal in its log.
 
+use anyhow::bail;
 use bytes::Bytes;
+use raftlog_application::Replica;
+use raftlog_application::replicated_state::{Decoder, ReplicatedState};
+use raftlog_raft::RoleName;
 use raftlog_raft::durability::Ticket;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_raft::replicated_state::{Decoder, ReplicatedState};
-use raftlog_raft::{Raft, RoleName};
 use raftlog_storage::snapshots::{Manifest, Refused, SnapshotEvent, Snapshots};
 use raftlog_time::Time;
 
@@ -86,7 +88,7 @@ impl SnapshotReceiver {
     }
 
     /// Whether this member has refused a snapshot that would leave a gap, and has got no further since.
-    pub(crate) fn has_refused_gap(&self, raft: &Raft) -> bool {
+    pub(crate) fn has_refused_gap(&self, raft: &Replica) -> bool {
         self.gap_after == Some(raft.commit())
     }
 
@@ -95,7 +97,7 @@ impl SnapshotReceiver {
         &mut self,
         now: Time,
         message: InstallSnapshot,
-        raft: &mut Raft,
+        raft: &mut Replica,
         snapshots: &mut Snapshots,
     ) -> Vec<Step> {
         let InstallSnapshot { from, term, part, .. } = message;
@@ -125,7 +127,7 @@ impl SnapshotReceiver {
         &mut self,
         from: MemberId,
         manifest: Manifest,
-        raft: &Raft,
+        raft: &Replica,
         snapshots: &mut Snapshots,
     ) -> Option<SnapshotAnswer> {
         let refused = |why: String| Some(SnapshotAnswer::Refused(why));
@@ -152,7 +154,7 @@ impl SnapshotReceiver {
             return refused(GAP.to_owned());
         }
         if let Err(why) = Contents::of(&manifest).and_then(|contents| check(&manifest, &contents, raft)) {
-            return refused(why);
+            return refused(why.to_string());
         }
         match snapshots.begin(manifest.clone(), true) {
             Ok(offset) => {
@@ -194,7 +196,7 @@ impl SnapshotReceiver {
     }
 
     /// Once all data are here, truncates the log where it contradicts them.
-    fn truncate_log(&mut self, now: Time, raft: &mut Raft, snapshots: &mut Snapshots) -> Option<Step> {
+    fn truncate_log(&mut self, now: Time, raft: &mut Replica, snapshots: &mut Snapshots) -> Option<Step> {
         let incoming = self.incoming.as_mut()?;
         let all = (incoming.manifest.index, incoming.manifest.whole.bytes);
         if !matches!(incoming.stage, Stage::Receiving) || snapshots.incoming() != Some(all) {
@@ -228,10 +230,10 @@ impl SnapshotReceiver {
     }
 
     /// Continues once the disk or the core has made progress.
-    pub(crate) fn poll(&mut self, now: Time, raft: &Raft, snapshots: &mut Snapshots) -> Option<Step> {
+    pub(crate) fn poll(&mut self, now: Time, raft: &Replica, snapshots: &mut Snapshots) -> Option<Step> {
         let incoming = self.incoming.as_ref()?;
         match incoming.stage {
-            // Another leader may have sent the entries, this member may lead, or its log may have room again.
+            // Another leader may have sent the entries, this member may lead, or its log may have space again.
             Stage::Receiving if !raft.accepts_snapshot(incoming.manifest.index) => self.abandon(snapshots),
             // The sender no longer leads, or cannot be reached. The received data stay on disk in case the same snapshot is offered
             // again. Meanwhile this member may take its own snapshot.
@@ -248,7 +250,7 @@ impl SnapshotReceiver {
     }
 
     /// The truncation of the log is on disk.
-    fn save(&mut self, raft: &Raft, snapshots: &mut Snapshots) -> Option<Step> {
+    fn save(&mut self, raft: &Replica, snapshots: &mut Snapshots) -> Option<Step> {
         let incoming = self.incoming.as_mut()?;
         if !raft.accepts_snapshot(incoming.manifest.index) {
             return self.abandon(snapshots);
@@ -274,7 +276,7 @@ impl SnapshotReceiver {
         let own_read = READ_ID_BIT | self.last_read;
         let incoming = self.incoming.as_mut()?;
         match event {
-            SnapshotEvent::Synced(bytes) if incoming.is_received_by(snapshots) => {
+            SnapshotEvent::Fsynced(bytes) if incoming.is_received_by(snapshots) => {
                 Some(incoming.respond(SnapshotAnswer::Received(*bytes)))
             }
             SnapshotEvent::Saved(index) if *index == incoming.manifest.index => {
@@ -323,7 +325,7 @@ impl SnapshotReceiver {
         let manifest = &saved.unwrap_or(&incoming.manifest).clone();
         let start = match Contents::of(manifest) {
             Ok(contents) => contents.state_bytes,
-            Err(why) => return Some(unusable(snapshots, manifest, &why)),
+            Err(why) => return Some(unusable(snapshots, manifest, &why.to_string())),
         };
         let offset = start + *bytes;
         if offset < manifest.whole.bytes {
@@ -344,13 +346,13 @@ impl SnapshotReceiver {
                 Some(Step::Install(from, manifest, Box::new(replicated_state)))
             }
             Err(ReplicatedStateError::Corrupt(why)) => Some(unusable(snapshots, manifest, &why)),
-            Err(ReplicatedStateError::Unsupported(why)) => Some(Step::Stop(why)),
+            Err(ReplicatedStateError::Unsupported(why)) => Some(Step::Stop(why.to_string())),
         }
     }
 }
 
 /// Checks that a leader's snapshot agrees with the entries that are committed here.
-fn check(manifest: &Manifest, contents: &Contents, raft: &Raft) -> Result<(), String> {
+fn check(manifest: &Manifest, contents: &Contents, raft: &Replica) -> anyhow::Result<()> {
     let (log, last, place) = (raft.log(), manifest.index, contents.place);
     let (base, commit) = (log.base().position.index, raft.commit());
     if last > commit {
@@ -363,10 +365,12 @@ fn check(manifest: &Manifest, contents: &Contents, raft: &Raft) -> Result<(), St
             .running_hash_at(last)
             .is_some_and(|hash| hash != place.running_hash);
     if differs {
-        return Err(format!(
+        bail!(
             "it ends with entry {last} of term {} and operation {}, running hash {:016x}, which differs from this node's committed log",
-            manifest.term, place.index, place.running_hash
-        ));
+            manifest.term,
+            place.index,
+            place.running_hash
+        );
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Reads the replicated state out of a snapshot.
 
-use raftlog_raft::entry::DecodeError;
-use raftlog_raft::feature::Supports;
-use raftlog_raft::replicated_state::{Decoder, ReplicatedState};
+use raftlog_application::codec::DecodeError;
+use raftlog_application::replicated_state::{Decoder, ReplicatedState};
+use raftlog_raft::feature::{Supports, Unsupported};
 use raftlog_storage::snapshots::{Manifest, Snapshots};
 use raftlog_storage::{Disk, OpenError};
 
@@ -13,18 +13,18 @@ use super::contents::Contents;
 pub(crate) enum ReplicatedStateError {
     /// It is corrupt, or belongs to another snapshot.
     Corrupt(String),
-    /// This version does not support its feature level. The text says what to do.
-    Unsupported(String),
+    /// This version does not support its feature level.
+    Unsupported(Unsupported),
 }
 
-impl From<String> for ReplicatedStateError {
-    fn from(problem: String) -> Self {
-        Self::Corrupt(problem)
+impl From<anyhow::Error> for ReplicatedStateError {
+    fn from(problem: anyhow::Error) -> Self {
+        Self::Corrupt(problem.to_string())
     }
 }
 
 /// The error of a directory whose feature level is not supported.
-pub(crate) fn unsupported(directory: &str, why: &str) -> OpenError {
+pub(crate) fn unsupported(directory: &str, why: Unsupported) -> OpenError {
     OpenError::Identity(format!("cannot use data directory {directory}: {why}"))
 }
 
@@ -76,7 +76,9 @@ pub(crate) fn read(
         offset: 0,
         problem,
     };
-    let mut offset = Contents::of(manifest).map_err(corrupt)?.state_bytes;
+    let mut offset = Contents::of(manifest)
+        .map_err(|why| corrupt(why.to_string()))?
+        .state_bytes;
     let mut decoder = Decoder::new(manifest.index);
     while offset < manifest.whole.bytes {
         let data = snapshots.read_now(disk, manifest.index, offset)?;
@@ -89,7 +91,7 @@ pub(crate) fn read(
     }
     decoded(manifest, decoder, supports).map_err(|error| match error {
         ReplicatedStateError::Corrupt(problem) => corrupt(problem),
-        ReplicatedStateError::Unsupported(why) => unsupported(&disk.directory(), &why),
+        ReplicatedStateError::Unsupported(why) => unsupported(&disk.directory(), why),
     })
 }
 

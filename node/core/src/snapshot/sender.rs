@@ -69,7 +69,7 @@ impl Transfer {
         SnapshotId::of(&self.manifest)
     }
 
-    /// The offset to read next, if the window has room and no read is pending.
+    /// The offset to read next, if the window has space and no read is pending.
     fn next_read(&self) -> Option<u64> {
         let next = self.next?;
         let is_due = next < self.manifest.whole.bytes && next - self.received.min(next) < WINDOW_BYTES;

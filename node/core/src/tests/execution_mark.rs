@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use raftlog_application::parked::{OperationState, ParkedSet};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::parked::{Fate, ParkedSet};
 use replicate_log::ParkingReport;
 
 use super::node::{TestNode, empty_disk, executed_through, proposal};
-use crate::{FromReplicator, Input, Progress, ReplicatorEvent, ToReplicator};
+use crate::{FromReplicator, Input, Progress, ReplicatorEvent, Request, ToReplicator};
 
 /// The only voter of its cluster, with three operations. Its replicator is connected and empty.
 fn node_with_replicator(on_leader: bool) -> TestNode {
@@ -128,9 +128,9 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
     let mut node = node_with_replicator(true);
     let term = node.status().term;
     assert_eq!(parking_messages(&mut node), [(0, 1, 0)]);
-    let report = |node: &mut TestNode, (turn, version), fate| {
+    let report = |node: &mut TestNode, (turn, version), state| {
         let mut set = ParkedSet::default();
-        set.set(OperationIndex(2), Some(fate));
+        set.set(OperationIndex(2), Some(state));
         let progress = Progress {
             parking_version: version,
             ..executed_through(3, Some(term.0))
@@ -145,13 +145,22 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
         (entries(node) - before, mark(node), parking_messages(node).pop())
     };
     assert_eq!(
-        report(&mut node, (0, 1), Fate::GivenUp),
+        report(&mut node, (0, 1), OperationState::GivenUp),
         (0, 0, None),
         "an earlier turn"
     );
-    assert_eq!(report(&mut node, (1, 2), Fate::GivenUp), (1, 3, Some((1, 1, 2))));
-    assert_eq!(report(&mut node, (1, 3), Fate::GivenUp), (0, 3, Some((1, 1, 3))));
-    assert_eq!(report(&mut node, (1, 4), Fate::Dropped), (1, 3, Some((0, 1, 4))));
+    assert_eq!(
+        report(&mut node, (1, 2), OperationState::GivenUp),
+        (1, 3, Some((1, 1, 2)))
+    );
+    assert_eq!(
+        report(&mut node, (1, 3), OperationState::GivenUp),
+        (0, 3, Some((1, 1, 3)))
+    );
+    assert_eq!(
+        report(&mut node, (1, 4), OperationState::Dropped),
+        (1, 3, Some((0, 1, 4)))
+    );
 }
 
 #[test]
@@ -160,9 +169,9 @@ fn marks_are_rare_on_a_full_disk() {
     let term = Some(node.status().term.0);
     execute(&mut node, 1, term);
     node.disk.limit_to(node.disk.used_bytes());
-    node.handle(Input::Submit(
-        (4..8).map(|id| proposal(id, vec![7; 1 << 20])).collect(),
-    ));
+    node.handle(Input::Submit(Request::of(
+        (4..8).map(|id| proposal(id, vec![7; 1 << 20])),
+    )));
     node.run(Duration::from_secs(1));
     assert!(node.status().disks.full);
     execute(&mut node, 2, term);

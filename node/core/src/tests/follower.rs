@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use raftlog_raft::entry::{Entry, Operation, Payload};
+use raftlog_application::consensus::{AppendEntries, Body, Log, Message};
+use raftlog_application::entry::{Entry, Operation, Payload};
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
-use raftlog_raft::log::Log;
 use raftlog_raft::membership::{Configuration, Member};
-use raftlog_raft::message::{AppendEntries, Body, LogPosition, Message};
-use raftlog_raft::replicated_state::ReplicatedState;
+use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
 
 use super::node::{TestNode, empty_disk};
@@ -113,7 +113,7 @@ impl Follower {
             term: Term(1),
             level: FeatureLevel::FIRST,
             body: Body::AppendEntries(append),
-            wall_clock: None,
+            attachment: None,
         };
         self.node.handle(Input::Message(message));
         self.node.run(Duration::from_millis(1));

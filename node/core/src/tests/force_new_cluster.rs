@@ -1,9 +1,8 @@
 //! Members that are forced to continue as the only voter of a new cluster.
 
-use raftlog_raft::attributes::Submitter;
 use std::time::Duration;
 
-use raftlog_raft::entry::{Operation, Payload, SessionStamp};
+use raftlog_application::entry::{Operation, Payload, SessionStamp};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
@@ -13,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::follower::{Follower, others};
 use super::node::{TestNode, corrupt_end_of_log, empty_disk};
-use crate::{Input, OfflineMember, Proposal, Proposed, Role, Status};
+use crate::{Input, OfflineMember, Proposal, Request, Role, Status};
 
 /// The disk of a member of three, with three operations. It knows the first to be committed.
 fn follower_disk() -> MemoryDisk {
@@ -51,13 +50,8 @@ fn start_and_submit(disk: MemoryDisk) -> (Status, OperationIndex) {
     let mut node = TestNode::waiting(disk);
     node.run(Duration::from_secs(10));
     assert_eq!(node.stopped, None);
-    let proposal = Proposal {
-        id: 7,
-        stream: None,
-        proposed: Proposed::Operation(operation(1)),
-        submitter: Submitter::default(),
-    };
-    node.handle(Input::Submit(vec![proposal]));
+    let proposal = Proposal::plain(7, operation(1));
+    node.handle(Input::Submit(Request::of([proposal])));
     node.run(Duration::from_secs(1));
     let response = node.responses[&7].as_ref();
     let index = response.map_or(OperationIndex(0), |committed| committed.operation_index);

@@ -12,7 +12,7 @@ use super::node::{TestNode, empty_disk};
 use crate::{Input, Output, Role, STORE_IDENTITY};
 
 #[test]
-fn node_forms_its_cluster_once_a_full_disk_has_room() {
+fn node_forms_its_cluster_once_a_full_disk_has_space() {
     // The first segment does not fit, or only its beginning does.
     for volume in [64 << 10, 200 << 10] {
         let mut node = TestNode::single_voter(MemoryDisk::new(volume));
@@ -30,7 +30,7 @@ fn node_forms_its_cluster_once_a_full_disk_has_room() {
 }
 
 #[test]
-fn identity_is_stored_once_a_full_disk_has_room() {
+fn identity_is_stored_once_a_full_disk_has_space() {
     let mut node = TestNode::single_voter(empty_disk());
     let mut refused = 0;
     while node.node.cluster_id().is_none() {

@@ -18,7 +18,7 @@ use super::pair::raft;
 use super::pod::{Pod, TestReplicator};
 use crate::{
     Bounds, Change, FromReplicator, Input, MembershipChange, NodeConfig, OfflineMember, Progress, Refusal,
-    Role, SnapshotPolicy,
+    Request, Role, SnapshotPolicy,
 };
 
 const STEP: Duration = Duration::from_millis(20);
@@ -104,7 +104,7 @@ impl Cluster {
     fn submit(&mut self, operations: u64, bytes: usize) {
         for id in 0..operations {
             let proposal = proposal(id, vec![7; bytes]);
-            self.leader().node.handle(Input::Submit(vec![proposal]));
+            self.leader().node.handle(Input::Submit(Request::of([proposal])));
             self.run(STEP * 3);
         }
         self.run(Duration::from_secs(1));
@@ -207,7 +207,7 @@ fn member_that_was_away_gets_the_entries_that_it_lacks() {
 #[test]
 fn replicator_continues_anywhere_in_the_history() {
     let mut pod = pod(1, true);
-    let mut places = vec![pod.replicator.last];
+    let mut positions = vec![pod.replicator.last];
     for _ in 0..60 {
         pod.submit_many(1);
         // Entries without operations.
@@ -215,9 +215,9 @@ fn replicator_continues_anywhere_in_the_history() {
         pod.open_session().unwrap();
         pod.node.run(STEP);
         pod.settle();
-        places.push(pod.replicator.last);
+        positions.push(pod.replicator.last);
     }
-    for place in places {
+    for place in positions {
         pod.replicator = TestReplicator::at(place);
         pod.replicator.retain_all = true;
         pod.connect();

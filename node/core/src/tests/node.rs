@@ -1,17 +1,16 @@
 //! A node with its disk. The test plays everything else.
 
-use raftlog_raft::attributes::Submitter;
 use raftlog_raft::feature::FeatureLevel;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::entry::Operation;
+use raftlog_application::entry::Operation;
+use raftlog_planted::Planted;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Member;
-use raftlog_raft::planted::Planted;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, OpenError};
 use raftlog_time::Time;
@@ -21,7 +20,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::open::own_member;
 use crate::{
     Bounds, Committed, FromReplicator, Input, Node, NodeConfig, OperationPosition, Output, Position,
-    Progress, Proposal, Proposed, QueryRefusal, QueryResult, Refusal, ReplicatorEvent, RequestId,
+    Progress, Proposal, QueryRefusal, QueryResult, Refusal, ReplicatorEvent, Request, RequestId,
     SnapshotPolicy, SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator,
 };
 
@@ -184,7 +183,7 @@ impl TestNode {
     /// Submits an operation for each of these request IDs.
     pub(super) fn submit(&mut self, ids: RangeInclusive<RequestId>) {
         for id in ids {
-            self.handle(Input::Submit(vec![proposal(id, "op")]));
+            self.handle(Input::Submit(Request::of([proposal(id, "op")])));
         }
         self.run(Duration::from_millis(10));
     }
@@ -211,12 +210,7 @@ pub(super) fn proposal(id: RequestId, data: impl Into<Bytes>) -> Proposal {
         data: data.into(),
         session: None,
     };
-    Proposal {
-        id,
-        stream: None,
-        proposed: Proposed::Operation(operation),
-        submitter: Submitter::default(),
-    }
+    Proposal::plain(id, operation)
 }
 
 fn empty_position(on_leader: bool) -> Position {

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftlog_raft::Raft;
+use raftlog_application::Replica;
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, NodeNumber};
 use raftlog_raft::log::Base;
 use raftlog_raft::membership::Member;
 use raftlog_raft::message::LogPosition;
-use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{Manifest, Whole};
@@ -22,8 +22,8 @@ use crate::cluster_member::ClusterMember;
 use crate::snapshot::contents::{self, Contents, Origin};
 use crate::store::Store;
 use crate::{
-    Change, Input, MembershipChange, NodeConfig, OperationPosition, Output, SnapshotPart, SnapshotPolicy,
-    State,
+    Change, Input, MembershipChange, NodeConfig, OperationPosition, Output, Request, SnapshotPart,
+    SnapshotPolicy, State,
 };
 
 /// Size of the replicator's state: several chunks of the store and several windows of a transfer.
@@ -67,7 +67,7 @@ pub(super) fn origin(node: &TestNode) -> Origin {
     }
 }
 
-pub(super) fn raft(node: &TestNode) -> &Raft {
+pub(super) fn raft(node: &TestNode) -> &Replica {
     node.node.raft().expect("the node is a member")
 }
 
@@ -168,7 +168,7 @@ impl Pair {
         for _ in 0..operations {
             self.requests += 1;
             let proposal = proposal(self.requests, vec![7; 100]);
-            self.leader.handle(Input::Submit(vec![proposal]));
+            self.leader.handle(Input::Submit(Request::of([proposal])));
         }
         self.run(Duration::from_millis(100));
     }

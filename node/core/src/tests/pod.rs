@@ -1,22 +1,20 @@
 //! A cluster of one node with a simulated replicator.
 
-use raftlog_raft::attributes::Submitter;
 use raftlog_raft::feature::FeatureLevel;
 use std::time::Duration;
 
-use raftlog_raft::entry::{Operation, SessionStamp};
+use raftlog_application::entry::{Operation, SessionStamp, running_hash};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::replicated_state::running_hash;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{FileName, OpenError};
 use replicate_log::Operation as ReplicatedOperation;
 
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
-    Committed, FromReplicator, Input, NodeConfig, OperationPosition, Position, Proposal, Proposed, Refusal,
-    ReplicatorEvent, RequestId, SnapshotChunk, SnapshotPolicy, StartAction, StateSnapshot, Status, StreamEnd,
-    ToReplicator,
+    Committed, FromReplicator, Input, NodeConfig, OperationPosition, Position, Proposal, Refusal,
+    ReplicatorEvent, Request, RequestId, SnapshotChunk, SnapshotPolicy, StartAction, StateSnapshot, Status,
+    StreamEnd, ToReplicator,
 };
 
 /// A replicator that follows the protocol. Tests can make it misbehave.
@@ -300,7 +298,7 @@ impl Pod {
         session: Option<SessionStamp>,
     ) -> Result<Committed, Refusal> {
         let data = data.into();
-        self.propose(Proposed::Operation(Operation { data, session }))
+        self.propose(Proposal::plain(0, Operation { data, session }))
     }
 
     pub(super) fn submit_many(&mut self, operations: u64) {
@@ -310,19 +308,17 @@ impl Pod {
     }
 
     pub(super) fn open_session(&mut self) -> Result<Committed, Refusal> {
-        self.propose(Proposed::OpenSession)
+        self.propose(Proposal::open_session(0))
     }
 
-    fn propose(&mut self, proposed: Proposed) -> Result<Committed, Refusal> {
+    fn propose(&mut self, proposed: Proposal) -> Result<Committed, Refusal> {
         self.last_request += 1;
         let proposal = Proposal {
             id: self.last_request,
-            stream: None,
-            proposed,
-            submitter: Submitter::default(),
+            ..proposed
         };
         self.node.handle(Input::ExecutionAwaited);
-        self.node.handle(Input::Submit(vec![proposal]));
+        self.node.handle(Input::Submit(Request::of([proposal])));
         self.node.run(Duration::from_millis(1));
         self.settle();
         let response = self.node.responses.remove(&self.last_request);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::entry::Payload;
+use raftlog_application::entry::Payload;
 use raftlog_raft::ids::LogIndex;
 
 use super::follower::Follower;

@@ -24,13 +24,13 @@ fn empty_replicator_is_restored_from_the_snapshot_and_then_fed() {
 #[test]
 fn replicator_at_the_base_of_the_log_is_compared_and_fed_without_a_restore() {
     let mut pod = Pod::new(10, 0);
-    let mut places = vec![OperationPosition::default()];
+    let mut positions = vec![OperationPosition::default()];
     for _ in 0..50 {
         pod.submit_many(1);
-        places.push(pod.replicator.executed);
+        positions.push(pod.replicator.executed);
     }
     let base = pod.status().kept.first_index - 1;
-    let at = |index: u64| places[usize::try_from(index).unwrap()];
+    let at = |index: u64| positions[usize::try_from(index).unwrap()];
     for (index, restored) in [(base, 0), (base + 1, 0), (base - 1, 1)] {
         pod.replicator = TestReplicator::at(at(index.0));
         pod.connect();

@@ -1,13 +1,12 @@
 //! Client sessions.
 
-use raftlog_raft::attributes::Submitter;
 use std::time::Duration;
 
-use raftlog_raft::entry::{Operation, SessionStamp};
+use raftlog_application::entry::{Operation, SessionStamp};
 use raftlog_raft::ids::OperationIndex;
 
 use super::node::{TestNode, empty_disk};
-use crate::{Input, Proposal, Proposed};
+use crate::{Input, Proposal, Request};
 
 /// The session ID depends on the entry, which may have left memory before the response is made.
 #[test]
@@ -15,18 +14,13 @@ fn session_id_does_not_depend_on_entries_in_memory() {
     let mut node = TestNode::single_voter(empty_disk());
     node.node.config.bounds.recent_bytes_max = 0;
     node.run(Duration::from_secs(10));
-    let mut submit = |id, proposed| {
-        let proposal = Proposal {
-            id,
-            stream: None,
-            proposed,
-            submitter: Submitter::default(),
-        };
-        node.handle(Input::Submit(vec![proposal]));
+    let mut submit = |id, proposed: Proposal| {
+        let proposal = Proposal { id, ..proposed };
+        node.handle(Input::Submit(Request::of([proposal])));
         node.run(Duration::from_secs(1));
         node.responses[&id].clone().unwrap()
     };
-    let opened = submit(1, Proposed::OpenSession);
+    let opened = submit(1, Proposal::open_session(0));
     let session = SessionStamp {
         client_id: opened.session_id().into(),
         sequence: 1,
@@ -37,7 +31,7 @@ fn session_id_does_not_depend_on_entries_in_memory() {
         session: Some(session),
     };
     assert_eq!(
-        submit(2, Proposed::Operation(operation)).operation_index,
+        submit(2, Proposal::plain(0, operation)).operation_index,
         OperationIndex(1)
     );
 }

@@ -67,10 +67,10 @@ fn pod_with_order() -> (Pod, u64) {
 
 #[test]
 fn snapshot_that_fills_the_disk_is_given_up_and_retried() {
-    for room in [8 << 20, (24 << 20) - (1 << 19)] {
+    for space in [8 << 20, (24 << 20) - (1 << 19)] {
         let (mut pod, order) = pod_with_order();
         let used = pod.node.disk.used_bytes();
-        pod.node.disk.limit_to(used + room);
+        pod.node.disk.limit_to(used + space);
         for chunk in pod.replicator.snapshot(order) {
             pod.node
                 .handle(Input::Replicator(ReplicatorEvent::Received(chunk)));

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use raftlog_raft::TICK_SUBJECT;
-use raftlog_raft::entry::Payload;
+use raftlog_application::TICK_SUBJECT;
+use raftlog_application::entry::Payload;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_time::UnixMicros;
 
 use super::node::{TestNode, config, empty_disk, executed_through};
-use crate::{FromReplicator, Input, NodeConfig, Progress, ReplicatorEvent};
+use crate::{FromReplicator, Input, NodeConfig, Progress, ReplicatorEvent, Request};
 
 const SECOND: u64 = 1_000_000;
 /// The wall clock when [`leader`] returns.
@@ -120,13 +120,16 @@ fn tick_follows_a_clock_that_is_set_once_that_has_lasted() {
 }
 
 #[test]
-fn tick_waits_for_room_on_the_disk() {
+fn tick_waits_for_space_on_the_disk() {
     let mut node = leader(config(1));
     node.disk.limit_to(0);
     let mut id = 1;
     while !node.status().disks.full {
         id += 1;
-        node.handle(Input::Submit(vec![super::node::proposal(id, vec![0; 1 << 20])]));
+        node.handle(Input::Submit(Request::of([super::node::proposal(
+            id,
+            vec![0; 1 << 20],
+        )])));
         node.run(Duration::from_millis(10));
     }
     report(&mut node, 1, Some(START + 30 * SECOND));

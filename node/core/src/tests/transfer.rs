@@ -15,8 +15,8 @@ use super::pair::{
 };
 use crate::snapshot::contents::Contents;
 use crate::{
-    Bounds, FromReplicator, Input, InstallSnapshot, NodeConfig, OperationPosition, Output, SnapshotAnswer,
-    SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
+    Bounds, FromReplicator, Input, InstallSnapshot, NodeConfig, OperationPosition, Output, Request,
+    SnapshotAnswer, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
 };
 
 #[test]
@@ -150,8 +150,8 @@ fn transfer_of_a_removed_snapshot_begins_again_with_the_newest() {
         pair.leader.run(Duration::ZERO);
         newest = take_snapshot(&mut pair.leader, byte);
         let first = 5_000 + u64::from(byte) * 10;
-        let operations = (first..first + 3).map(|id| proposal(id, "x")).collect();
-        pair.leader.handle(Input::Submit(operations));
+        let operations = (first..first + 3).map(|id| proposal(id, "x"));
+        pair.leader.handle(Input::Submit(Request::of(operations)));
         pair.leader.run(Duration::ZERO);
         assert_eq!(raft(&pair.leader).term(), newest.term);
     }

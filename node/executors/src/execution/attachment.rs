@@ -5,9 +5,9 @@
 //! has recorded, so that each operation is applied to its state exactly once. An executor without its own
 //! state is always connected, and continues after the recorded executed index.
 
+use raftlog_application::replicated_state::Parent;
+use raftlog_planted::Bug;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_raft::planted::Bug;
-use raftlog_raft::replicated_state::Parent;
 use raftlog_replicator_log::{Purpose, Reader};
 use replicate_log::{Operation, OperationPosition};
 

@@ -1,8 +1,8 @@
 //! Copies of the executor's state for snapshots. The executor reports when a copy begins, before it gets more
 //! operations. The copy then takes some time, and waits at the driver until it can be sent to the node.
 
+use raftlog_planted::{Bug, Planted};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::{Bug, Planted};
 use replicate_log::OperationPosition;
 
 use crate::effect::{Effects, Order};

@@ -12,8 +12,8 @@
 //! replicator needs the operations after it. This also limits the log: a node whose log is full of operations
 //! above the mark takes no more, and neither do the other nodes, since all keep the same operations.
 
+use raftlog_planted::Bug;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::planted::Bug;
 use raftlog_replicator_log::{Purpose, Reader};
 use replicate_log::{Leading, Operation, OperationPosition};
 

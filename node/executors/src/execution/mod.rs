@@ -8,9 +8,9 @@ mod outstanding;
 mod submission_end;
 
 use anyhow::bail;
+use raftlog_application::replicated_state::Parent;
+use raftlog_planted::Bug;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
-use raftlog_raft::planted::Bug;
-use raftlog_raft::replicated_state::Parent;
 use raftlog_replicator_log::{Log, Purpose, Reader};
 use raftlog_time::UnixMicros;
 use replicate_log::{Leading, Operation, OperationPosition};

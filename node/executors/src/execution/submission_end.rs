@@ -1,7 +1,7 @@
 //! Finds the last end of a submission at or before a position. The executed index and marks may lie inside a submission, and snapshots may
 //! not.
 
-use raftlog_raft::entry::OPERATION_BYTES_MAX;
+use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_log::{Purpose, Reader};
 use replicate_log::{Operation, OperationPosition};

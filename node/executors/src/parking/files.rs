@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
+use raftlog_application::parked::ParkedSet;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::parked::ParkedSet;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, OpenError, Outcome};
 use replicate_log::Operation;
 

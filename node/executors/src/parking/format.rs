@@ -10,8 +10,8 @@
 
 use anyhow::{Context as _, anyhow, bail};
 use bytes::{Buf as _, BufMut as _, Bytes};
+use raftlog_application::parked::ParkedSet;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::parked::ParkedSet;
 use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::{RECORD_BYTES_MAX, Record as _};
 use replicate_log::Operation;
@@ -255,7 +255,7 @@ pub fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::parked::Fate;
+    use raftlog_application::parked::OperationState;
 
     use super::*;
 
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn every_changed_or_missing_byte_is_noticed() {
         let mut set = ParkedSet::default();
-        set.set(OperationIndex(7), Some(Fate::GivenUp));
+        set.set(OperationIndex(7), Some(OperationState::GivenUp));
         let manifest = Manifest {
             on_leader: true,
             holds_parked: false,

@@ -29,9 +29,9 @@ mod view;
 use std::sync::Arc;
 
 use anyhow::bail;
+use raftlog_application::parked::{OperationState, ParkedSet};
+use raftlog_planted::Bug;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::parked::{Fate, ParkedSet};
-use raftlog_raft::planted::Bug;
 use raftlog_replicator_log::{DurableState, Reader};
 use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
 use replicate_log::{CommittedParking, Leading, Operation, OperationPosition, ParkingReport, StreamId};
@@ -90,7 +90,7 @@ struct Epoch {
     /// What clients learn: `set` without the drops and skips of `undecided`.
     shown: ParkedSet,
     /// The drops and skips that are not durable yet, by report. Each is of another operation that is parked or still in the log.
-    undecided: Vec<(Wait, Vec<(OperationIndex, Fate)>)>,
+    undecided: Vec<(Wait, Vec<(OperationIndex, OperationState)>)>,
     /// The stream and the node's number for the epoch, if the node takes reports.
     reports_to: Option<(StreamId, u64)>,
     reported: Option<Arc<ParkedSet>>,
@@ -463,10 +463,10 @@ impl Parking {
                     (index, Some(fate))
                 }
                 Change::Executed(index) => (index, None),
-                Change::Dropped(index) => (index, Some(Fate::Dropped)),
-                Change::Skipped(index) => (index, Some(Fate::Skipped)),
+                Change::Dropped(index) => (index, Some(OperationState::Dropped)),
+                Change::Skipped(index) => (index, Some(OperationState::Skipped)),
             };
-            if epoch.set.fate(index) != fate {
+            if epoch.set.state(index) != fate {
                 has_changed |= Arc::make_mut(&mut epoch.set).set(index, fate);
             }
             match fate {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
+use raftlog_application::parked::{ParkedSet, STATE_WITH_PARKED};
+use raftlog_planted::Bug;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::parked::{ParkedSet, STATE_WITH_PARKED};
-use raftlog_raft::planted::Bug;
 use raftlog_replicator_log::{Purpose, Reader};
 use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
 use raftlog_time::UnixMicros;

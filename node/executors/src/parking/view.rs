@@ -1,8 +1,8 @@
 //! What clients, administrators and the status learn of the parked set.
 
+use raftlog_application::parked::{OperationState, ParkedSet};
 use raftlog_proto::v1::ExecutionOutcome;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::parked::{Fate, ParkedSet};
 use raftlog_time::UnixMicros;
 use replicate_log::Cause;
 
@@ -54,13 +54,14 @@ impl ParkedCounts {
         &mut self,
         set: &mut ParkedSet,
         index: OperationIndex,
-        after: Option<Fate>,
+        after: Option<OperationState>,
         weight: u64,
     ) {
-        let before = set.fate(index);
+        let before = set.state(index);
         set.set(index, after);
-        let given_up = |fate| u64::from(fate == Some(Fate::GivenUp));
-        let bytes = |fate: Option<Fate>| weight * u64::from(fate.is_some_and(Fate::is_parked));
+        let given_up = |fate| u64::from(fate == Some(OperationState::GivenUp));
+        let bytes =
+            |fate: Option<OperationState>| weight * u64::from(fate.is_some_and(OperationState::is_parked));
         *self = Self {
             given_up: (self.given_up + given_up(after)).saturating_sub(given_up(before)),
             bytes: (self.bytes + bytes(after)).saturating_sub(bytes(before)),
@@ -98,11 +99,11 @@ pub enum Obstacle {
     FlagMissing,
 }
 
-pub(super) fn fate(state: ParkedState) -> Fate {
+pub(super) fn fate(state: ParkedState) -> OperationState {
     match state {
-        ParkedState::Waiting => Fate::Waiting,
-        ParkedState::Retrying => Fate::Retrying,
-        ParkedState::GivenUp => Fate::GivenUp,
+        ParkedState::Waiting => OperationState::Waiting,
+        ParkedState::Retrying => OperationState::Retrying,
+        ParkedState::GivenUp => OperationState::GivenUp,
     }
 }
 
@@ -116,8 +117,8 @@ impl Parking {
     pub fn is_undecided(&self, index: OperationIndex) -> bool {
         self.epoch.as_ref().is_some_and(|epoch| {
             !epoch.undecided.is_empty()
-                && epoch.set.fate(index).is_some()
-                && epoch.shown.fate(index).is_none()
+                && epoch.set.state(index).is_some()
+                && epoch.shown.state(index).is_none()
         })
     }
 
@@ -147,7 +148,7 @@ impl Parking {
             Some(epoch) => index > epoch.set.unknown_through() && !self.is_undecided(index),
             None => self.is_replicated && index > self.settled.unknown_through() && index <= self.through,
         };
-        match self.latest().fate(index) {
+        match self.latest().state(index) {
             Some(fate) => Some(fate.into()),
             None if !self.config.executor.can_give_up() => None,
             None => (!is_known).then_some(Cause::Unknown),
@@ -198,7 +199,7 @@ impl Parking {
             _ => Vec::new(),
         };
         indexes.sort_unstable();
-        let is_selected = move |(index, _): &(OperationIndex, Fate)| match selection {
+        let is_selected = move |(index, _): &(OperationIndex, OperationState)| match selection {
             Selection::Indexes(_) => indexes.binary_search(index).is_ok(),
             Selection::Subject(subject) => self
                 .store
@@ -214,13 +215,15 @@ impl Parking {
     }
 
     /// An operation without a copy has only its index and state.
-    pub(super) fn listed(&self, index: OperationIndex, fate: Fate) -> Listed {
+    pub(super) fn listed(&self, index: OperationIndex, fate: OperationState) -> Listed {
         let details = self.store.details.get(&index).cloned().unwrap_or_default();
         let status = ParkedStatus {
             state: match fate {
-                Fate::Waiting => ParkedState::Waiting,
-                Fate::Retrying => ParkedState::Retrying,
-                Fate::GivenUp | Fate::Dropped | Fate::Skipped => ParkedState::GivenUp,
+                OperationState::Waiting => ParkedState::Waiting,
+                OperationState::Retrying => ParkedState::Retrying,
+                OperationState::GivenUp | OperationState::Dropped | OperationState::Skipped => {
+                    ParkedState::GivenUp
+                }
             },
             attempts: details.failures.attempts,
             error: details.failures.error,
@@ -256,7 +259,7 @@ impl Parking {
     pub(super) fn count(&mut self) {
         let mut counts = ParkedCounts::without_sums(self.latest());
         for (index, fate) in self.latest().parked_from(OperationIndex(0)) {
-            counts.given_up += u64::from(fate == Fate::GivenUp);
+            counts.given_up += u64::from(fate == OperationState::GivenUp);
             counts.bytes += self.store.weight(index);
         }
         self.counts = counts;

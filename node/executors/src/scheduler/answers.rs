@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_delivery::{Answer, Executed, Failed, Kind, Outcome};
+use raftlog_planted::Bug;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::Bug;
 use raftlog_time::Time;
 
 use super::backlog::{Claim, Hold};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftlog_delivery::Failed;
+use raftlog_planted::Bug;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::Bug;
 use raftlog_time::Time;
 use replicate_log::Operation;
 

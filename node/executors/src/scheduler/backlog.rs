@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
 
+use raftlog_planted::{Bug, Planted};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::{Bug, Planted};
 use raftlog_time::Time;
 use replicate_log::Operation;
 

@@ -1,6 +1,6 @@
 //! Settings of the scheduler.
 
-use raftlog_raft::planted::Planted;
+use raftlog_planted::Planted;
 use replicate_log::Operation;
 
 use super::parking::PARKED_MAX;

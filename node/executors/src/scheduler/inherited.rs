@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftlog_planted::{Bug, Planted};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::{Bug, Planted};
 use replicate_log::Operation;
 
 use super::parking::Takeover;

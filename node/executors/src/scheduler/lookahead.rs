@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raftlog_planted::{Bug, Planted};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::{Bug, Planted};
 use raftlog_time::Time;
 use replicate_log::Operation;
 

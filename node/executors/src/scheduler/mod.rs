@@ -35,8 +35,8 @@ mod window;
 
 use std::collections::BTreeMap;
 
+use raftlog_planted::Bug;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::Bug;
 use raftlog_time::Time;
 
 use attempts::History;

@@ -1,8 +1,8 @@
 //! What the scheduler exchanges with the store of parked operations, and with administrators.
 
 use bytes::Bytes;
+pub use raftlog_application::parked::PARKED_MAX;
 use raftlog_raft::ids::OperationIndex;
-pub use raftlog_raft::parked::PARKED_MAX;
 use replicate_log::Operation;
 use thiserror::Error;
 

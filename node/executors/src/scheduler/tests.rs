@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use raftlog_application::attributes::{Attributes, Envelope};
 use raftlog_delivery::{Answer, Executed, Failed};
-use raftlog_raft::attributes::{Attributes, Envelope};
 use raftlog_raft::ids::Term;
 use replicate_log::Operation;
 

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use raftlog_planted::Bug;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::Bug;
 use replicate_log::Operation;
 
 use super::config::Config;

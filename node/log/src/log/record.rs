@@ -1,8 +1,8 @@
 //! The format of an operation on disk.
 
 use bytes::{Buf, BufMut, Bytes};
-use raftlog_raft::attributes::Attributes;
-use raftlog_raft::entry::OPERATION_BYTES_MAX;
+use raftlog_application::attributes::Attributes;
+use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_storage::Record;
 use replicate_log::Operation;
@@ -72,7 +72,7 @@ impl Record for OperationRecord {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::attributes::{Envelope, Submitter};
+    use raftlog_application::attributes::{Envelope, Submitter};
     use raftlog_time::UnixMicros;
 
     use super::*;

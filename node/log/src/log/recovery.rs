@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use anyhow::bail;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
-use raftlog_storage::identity::{Identity, Program};
+use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Disk, Op, OpenError, Outcome, Visit, Wal, WalOptions};
 use replicate_log::{Operation, OperationPosition};
 
@@ -40,7 +40,7 @@ pub fn open(
     let directory = disk.directory();
     let found = Identity::load(disk)?;
     if let Some(identity) = &found {
-        identity.check(Program::Replicator, config.node, &directory)?;
+        identity.check(Binary::Replicator, config.node, &directory)?;
     }
     let owner = found
         .as_ref()
@@ -87,7 +87,7 @@ impl Recovering {
     /// it updated the identity file.
     fn identity(&self, found: Option<&Identity>, node: NodeNumber, owner: MemberId) -> Identity {
         let found = found.cloned();
-        let found = found.unwrap_or_else(|| Identity::new(Program::Replicator, node, owner));
+        let found = found.unwrap_or_else(|| Identity::new(Binary::Replicator, node, owner));
         Identity {
             cluster: self.state.cluster.or(found.cluster),
             paired: self.state.member.or(found.paired),
@@ -289,7 +289,7 @@ fn follows(operation: &Operation, timed: TimedPosition) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::attributes::{Attributes, Envelope, Submitter};
+    use raftlog_application::attributes::{Attributes, Envelope, Submitter};
     use raftlog_raft::ids::Term;
     use raftlog_time::UnixMicros;
 

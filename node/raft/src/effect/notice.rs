@@ -251,7 +251,8 @@ impl fmt::Display for Notice {
                 level,
                 supports,
             } => {
-                let why = supports.check(*level).err().unwrap_or_default();
+                let why = supports.check(*level).err();
+                let why = why.map(|why| why.to_string()).unwrap_or_default();
                 write!(f, "Node {node} cannot follow any more: {why}")
             }
         }

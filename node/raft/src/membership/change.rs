@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Configuration, Member, OldVoter};
-use crate::effect::RequestId;
-use crate::ids::{LogIndex, MemberId};
+use thiserror::Error;
+
+use super::{Configuration, Leader, Member, OldVoter};
+use crate::ids::{LogIndex, MemberId, NodeNumber, RequestId};
 
 /// Limit on the members of a configuration, leaving members included.
 pub const MEMBERS_MAX: usize = 64;
@@ -45,14 +46,14 @@ pub enum ChangeRefusal {
     /// This member does not lead.
     NotLeader {
         /// The leader, if known.
-        leader: Option<MemberId>,
+        leader: Option<Leader>,
     },
     /// The change is not possible now, but may be later.
     NotNow(&'static str),
     /// The current configuration has this version, not the expected version.
     OtherVersion(LogIndex),
     /// The change is invalid, for that reason.
-    Invalid(String),
+    Invalid(InvalidChange),
     /// That learner has not caught up with the log; if forced, it does not hold the current configuration.
     NotCaughtUp(MemberId),
     /// No quorum of the new voters responds to the leader, so that nothing could be committed; not checked if forced.
@@ -66,10 +67,30 @@ pub enum ChangeRefusal {
     LeadershipLost,
 }
 
+/// Why changes do not lead to a configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum InvalidChange {
+    /// A new learner has the ID of this member.
+    #[error("member {} is Node {} at {} already", .0.id, .0.node, .0.peer_address)]
+    Listed(Member),
+    /// Only members can be promoted or demoted.
+    #[error("{0} is not a member: add it as a learner first")]
+    Unknown(MemberId),
+    /// A cluster needs a voter.
+    #[error("no voter would be left")]
+    NoVoter,
+    /// The voters or the learners would have a node number twice.
+    #[error("two {0} would be Node {1}: remove either member in the same call")]
+    SameNode(&'static str, NodeNumber),
+    /// Leaving voters remain members of the joint configuration, so half of [`MEMBERS_MAX`] is allowed.
+    #[error("a cluster has at most {} members", MEMBERS_MAX / 2)]
+    TooMany,
+}
+
 impl Configuration {
     /// The configuration after these changes, with the same version. Changes that are already in effect are no error,
     /// so that a request can be repeated; if all are, the result equals [`Configuration::leave_joint`].
-    pub fn with_changes(&self, changes: &[Change]) -> Result<Self, String> {
+    pub fn with_changes(&self, changes: &[Change]) -> Result<Self, InvalidChange> {
         let mut members = self.leave_joint(self.version).members;
         for change in changes {
             match change {
@@ -124,7 +145,7 @@ impl Configuration {
     }
 }
 
-fn add_learner(members: &mut Vec<Member>, new: &Member) -> Result<(), String> {
+fn add_learner(members: &mut Vec<Member>, new: &Member) -> Result<(), InvalidChange> {
     match members.iter().find(|member| member.id == new.id) {
         None => {
             members.push(Member {
@@ -141,44 +162,37 @@ fn add_learner(members: &mut Vec<Member>, new: &Member) -> Result<(), String> {
             if same == *known {
                 Ok(())
             } else {
-                Err(format!(
-                    "member {} is Node {} at {} already",
-                    known.id, known.node, known.peer_address
-                ))
+                Err(InvalidChange::Listed(known.clone()))
             }
         }
     }
 }
 
-fn set_voter(members: &mut [Member], id: MemberId, voter: bool) -> Result<(), String> {
+fn set_voter(members: &mut [Member], id: MemberId, voter: bool) -> Result<(), InvalidChange> {
     match members.iter_mut().find(|member| member.id == id) {
         Some(member) => {
             member.voter = voter;
             Ok(())
         }
-        None => Err(format!("{id} is not a member: add it as a learner first")),
+        None => Err(InvalidChange::Unknown(id)),
     }
 }
 
 /// Rejects invalid member lists. A node that lost its disk is a new learner with the same node number, next to its old
 /// voter.
-fn check(members: &[Member]) -> Result<(), String> {
+fn check(members: &[Member]) -> Result<(), InvalidChange> {
     if !members.iter().any(|member| member.voter) {
-        return Err("no voter would be left".to_owned());
+        return Err(InvalidChange::NoVoter);
     }
     let mut seen = BTreeSet::new();
     for member in members {
         if !seen.insert((member.node, member.voter)) {
             let role = if member.voter { "voters" } else { "learners" };
-            return Err(format!(
-                "two {role} would be Node {}: remove either member in the same call",
-                member.node
-            ));
+            return Err(InvalidChange::SameNode(role, member.node));
         }
     }
-    // Leaving voters remain members of the joint configuration.
     if members.len() > MEMBERS_MAX / 2 {
-        return Err(format!("a cluster has at most {} members", MEMBERS_MAX / 2));
+        return Err(InvalidChange::TooMany);
     }
     Ok(())
 }
@@ -285,7 +299,7 @@ mod tests {
             ((1..=3).map(|n| Demote(id(n))).collect(), "no voter"),
             (many, "at most 32"),
         ] {
-            let error = start().with_changes(&changes).unwrap_err();
+            let error = start().with_changes(&changes).unwrap_err().to_string();
             assert!(error.contains(part), "{error} should contain {part}");
         }
         let replaced = [AddLearner(third_again(9)), Remove(id(3)), Promote(id(9))];

@@ -4,6 +4,8 @@ pub mod change;
 
 use std::cmp::Reverse;
 
+use smallvec::SmallVec;
+
 use crate::ids::{LogIndex, MemberId, NodeNumber};
 
 /// One member of a configuration.
@@ -19,6 +21,17 @@ pub struct Member {
     pub client_address: String,
     /// Whether it is a voter; otherwise it is a learner.
     pub voter: bool,
+}
+
+/// The leader, and where clients reach it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Leader {
+    /// Its member ID.
+    pub member_id: MemberId,
+    /// Its node number.
+    pub node: NodeNumber,
+    /// `HOST:PORT`.
+    pub client_address: String,
 }
 
 /// A voter of the old configuration in a joint configuration.
@@ -118,6 +131,15 @@ impl Configuration {
             .and_then(|at| self.members.get(at))
     }
 
+    /// Where clients reach that member, which leads.
+    pub fn leader(&self, member_id: MemberId) -> Option<Leader> {
+        self.member(member_id).map(|member| Leader {
+            member_id,
+            node: member.node,
+            client_address: member.client_address.clone(),
+        })
+    }
+
     /// The remaining voter with that node number, or else the learner: a node that lost its disk has two members while
     /// it is replaced.
     pub fn node(&self, node: NodeNumber) -> Option<&Member> {
@@ -158,7 +180,8 @@ impl Configuration {
 
 /// The highest value that a majority of `values` has reached; 0 if there are none.
 fn majority_value<T: Ord + Copy + Default>(values: impl Iterator<Item = T>) -> T {
-    let mut values: Vec<T> = values.collect();
+    // Every event asks for a quorum, so usual clusters need no allocation.
+    let mut values: SmallVec<[T; 8]> = values.collect();
     values.sort_unstable_by_key(|&value| Reverse(value));
     values.get(values.len() / 2).copied().unwrap_or_default()
 }

@@ -9,13 +9,38 @@
 
 use std::collections::BTreeMap;
 
-use super::Raft;
-use crate::effect::Effect;
-use crate::entry::{Entry, Hashes, Payload};
-use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
-use crate::message::{Body, Comparison, LogPosition};
-use crate::replicated_state::running_hash;
 use raftlog_time::Time;
+
+use super::{message_to, own_node, to_voters};
+use crate::application::{Application, EffectOf};
+use crate::config::Config;
+use crate::effect::Effect;
+use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
+use crate::log::{Base, Entry as _, Log};
+use crate::message::{Body, Comparison, LogPosition};
+
+/// What a member knows about damage to its log.
+#[derive(Debug, Default)]
+pub(super) struct Integrity {
+    /// Acknowledged entries may be missing. Until the leader has sent them again, this member does not campaign, and
+    /// its votes count only if all voters grant theirs.
+    pub(super) is_suspect: bool,
+    /// Why the leader's entries were rejected. Cleared once entries are accepted again or no committed entry is
+    /// missing.
+    pub(super) rejection: Option<String>,
+    /// The running comparison of hashes, which finds out whether this member or another is corrupt.
+    pub(super) check: Option<DivergenceCheck>,
+    /// Set once this member is known to be corrupt.
+    pub(super) corrupt: Option<String>,
+}
+
+/// A member, in any role, while it compares hashes.
+pub(super) struct Comparer<'a, A: Application> {
+    pub(super) integrity: &'a mut Integrity,
+    pub(super) config: &'a Config,
+    pub(super) log: &'a Log<A::State>,
+    pub(super) effects: &'a mut Vec<EffectOf<A>>,
+}
 
 /// A comparison in progress.
 #[derive(Debug)]
@@ -29,12 +54,7 @@ pub(super) struct DivergenceCheck {
     asked_at: Time,
 }
 
-impl Raft {
-    /// Why this member has to stop, once it is known to be corrupt.
-    pub fn corrupt(&self) -> Option<&str> {
-        self.corrupt.as_deref()
-    }
-
+impl<A: Application> Comparer<'_, A> {
     /// Starts a comparison at `index`, up to which another member's log may differ. Contradictions repeat until the
     /// corrupt member stops, so one request per heartbeat interval is enough.
     pub(super) fn check_divergence(&mut self, now: Time, index: LogIndex) {
@@ -50,11 +70,11 @@ impl Raft {
 
     fn start_divergence_check(&mut self, now: Time, own: Comparison) {
         let (interval, timeout) = (self.config.heartbeat_interval, self.config.election_timeout_max);
-        match &mut self.divergence_check {
+        match &mut self.integrity.check {
             Some(check) if now < check.asked_at + interval => return,
             Some(check) if now < check.started_at + timeout => check.asked_at = now,
             _ => {
-                self.divergence_check = Some(DivergenceCheck {
+                self.integrity.check = Some(DivergenceCheck {
                     position: own.position,
                     running_hash: own.running_hash,
                     hashes: BTreeMap::new(),
@@ -67,14 +87,19 @@ impl Raft {
     }
 
     fn request_hashes(&mut self) {
-        let Some(check) = &self.divergence_check else {
+        let Some(check) = &self.integrity.check else {
             return;
         };
         let comparison = Comparison {
             position: check.position,
             running_hash: check.running_hash,
         };
-        self.send_to_voters(Term(0), &Body::Compare(comparison));
+        self.effects.extend(to_voters::<A>(
+            self.config,
+            self.log,
+            Term(0),
+            Body::Compare(comparison),
+        ));
     }
 
     /// Handles a request to compare running hashes.
@@ -89,21 +114,13 @@ impl Raft {
         }
     }
 
-    /// Takes the running hash that was read from disk for [`Effect::ReadHash`].
-    pub fn hash_read(&mut self, now: Time, member: MemberId, theirs: Comparison, own: u64) {
-        self.expire(now);
-        // The log may have been truncated meanwhile.
-        if self.log.term_at(theirs.position.index) == Some(theirs.position.term) {
-            self.compare(now, member, theirs, own);
-        }
-    }
-
-    fn compare(&mut self, now: Time, from: MemberId, theirs: Comparison, running_hash: u64) {
+    pub(super) fn compare(&mut self, now: Time, from: MemberId, theirs: Comparison, running_hash: u64) {
         let own = Comparison {
             position: theirs.position,
             running_hash,
         };
-        self.send(from, Term(0), Body::Compared(own));
+        let answer = message_to::<A>(self.config, self.log, from, Term(0), Body::Compared(own));
+        self.effects.push(Effect::Send(answer));
         if theirs.running_hash == running_hash {
             self.check_entry_after(own);
         } else {
@@ -114,7 +131,7 @@ impl Raft {
 
     /// Handles another member's running hash.
     pub(super) fn handle_compared(&mut self, from: MemberId, theirs: Comparison) {
-        if let Some(check) = &mut self.divergence_check
+        if let Some(check) = &mut self.integrity.check
             && check.position == theirs.position
         {
             check.hashes.insert(from, theirs.running_hash);
@@ -124,7 +141,7 @@ impl Raft {
 
     /// Ends the comparison once a quorum has the same hash.
     fn tally_hashes(&mut self) {
-        let Some(check) = &self.divergence_check else {
+        let Some(check) = &self.integrity.check else {
             return;
         };
         let me = self.config.id;
@@ -137,26 +154,28 @@ impl Raft {
             };
             hash_of_member == Some(&hash)
         };
-        let has_quorum = |hash: u64| self.configuration().is_quorum(|id| reports(id, hash));
+        let has_quorum = |hash: u64| self.log.configuration().is_quorum(|id| reports(id, hash));
         if has_quorum(own) {
-            self.divergence_check = None;
+            self.integrity.check = None;
             return;
         }
         let other = check.hashes.values().copied().find(|&hash| has_quorum(hash));
         if let Some(hash) = other {
             let nodes: Vec<NodeNumber> = self
+                .log
                 .configuration()
                 .members()
                 .iter()
                 .filter(|member| reports(member.id, hash))
                 .map(|member| member.node)
                 .collect();
-            self.corrupt = Some(self.minority_error(check, hash, &nodes));
+            self.integrity.corrupt = Some(self.minority_error(check, hash, &nodes));
         }
     }
 
     fn minority_error(&self, check: &DivergenceCheck, hash: u64, nodes: &[NodeNumber]) -> String {
-        let (node, LogPosition { index, term }) = (self.own_node(), check.position);
+        let (node, LogPosition { index, term }) =
+            (own_node(self.config, self.log.configuration()), check.position);
         let operation = self.log.operation_index_at(index);
         let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         format!(
@@ -175,51 +194,26 @@ impl Raft {
         let Some(entry) = self.log.entry(index) else {
             return;
         };
-        let fits = match &entry.payload {
-            Payload::Operation(operation) => {
-                let at = self.log.operation_index_at(own.position.index) + 1;
-                let hash = running_hash(own.running_hash, at, entry.term, &operation.data);
-                (entry.operation_index, entry.running_hash) == (at, hash)
-            }
-            Payload::Submission(submission) => {
-                // The attributes hash before the entry is known only if the previous submission is in memory.
-                let attributes = match self.log.entry(own.position.index) {
-                    Some(Entry {
-                        payload: Payload::Submission(previous),
-                        ..
-                    }) => Some(previous.attributes_hash),
-                    _ => None,
-                };
-                let after = self.log.operation_index_at(own.position.index);
-                let before = Hashes {
-                    running: own.running_hash,
-                    attributes: attributes.unwrap_or(0),
-                };
-                let hashes = submission
-                    .hashes(after, entry.term, before)
-                    .last()
-                    .unwrap_or(before);
-                (entry.operation_index, entry.running_hash)
-                    == (after + entry.operation_count(), hashes.running)
-                    && (attributes.is_none() || hashes.attributes == submission.attributes_hash)
-            }
-            _ => entry.running_hash == own.running_hash,
+        let before = Base {
+            position: own.position,
+            operation_index: self.log.operation_index_at(own.position.index),
+            running_hash: own.running_hash,
         };
-        if fits {
+        if entry.is_intact(&before, self.log.entry(own.position.index)) {
             return;
         }
-        let (node, Entry { operation_index, .. }) = (self.own_node(), entry);
-        self.corrupt = Some(format!(
+        let (node, Base { operation_index, .. }) =
+            (own_node(self.config, self.log.configuration()), entry.end());
+        self.integrity.corrupt = Some(format!(
             "Node {node} stops, as its memory is damaged: index {operation_index} (log entry {index}) does not match its \
              running hash {:016x}, and a node with the same earlier entries rejects it; restart the node, which then checks its \
              disk",
-            entry.running_hash
+            entry.end().running_hash
         ));
     }
 
     /// Cancels a comparison at an entry that was truncated.
     pub(super) fn cancel_divergence_check(&mut self, from: LogIndex) {
-        self.divergence_check
-            .take_if(|check| check.position.index >= from);
+        self.integrity.check.take_if(|check| check.position.index >= from);
     }
 }

@@ -1,17 +1,18 @@
 //! Elections: pre-vote, votes, and ignoring candidates while a leader is alive (Raft 5.2, 5.4.1; thesis 4.2.3, 9.6).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+
+use raftlog_planted::Bug;
+use raftlog_time::Time;
 
 use super::leader::LeaderState;
-use super::{Raft, Role};
+use super::{Raft, Role, to_voters};
+use crate::application::Application;
 use crate::durability::Ticket;
 use crate::effect::{ElectedBy, Notice};
 use crate::ids::{LogIndex, MemberId, Term};
 use crate::membership::Configuration;
 use crate::message::{Body, RequestVote, VoteAnswer};
-use crate::planted::Bug;
-use raftlog_time::Time;
 
 /// The votes of a pre-vote or an election.
 #[derive(Debug)]
@@ -42,11 +43,11 @@ impl Votes {
     }
 }
 
-impl Raft {
+impl<A: Application> Raft<A> {
     /// Starts a pre-vote after an election timeout: asks whether an election could be won, so that a member that was
-    /// partitioned does not disrupt the others with a higher term (thesis 9.6).
-    pub(super) fn start_pre_vote(&mut self, now: Time) {
-        self.reset_election_timer(now);
+    /// partitioned does not disrupt the others with a higher term (thesis 9.6). Not for a leader.
+    pub fn start_pre_vote(&mut self, now: Time) {
+        self.timer.reset(now, &self.config);
         self.leader = None;
         if self.disk_stalled() {
             // With a stalled disk this member could not lead. A candidate still waits for its own vote: if all disks
@@ -67,12 +68,12 @@ impl Raft {
         }
     }
 
-    /// Starts an election in a new term.
-    pub(super) fn start_election(&mut self, now: Time, elected_by: ElectedBy) {
-        self.reset_election_timer(now);
+    /// Starts an election in a new term. Not for a leader.
+    pub fn start_election(&mut self, now: Time, elected_by: ElectedBy) {
+        self.timer.reset(now, &self.config);
         self.term += 1;
         self.voted_for = Some(self.config.id);
-        self.hard_state_changed = true;
+        self.unwritten.hard_state_changed = true;
         self.leader = None;
         let own_vote = self.durability.next();
         self.role = Role::Candidate(Votes {
@@ -95,7 +96,12 @@ impl Raft {
             transfer,
             last: self.log.last(),
         };
-        self.send_to_voters(term, &Body::RequestVote(request));
+        self.effects.extend(to_voters::<A>(
+            &self.config,
+            &self.log,
+            term,
+            Body::RequestVote(request),
+        ));
     }
 
     pub(super) fn handle_request_vote(
@@ -112,7 +118,7 @@ impl Raft {
             return self.reject_vote(from, request.pre_vote);
         }
         let up_to_date = self.log.is_up_to_date(request.last) || self.has(Bug::NotUpToDate);
-        let granted = if self.suspect {
+        let granted = if self.integrity.is_suspect {
             VoteAnswer::GrantedIfAll
         } else {
             VoteAnswer::Granted
@@ -120,15 +126,18 @@ impl Raft {
         if request.pre_vote && up_to_date {
             // A candidate of an earlier version reads any other term than its own as a rejection, which is right for a
             // vote that depends on others.
-            let term = if self.suspect { self.term } else { term };
+            let term = if self.integrity.is_suspect {
+                self.term
+            } else {
+                term
+            };
             let (pre_vote, answer) = (true, granted);
             return self.send(from, term, Body::Vote { pre_vote, answer });
         }
         if request.pre_vote {
             // Under load, only a quorum has the last entries. Its members make up for the timeouts of the others, which cannot win.
-            if self.leader.is_some() && now < self.election_deadline && !self.is_timeout_halved {
-                self.is_timeout_halved = true;
-                self.election_deadline = now + (self.election_deadline - now) / 2;
+            if self.leader.is_some() {
+                self.timer.halve(now);
             }
             return self.reject_vote(from, true);
         }
@@ -138,14 +147,14 @@ impl Raft {
             return self.reject_vote(from, false);
         }
         self.voted_for = Some(from);
-        self.hard_state_changed = true;
-        self.reset_election_timer(now);
+        self.unwritten.hard_state_changed = true;
+        self.timer.reset(now, &self.config);
         let vote = Body::Vote {
             pre_vote: false,
             answer: granted,
         };
         if self.has(Bug::VoteNotPersisted) {
-            self.hard_state_changed = false;
+            self.unwritten.hard_state_changed = false;
             self.send(from, self.term, vote);
         } else {
             self.send_persisted(from, vote);
@@ -157,21 +166,9 @@ impl Raft {
         self.send(from, self.term, Body::Vote { pre_vote, answer });
     }
 
-    /// How long this member ignores other candidates after hearing a leader: the minimum election timeout, its own or
-    /// the longest that a leader has stated. Leases rely on it.
-    pub(super) fn vote_timeout(&self) -> Duration {
-        if self.has(Bug::ShorterMinimum) {
-            return self.config.election_timeout_min;
-        }
-        self.config.election_timeout_min.max(self.leader_timeout_min)
-    }
-
     /// Whether this member ignores candidates: it leads, or has recently heard a leader, possibly before a restart.
-    pub(super) fn ignores_candidates(&self, now: Time) -> bool {
-        self.is_leader()
-            || self
-                .leader_heard_at
-                .is_some_and(|at| now < at + self.vote_timeout())
+    pub fn ignores_candidates(&self, now: Time) -> bool {
+        self.is_leader() || self.timer.ignores_candidates(now, &self.config)
     }
 
     pub(super) fn handle_vote(
@@ -209,7 +206,7 @@ impl Raft {
         let Role::PreCandidate(votes) = &self.role else {
             return false;
         };
-        let won = votes.is_won(&self.deciding_configuration(), self.commit);
+        let won = votes.is_won(&self.deciding_configuration(), self.log.committed());
         if won {
             self.start_election(now, ElectedBy::Election);
         }
@@ -230,7 +227,7 @@ impl Raft {
         let Role::Candidate(votes) = &self.role else {
             return;
         };
-        let won = votes.is_won(&self.deciding_configuration(), self.commit);
+        let won = votes.is_won(&self.deciding_configuration(), self.log.committed());
         if won {
             // Other votes may be a quorum already, but a leader's own disk has to work as well.
             if votes.answers.contains_key(&self.config.id) {
@@ -262,7 +259,7 @@ impl Raft {
         );
         self.role = Role::Leader(Box::new(leader_state));
         self.leader = Some(self.config.id);
-        self.rejection = None;
+        self.integrity.rejection = None;
         self.reject_own_reads();
         self.finish_transfer(self.config.id);
         self.notice(Notice::BecameLeader {

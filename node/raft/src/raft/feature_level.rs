@@ -2,59 +2,54 @@
 //! a higher level for a while, and have just confirmed that. A member that does not support the level reports that, and ignores messages
 //! of that level.
 
-use super::{Raft, Role};
-use crate::config::Config;
-use crate::effect::Notice;
-use crate::entry::{Entry, Payload};
-use crate::feature::{FeatureLevel, Holdback, Supports};
-use crate::ids::{LogIndex, MemberId};
-use crate::log::Log;
-use crate::membership::Member;
-use crate::message::Body;
-use crate::planted::Bug;
+use raftlog_planted::Bug;
 use raftlog_time::Time;
 
-/// This process has founded its cluster, and knows of no older version in it. So there is no upgrade that anyone could want to undo.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Founding {
-    /// Until then, clients wait for the feature level.
-    until: Time,
+use super::leader::{Leading, Raising};
+use super::{Raft, Role};
+use crate::application::Application;
+use crate::config::Config;
+use crate::effect::Notice;
+use crate::feature::{FeatureLevel, Holdback, Supports};
+use crate::ids::{LogIndex, MemberId};
+use crate::log::{Control, Entry, Log, State};
+use crate::membership::Member;
+use crate::message::Body;
+
+#[derive(Debug)]
+pub(super) struct Levels {
+    /// A level in use by others that this member does not support.
+    pub(super) unsupported: Option<FeatureLevel>,
+    /// Set while this process has founded its cluster, and knows of no older version in it. So there is no upgrade that anyone could want
+    /// to undo. Clients wait for the level until this time.
+    pub(super) founding: Option<Time>,
 }
 
-impl Founding {
-    pub(super) fn of(config: &Config, log: &Log, now: Time) -> Option<Self> {
-        let is_founder =
-            log.last().index == LogIndex(0) && log.replicated_state().configuration.is_voter(config.id);
-        is_founder.then(|| Self {
-            until: now + config.founding_wait,
-        })
+impl Levels {
+    pub(super) fn new(config: &Config, log: &Log<impl State>, now: Time) -> Self {
+        let is_founder = log.last().index == LogIndex(0) && log.configuration().is_voter(config.id);
+        Self {
+            unsupported: None,
+            founding: is_founder.then(|| now + config.founding_wait),
+        }
     }
 }
 
-/// All members support a higher level.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Raising {
-    /// The end of the delay.
-    due: Time,
-    /// After the delay, the round in which all members have to confirm their support.
-    round: Option<u64>,
-}
-
-impl Raft {
+impl<A: Application> Raft<A> {
     /// The feature level for the next entry of the log. Rules for entries check this level.
     pub fn feature_level(&self) -> FeatureLevel {
-        self.log.replicated_state().feature_level
+        self.log.state().feature_level()
     }
 
     /// The committed feature level, which can no longer be rewound. Messages and everything else outside the log follow
     /// this level.
     pub fn committed_feature_level(&self) -> FeatureLevel {
-        self.log.committed_feature_level()
+        self.log.state().committed_feature_level()
     }
 
     /// The feature level that other members use and this member does not support, if any.
     pub fn unsupported_feature_level(&self) -> Option<FeatureLevel> {
-        self.unsupported_feature_level
+        self.levels.unsupported
     }
 
     /// The feature levels that a member supports: this member, or a follower that has responded to this leader.
@@ -68,7 +63,7 @@ impl Raft {
     /// Reports the highest feature level that the own replicator supports; `None` while it is not connected. That only gates raising the
     /// level: a member without a replicator still votes and appends.
     pub fn set_replicator_level(&mut self, now: Time, level: Option<FeatureLevel>) {
-        if std::mem::replace(&mut self.replicator_level, level) == level {
+        if std::mem::replace(&mut self.health.replicator_level, level) == level {
             return;
         }
         if self.committed_feature_level() < self.config.supports.max() {
@@ -79,17 +74,8 @@ impl Raft {
 
     /// The time until which clients of a new cluster wait for its feature level; `None` if they do not.
     pub fn founding_until(&self, now: Time) -> Option<Time> {
-        let until = self.founding?.until;
+        let until = self.levels.founding?;
         (now < until && self.committed_feature_level() < self.config.supports.max()).then_some(until)
-    }
-
-    /// Until when the runtime should keep submissions from this leader, if at all: for the level of a new cluster, until a raise is
-    /// committed, or until a quorum has reported whether its disks are full.
-    pub fn submissions_wait_until(&self, now: Time) -> Option<Time> {
-        if self.is_raising() || self.awaits_reserves() {
-            return Some(Time::NEVER);
-        }
-        self.founding_until(now).filter(|_| self.is_leader())
     }
 
     /// Whether this leader's log raises the level with an uncommitted entry. Until the commit, the upgrade can still be undone, so no entry
@@ -100,12 +86,12 @@ impl Raft {
 
     /// Why this leader's committed feature level is below the highest of its version; `None` if it is not, and on other members.
     pub fn feature_level_holdback(&self, now: Time) -> Option<Holdback> {
-        let leader_state = self.leader_state()?;
+        let leading = self.leading()?;
         let highest = self.config.supports.max();
         if self.feature_level() >= highest {
             return (self.committed_feature_level() < highest).then_some(Holdback::Raising);
         }
-        Some(match (self.common_level(now), leader_state.raising) {
+        Some(match (leading.common_level(now), leading.state.raising) {
             (Err(holdback), _) => holdback,
             (Ok(_), Some(Raising { due, .. })) if now < due => Holdback::Delay(due - now),
             (Ok(_), _) => Holdback::Raising,
@@ -127,14 +113,16 @@ impl Raft {
     /// Raises the level to the highest that all members support, if that is due.
     pub(super) fn raise_feature_level(&mut self, now: Time) {
         let level = self.feature_level();
-        if self.config.supports.max() <= level || !self.is_leader() {
+        if self.config.supports.max() <= level {
             return;
         }
-        let common = self.common_level(now);
+        let Some(common) = self.leading().map(|leading| leading.common_level(now)) else {
+            return;
+        };
         if matches!(common, Err(Holdback::OldNode(_) | Holdback::OldReplicator(_))) {
-            self.founding = None;
+            self.levels.founding = None;
         }
-        let is_founding = self.founding.is_some() && level == FeatureLevel::FIRST;
+        let is_founding = self.levels.founding.is_some() && level == FeatureLevel::FIRST;
         let is_hasty = self.has(Bug::LevelRaisedEarly);
         let Role::Leader(leader_state) = &mut self.role else {
             return;
@@ -165,7 +153,7 @@ impl Raft {
         if let Role::Leader(leader_state) = &mut self.role {
             leader_state.raising = None;
         }
-        self.append_payload(Payload::FeatureLevel(common));
+        self.append_control(Control::FeatureLevel(common));
         self.notice(Notice::FeatureLevelRaised {
             node: self.own_node(),
             from: level,
@@ -173,55 +161,15 @@ impl Raft {
         });
     }
 
-    /// The highest level that all members support, if that is above the cluster's. Learners and leaving members count, as each of them has
-    /// to follow the log. An old version is reported before a member that may only be restarting.
-    fn common_level(&self, now: Time) -> Result<FeatureLevel, Holdback> {
-        let mut common = Ok(self.config.supports.max());
-        if self.has(Bug::LevelRaisedEarly) {
-            return common;
-        }
-        for member in self.configuration().members() {
-            match self.level_of(now, member) {
-                Ok(level) => common = common.map(|common| common.min(level)),
-                Err(old @ (Holdback::OldNode(_) | Holdback::OldReplicator(_))) => return Err(old),
-                Err(holdback) => common = common.and(Err(holdback)),
-            }
-        }
-        common
-    }
-
-    /// The highest level that a member and its replicator support, if that is above the cluster's.
-    fn level_of(&self, now: Time, member: &Member) -> Result<FeatureLevel, Holdback> {
-        let (node, current) = (member.node, self.feature_level());
-        let progress = self
-            .leader_state()
-            .and_then(|leader_state| leader_state.peers.get(&member.id));
-        let is_silent = progress
-            .is_some_and(|progress| now > progress.acknowledged_at + self.config.election_timeout_max);
-        let supports = self.supported_by(member.id).filter(|_| !is_silent);
-        let highest = supports.ok_or(Holdback::NoAnswer(node))?.max();
-        if highest <= current || !highest.is_used() {
-            return Err(Holdback::OldNode(node));
-        }
-        if current >= FeatureLevel::ATTRIBUTES || self.has(Bug::LevelWithoutReplicator) {
-            return Ok(highest);
-        }
-        match progress.map_or(self.replicator_level, |progress| progress.replicator_level) {
-            None => Err(Holdback::NoReplicator(node)),
-            Some(level) if level < FeatureLevel::ATTRIBUTES => Err(Holdback::OldReplicator(node)),
-            Some(_) => Ok(highest),
-        }
-    }
-
     /// Whether this member supports the feature level of a message. If not, it neither responds, nor votes, nor appends
     /// entries, as its own rules may be wrong for them.
-    pub(super) fn supports_message(&mut self, level: FeatureLevel, body: &Body) -> bool {
+    pub(super) fn supports_message(&mut self, level: FeatureLevel, body: &Body<A::Entry>) -> bool {
         let level = highest_level(level, body);
         let supports = self.config.supports;
         if level <= supports.max() {
             return true;
         }
-        if self.unsupported_feature_level.replace(level) != Some(level) {
+        if self.levels.unsupported.replace(level) != Some(level) {
             let node = self.own_node();
             self.notice(Notice::FeatureLevelUnsupported {
                 node,
@@ -233,14 +181,56 @@ impl Raft {
     }
 }
 
+impl<S: State> Leading<'_, S> {
+    /// The highest level that all members support, if that is above the cluster's. Learners and leaving members count, as each of them has
+    /// to follow the log. An old version is reported before a member that may only be restarting.
+    fn common_level(&self, now: Time) -> Result<FeatureLevel, Holdback> {
+        let mut common = Ok(self.config.supports.max());
+        if self.config.planted.has(Bug::LevelRaisedEarly) {
+            return common;
+        }
+        for member in self.log.configuration().members() {
+            match self.level_of(now, member) {
+                Ok(level) => common = common.map(|common| common.min(level)),
+                Err(old @ (Holdback::OldNode(_) | Holdback::OldReplicator(_))) => return Err(old),
+                Err(holdback) => common = common.and(Err(holdback)),
+            }
+        }
+        common
+    }
+
+    /// The highest level that a member and its replicator support, if that is above the cluster's.
+    fn level_of(&self, now: Time, member: &Member) -> Result<FeatureLevel, Holdback> {
+        let (node, current) = (member.node, self.log.state().feature_level());
+        let progress = self.peer(member.id);
+        let is_silent = progress
+            .is_some_and(|progress| now > progress.acknowledged_at + self.config.election_timeout_max);
+        let supports = progress
+            .map_or(Some(self.config.supports), |progress| progress.supports)
+            .filter(|_| !is_silent);
+        let highest = supports.ok_or(Holdback::NoAnswer(node))?.max();
+        if highest <= current || !highest.is_used() {
+            return Err(Holdback::OldNode(node));
+        }
+        if current >= FeatureLevel::ATTRIBUTES || self.config.planted.has(Bug::LevelWithoutReplicator) {
+            return Ok(highest);
+        }
+        match progress.map_or(self.health.replicator_level, |progress| progress.replicator_level) {
+            None => Err(Holdback::NoReplicator(node)),
+            Some(level) if level < FeatureLevel::ATTRIBUTES => Err(Holdback::OldReplicator(node)),
+            Some(_) => Ok(highest),
+        }
+    }
+}
+
 /// The highest feature level in a message of level `level`, as its entries may raise it.
-fn highest_level(level: FeatureLevel, body: &Body) -> FeatureLevel {
-    let raised = |entry: &Entry| match entry.payload {
-        Payload::FeatureLevel(raised) => Some(raised),
-        _ => None,
-    };
+fn highest_level(level: FeatureLevel, body: &Body<impl Entry>) -> FeatureLevel {
     match body {
-        Body::AppendEntries(append) => append.entries.iter().filter_map(raised).fold(level, Ord::max),
+        Body::AppendEntries(append) => append
+            .entries
+            .iter()
+            .filter_map(Entry::raised_level)
+            .fold(level, Ord::max),
         _ => level,
     }
 }

@@ -1,13 +1,33 @@
 //! The follower: log replication (Raft 5.3).
 
+use raftlog_planted::Bug;
+use raftlog_time::Time;
+use thiserror::Error;
+
 use super::{Raft, Role};
+use crate::application::Application;
 use crate::config::ELECTION_TIMEOUT_MAX;
 use crate::effect::Notice;
-use crate::entry::Entry;
 use crate::ids::{LogIndex, MemberId, Term};
+use crate::log::{Entry as _, State};
 use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict, LogPosition};
-use crate::planted::Bug;
-use raftlog_time::Time;
+
+/// Why no leader can have sent an entry. `M` is the [`State::Mismatch`].
+#[derive(Debug, Error)]
+enum Rejection<M> {
+    #[error("entry {index} has running hash {theirs:016x} there and {own:016x} here")]
+    Hash { index: LogIndex, theirs: u64, own: u64 },
+    #[error("entry {0} of term {1} after {2}")]
+    Order(LogIndex, Term, LogIndex),
+    #[error("it would change the committed entry {0}")]
+    Committed(LogIndex),
+    #[error("entry {0} goes back to term {1}")]
+    Term(LogIndex, Term),
+    #[error("{0}")]
+    State(M),
+}
+
+type Checked<A> = Result<(), Rejection<<<A as Application>::State as State>::Mismatch>>;
 
 #[derive(Debug)]
 pub(super) struct FollowerState {
@@ -31,21 +51,17 @@ impl FollowerState {
     }
 }
 
-impl Raft {
+impl<A: Application> Raft<A> {
     pub(super) fn handle_append_entries(
         &mut self,
         now: Time,
         from: MemberId,
         term: Term,
-        request: AppendEntries,
+        request: AppendEntries<A::Entry>,
     ) {
         if term < self.term {
             // The response makes the sender step down.
-            self.send(
-                from,
-                self.term,
-                Body::AppendEntriesResponse(self.response(0, None)),
-            );
+            self.respond(from, 0, None);
             return;
         }
         self.observe_term(now, term);
@@ -66,34 +82,32 @@ impl Raft {
         for answer in read_answers {
             self.handle_read_answer(answer);
         }
-        if self.log.term_at(previous.index) != Some(previous.term) && previous.index > self.commit {
+        if self.log.term_at(previous.index) != Some(previous.term) && previous.index > self.log.committed() {
             let hint = self.log.agreement_hint(previous.index, previous.term);
             let conflict = Conflict {
                 previous: previous.index,
                 hint,
             };
             let round = if self.may_acknowledge_round() { round } else { 0 };
-            self.send(
-                from,
-                self.term,
-                Body::AppendEntriesResponse(self.response(round, Some(conflict))),
-            );
+            self.respond(from, round, Some(conflict));
             return;
         }
         if let Err(why) = self.check_hash(previous, previous_hash) {
-            return self.reject_entries(now, from, previous.index, why);
+            return self.reject_entries(now, from, previous.index, why.to_string());
         }
         let has_entries = !entries.is_empty();
         let Some(verified) = self.append_entries(now, from, previous.index, entries) else {
             return;
         };
         if has_entries || commit <= verified {
-            self.rejection = None;
+            self.integrity.rejection = None;
         }
         if has_entries {
-            self.unsupported_feature_level = None;
+            self.levels.unsupported = None;
         }
-        if self.has(Bug::TailCutWithoutConflict) && (self.commit..self.log.last().index).contains(&verified) {
+        if self.has(Bug::TailCutWithoutConflict)
+            && (self.log.committed()..self.log.last().index).contains(&verified)
+        {
             self.truncate(verified + 1);
         }
         let committed = if self.has(Bug::CommitBeyondVerified) {
@@ -115,21 +129,17 @@ impl Raft {
         if has_entries && !is_persisted || round > 0 && !may_acknowledge_round {
             follower_state.pending_round = Some(round);
         } else if round > 0 {
-            self.send(
-                from,
-                self.term,
-                Body::AppendEntriesResponse(self.response(round, None)),
-            );
+            self.respond(from, round, None);
         }
         self.clear_suspicion();
     }
 
     /// Follows the sender, which is the leader of this term.
-    fn follow(&mut self, now: Time, leader: MemberId, request: &AppendEntries) {
+    fn follow(&mut self, now: Time, leader: MemberId, request: &AppendEntries<A::Entry>) {
         if self.leader != Some(leader) {
             // The rejection concerned another leader's entries.
-            self.rejection = None;
-            self.unsupported_feature_level = None;
+            self.integrity.rejection = None;
+            self.levels.unsupported = None;
             self.become_follower(Some(leader));
             self.notice(Notice::FollowsLeader {
                 node: self.own_node(),
@@ -141,20 +151,20 @@ impl Raft {
         } else if !matches!(self.role, Role::Follower(_)) {
             self.become_follower(Some(leader));
         }
-        self.leader_heard_at = Some(now);
+        self.timer.leader_heard_at = Some(now);
         let stated = request.minimum_election_timeout.min(ELECTION_TIMEOUT_MAX);
-        if stated > self.leader_timeout_min {
-            self.leader_timeout_min = stated;
-            self.hard_state_changed = true;
-            self.leader_timeout_write = self.durability.next();
+        if stated > self.timer.leader_timeout_min {
+            self.timer.leader_timeout_min = stated;
+            self.unwritten.hard_state_changed = true;
+            self.timer.leader_timeout_write = self.durability.next();
         }
-        self.reset_election_timer(now);
+        self.timer.reset(now, &self.config);
     }
 
     /// Whether this member may acknowledge rounds. An acknowledgement promises to ignore candidates for the timeout
     /// that the leader stated; before that timeout is on disk, a restart would shorten the promise.
     fn may_acknowledge_round(&self) -> bool {
-        self.durability.is_done(self.leader_timeout_write)
+        self.durability.is_done(self.timer.leader_timeout_write)
     }
 
     /// Appends the entries after `previous` that are new. Returns how far the logs are equal now, or `None` if no
@@ -164,15 +174,20 @@ impl Raft {
         now: Time,
         from: MemberId,
         previous: LogIndex,
-        entries: Vec<Entry>,
+        entries: Vec<A::Entry>,
     ) -> Option<LogIndex> {
         let mut verified = previous;
-        self.entries.reserve(entries.len());
+        self.unwritten.entries.reserve(entries.len());
         for entry in entries {
-            let (index, term) = (entry.log_index, entry.term);
+            let LogPosition { index, term } = entry.position();
             if let Err(why) = self.append_entry(verified, entry) {
                 let holds_entry = self.log.term_at(index) == Some(term);
-                self.reject_entries(now, from, if holds_entry { index } else { verified }, why);
+                self.reject_entries(
+                    now,
+                    from,
+                    if holds_entry { index } else { verified },
+                    why.to_string(),
+                );
                 return None;
             }
             verified = index;
@@ -181,14 +196,12 @@ impl Raft {
     }
 
     /// Compares running hashes at an entry that this member and the leader both hold.
-    fn check_hash(&self, position: LogPosition, theirs: Option<u64>) -> Result<(), String> {
+    fn check_hash(&self, position: LogPosition, theirs: Option<u64>) -> Checked<A> {
         let LogPosition { index, term } = position;
         let holds_entry = self.log.term_at(index) == Some(term) && !self.has(Bug::HashNotCompared);
         let own = self.log.running_hash_at(index).filter(|_| holds_entry);
         match own.zip(theirs) {
-            Some((own, theirs)) if own != theirs => Err(format!(
-                "entry {index} has running hash {theirs:016x} there and {own:016x} here"
-            )),
+            Some((own, theirs)) if own != theirs => Err(Rejection::Hash { index, theirs, own }),
             _ => Ok(()),
         }
     }
@@ -196,26 +209,22 @@ impl Raft {
     /// Rejects the leader's entries. The leader repeats them, but the notice is logged only once. The logs may differ
     /// up to `index`: the voters decide which member is corrupt.
     fn reject_entries(&mut self, now: Time, from: MemberId, index: LogIndex, why: String) {
-        self.check_divergence(now, index);
-        if self.rejection.as_ref() != Some(&why) {
+        self.comparer().check_divergence(now, index);
+        if self.integrity.rejection.as_ref() != Some(&why) {
             let (node, leader) = (self.own_node(), self.node_of(from));
             self.notice(Notice::EntriesRejected {
                 node,
                 leader,
                 why: why.clone(),
             });
-            self.rejection = Some(why);
+            self.integrity.rejection = Some(why);
         }
     }
 
-    fn append_entry(&mut self, verified: LogIndex, entry: Entry) -> Result<(), String> {
-        let Entry {
-            log_index: index,
-            term,
-            ..
-        } = entry;
+    fn append_entry(&mut self, verified: LogIndex, entry: A::Entry) -> Checked<A> {
+        let LogPosition { index, term } = entry.position();
         if index != verified + 1 || term > self.term {
-            return Err(format!("entry {index} of term {term} after {verified}"));
+            return Err(Rejection::Order(index, term, verified));
         }
         if index <= self.log.base().position.index {
             // The entry is committed and compacted.
@@ -223,13 +232,13 @@ impl Raft {
         }
         let held = self.log.term_at(index);
         if held == Some(term) {
-            return self.check_hash(LogPosition { index, term }, Some(entry.running_hash));
+            return self.check_hash(LogPosition { index, term }, Some(entry.end().running_hash));
         }
-        if index <= self.commit {
-            return Err(format!("it would change the committed entry {index}"));
+        if index <= self.log.committed() {
+            return Err(Rejection::Committed(index));
         }
         if term < self.log.term_at(verified).unwrap_or(Term(0)) {
-            return Err(format!("entry {index} goes back to term {term}"));
+            return Err(Rejection::Term(index, term));
         }
         if held.is_some() {
             self.truncate(index);
@@ -238,23 +247,30 @@ impl Raft {
             self.log.push(entry.clone());
         } else {
             let appended = self.log.append(entry.clone());
-            appended.map_err(|mismatch| mismatch.to_string())?;
+            appended.map_err(Rejection::State)?;
         }
-        self.entries.push(entry);
+        self.unwritten.entries.push(entry);
         Ok(())
     }
 
     pub(super) fn truncate(&mut self, from: LogIndex) {
         let submitted = self
+            .unwritten
             .entries
             .first()
-            .map_or(self.log.last().index, |entry| entry.log_index - 1);
+            .map_or(self.log.last().index, |entry| entry.position().index - 1);
         self.log.truncate(from);
-        self.cancel_divergence_check(from);
+        self.comparer().cancel_divergence_check(from);
         self.durability.truncate(from);
-        self.entries.retain(|entry| entry.log_index < from);
+        self.unwritten
+            .entries
+            .retain(|entry| entry.position().index < from);
         if from <= submitted {
-            self.truncate_from = Some(self.truncate_from.map_or(from, |earlier| earlier.min(from)));
+            self.unwritten.truncate_from = Some(
+                self.unwritten
+                    .truncate_from
+                    .map_or(from, |earlier| earlier.min(from)),
+            );
         }
         if let Role::Follower(follower_state) = &mut self.role {
             follower_state.verified = follower_state.verified.min(from - 1);
@@ -262,15 +278,20 @@ impl Raft {
     }
 
     pub(super) fn commit_to(&mut self, index: LogIndex) {
-        if index > self.commit {
-            let before = std::mem::replace(&mut self.commit, index);
+        if index > self.log.committed() {
+            let before = self.log.committed();
             self.log.commit_to(index);
             self.log.evict(self.durability.persisted());
             self.persist_committed_configuration(before);
         }
     }
 
-    fn response(&self, round: u64, conflict: Option<Conflict>) -> AppendEntriesResponse {
+    fn respond(&mut self, to: MemberId, round: u64, conflict: Option<Conflict>) {
+        let response = self.response(round, conflict);
+        self.send(to, self.term, Body::AppendEntriesResponse(response));
+    }
+
+    pub(super) fn response(&self, round: u64, conflict: Option<Conflict>) -> AppendEntriesResponse {
         let verified = match &self.role {
             Role::Follower(follower_state) => follower_state.verified,
             _ => LogIndex(0),
@@ -286,14 +307,14 @@ impl Raft {
             received: verified,
             conflict,
             read_requests: Vec::new(),
-            full: self.full,
+            full: self.health.full,
             reserved_bytes: self.config.reserved_bytes,
             supports: self.config.supports,
-            wants_snapshot: self.wants_snapshot,
+            wants_snapshot: self.health.wants_snapshot,
             history_after: self.history_after(),
-            execution_fails: self.execution_fails_since.is_some(),
-            replicator_level: self.replicator_level,
-            is_watched: self.is_watched,
+            execution_fails: self.health.execution_fails_since.is_some(),
+            replicator_level: self.health.replicator_level,
+            is_watched: self.health.is_watched,
         }
     }
 
@@ -307,14 +328,14 @@ impl Raft {
                 .complete_at
                 .is_some_and(|at| at <= self.durability.persisted())
         {
-            self.suspect = false;
+            self.integrity.is_suspect = false;
         }
     }
 
     /// Reports an installed snapshot to the leader without being asked: it holds committed entries, which are in every
     /// later leader's log.
     pub(super) fn acknowledge_snapshot(&mut self) {
-        let commit = self.commit;
+        let commit = self.log.committed();
         if let Role::Follower(follower_state) = &mut self.role {
             follower_state.verified = follower_state.verified.max(commit);
             follower_state.pending_round.get_or_insert(0);
@@ -325,11 +346,7 @@ impl Raft {
     /// Sends the leader this follower's state without being asked.
     pub(super) fn report_to_leader(&mut self) {
         if let (Some(leader), Role::Follower(_)) = (self.leader, &self.role) {
-            self.send(
-                leader,
-                self.term,
-                Body::AppendEntriesResponse(self.response(0, None)),
-            );
+            self.respond(leader, 0, None);
         }
     }
 
@@ -347,10 +364,6 @@ impl Raft {
         if self.durability.persisted() >= follower_state.verified {
             follower_state.pending_round = None;
         }
-        self.send(
-            leader,
-            self.term,
-            Body::AppendEntriesResponse(self.response(round, None)),
-        );
+        self.respond(leader, round, None);
     }
 }

@@ -7,14 +7,16 @@
 
 use std::time::Duration;
 
+use raftlog_planted::Bug;
+use raftlog_time::Time;
+
 use super::progress::Progress;
 use super::{Raft, Role};
+use crate::application::Application;
 use crate::ids::{LogIndex, MemberId, OperationIndex};
 use crate::log::Base;
 use crate::membership::Member;
 use crate::message::LogPosition;
-use crate::planted::Bug;
-use raftlog_time::Time;
 
 const LACKS_HISTORY: &str = "another member needs older entries than it has";
 /// Between two attempts to hand over, each of which holds up proposals.
@@ -39,7 +41,7 @@ impl History {
     }
 }
 
-impl Raft {
+impl<A: Application> Raft<A> {
     /// The entry after which the log on disk begins.
     pub fn history_start(&self) -> &Base {
         if self.config.retain_all {
@@ -64,15 +66,9 @@ impl Raft {
         retains_all.then_some(self.history.start.position.index)
     }
 
-    /// Whether that follower has reported that it keeps its whole log.
-    pub(super) fn retains_all(&self, member: MemberId) -> bool {
-        let progress = self.leader_state().and_then(|leader| leader.peers.get(&member));
-        progress.is_some_and(|progress| progress.history_after.is_some())
-    }
-
     /// Whether this leader sends that follower the entries before its base.
     pub fn sends_history_to(&self, member: MemberId) -> bool {
-        self.config.retain_all && self.retains_all(member)
+        self.config.retain_all && self.leading().is_some_and(|leading| leading.retains_all(member))
     }
 
     /// Followers whose next entry this leader no longer sends need a snapshot.
@@ -99,9 +95,9 @@ impl Raft {
             return false;
         };
         let holds_it =
-            position.index <= self.commit || self.log.term_at(position.index) == Some(position.term);
+            position.index <= self.log.committed() || self.log.term_at(position.index) == Some(position.term);
         let has_nothing =
-            self.commit == start || self.log.operation_index_at(self.commit) == OperationIndex(0);
+            self.log.committed() == start || self.log.committed_operations() == OperationIndex(0);
         !(holds_it || has_nothing && self.history.leader_hands_over)
     }
 
@@ -147,13 +143,14 @@ impl Raft {
 
     /// Hands over to a voter that has entries which a follower needs, unless that voter would have to hand over again.
     pub(super) fn hand_over_for_history(&mut self, now: Time) {
-        if now < self.history.next_handover || self.is_transferring() {
+        let is_due = now >= self.history.next_handover && !self.is_transferring();
+        let Some(leading) = self.leading().filter(|_| is_due) else {
             return;
-        }
+        };
         let can_lead = |&id: &MemberId| {
-            self.is_caught_up(now, id)
-                && self.has_space(now, id)
-                && (self.can_execute(id) || self.execution_fails_since.is_some())
+            leading.is_caught_up(now, id)
+                && leading.has_space(now, id)
+                && (leading.can_execute(id) || self.health.execution_fails_since.is_some())
         };
         let target = self
             .progress()

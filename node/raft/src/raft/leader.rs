@@ -1,23 +1,23 @@
 //! The leader: its state, the commit index and check-quorum (Raft 5.4.2; thesis 6.2).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::mem;
 
-use super::conditions::Conditions;
-use super::feature_level::Raising;
+use raftlog_planted::Bug;
+use raftlog_time::Time;
+
 use super::follower::FollowerState;
+use super::health::{EXECUTION_FAILS_MAX, EXECUTION_HANDOVER_INTERVAL, Health};
 use super::reads::LeaderReads;
-use super::refusals::WaitingRefusal;
-use super::reserves::Reserves;
-use super::watchdog::first_execution_handover;
 use super::{Progress, Raft, Role};
-use crate::effect::{Effect, ElectedBy, Notice, Refusal, RequestId};
-use crate::entry::Payload;
-use crate::ids::{LogIndex, MemberId, OperationIndex};
+use crate::application::Application;
+use crate::config::Config;
+use crate::effect::{Effect, ElectedBy, Notice};
+use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId, Term};
+use crate::log::{Control, Log, State};
+use crate::membership::Configuration;
 use crate::membership::change::ChangeRefusal;
 use crate::message::Full;
-use crate::planted::Bug;
-use raftlog_time::Time;
 
 #[derive(Debug)]
 pub(super) struct LeaderState {
@@ -26,7 +26,11 @@ pub(super) struct LeaderState {
     pub(super) heartbeat_due: Time,
     /// Members that have reported a full disk or log.
     pub(super) full_members: BTreeMap<MemberId, Full>,
-    pub(super) reserves: Reserves,
+    /// The smallest reserve of another voter for a full disk, as a weight of entries.
+    pub(super) smallest_reserve: usize,
+    /// The weight of the committed entries that a quorum of members with space still lacks, because full members have acknowledged them
+    /// first.
+    pub(super) claimed_reserve: usize,
     /// The earliest time at which it hands over because its replicator does not execute.
     pub(super) next_execution_handover: Time,
     /// The last round that was sent.
@@ -35,16 +39,67 @@ pub(super) struct LeaderState {
     rounds_ahead: u64,
     /// Whether it has sent TimeoutNow in this term.
     pub(super) sent_timeout_now: bool,
-    /// Proposals that wait for a commit, in the order of their log indexes.
-    pub(super) pending_proposals: VecDeque<(LogIndex, RequestId)>,
     /// Requests that wait for the open membership change.
     pub(super) pending_changes: Vec<RequestId>,
     pub(super) reads: LeaderReads,
-    pub(super) conditions: Conditions,
-    /// Final refusals that wait for a commit or a round.
-    pub(super) refusals: Vec<WaitingRefusal>,
     /// Set while all members support a higher feature level.
     pub(super) raising: Option<Raising>,
+}
+
+/// All members support a higher level.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Raising {
+    /// The end of the delay.
+    pub(super) due: Time,
+    /// After the delay, the round in which all members have to confirm their support.
+    pub(super) round: Option<u64>,
+}
+
+/// A leader, for questions about its followers that change nothing. `lease`, `reserves`, `watchdog` and others add theirs.
+pub(super) struct Leading<'a, S: State> {
+    pub(super) state: &'a LeaderState,
+    pub(super) config: &'a Config,
+    pub(super) log: &'a Log<S>,
+    pub(super) term: Term,
+    pub(super) health: &'a Health,
+    /// The target of a transfer in progress.
+    pub(super) successor: Option<MemberId>,
+}
+
+impl<'a, S: State> Leading<'a, S> {
+    pub(super) fn peer(&self, id: MemberId) -> Option<&'a Progress> {
+        self.state.peers.get(&id)
+    }
+
+    /// What that follower has reported as full.
+    pub(super) fn full(&self, id: MemberId) -> Full {
+        self.state.full_members.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Whether that follower has responded within the maximum election timeout.
+    pub(super) fn responds(&self, now: Time, id: MemberId) -> bool {
+        self.peer(id)
+            .is_some_and(|progress| progress.is_responsive(now, self.config.election_timeout_max))
+    }
+
+    /// Whether that follower holds the log, except for the latest entries.
+    pub(super) fn is_caught_up(&self, now: Time, id: MemberId) -> bool {
+        let within = self.config.election_timeout_min;
+        self.responds(now, id)
+            && self
+                .peer(id)
+                .is_some_and(|progress| progress.is_caught_up(now, within))
+    }
+
+    pub(super) fn can_execute(&self, id: MemberId) -> bool {
+        self.peer(id).is_some_and(Progress::can_execute)
+    }
+
+    /// Whether that follower has reported that it keeps its whole log.
+    pub(super) fn retains_all(&self, id: MemberId) -> bool {
+        self.peer(id)
+            .is_some_and(|progress| progress.history_after.is_some())
+    }
 }
 
 impl LeaderState {
@@ -60,18 +115,35 @@ impl LeaderState {
             peers: others.map(|id| (id, Progress::new(last, now))).collect(),
             heartbeat_due,
             full_members: BTreeMap::new(),
-            reserves: Reserves::UNKNOWN,
-            next_execution_handover: first_execution_handover(elected_by, now),
+            smallest_reserve: usize::MAX,
+            claimed_reserve: 0,
+            next_execution_handover: now
+                + match elected_by {
+                    ElectedBy::Election => EXECUTION_FAILS_MAX,
+                    ElectedBy::Transfer => EXECUTION_HANDOVER_INTERVAL,
+                },
             round: now.0,
             rounds_ahead: 0,
             sent_timeout_now: false,
-            pending_proposals: VecDeque::new(),
             pending_changes: Vec::new(),
             reads: LeaderReads::default(),
-            conditions: Conditions::default(),
-            refusals: Vec::new(),
             raising: None,
         }
+    }
+
+    /// The highest value that a quorum has reached. The leader's is `own`.
+    pub(super) fn of_quorum<T: Ord + Copy + Default>(
+        &self,
+        voters: &Configuration,
+        own: T,
+        value: impl Fn(&Progress) -> T,
+    ) -> T {
+        voters.quorum_value(|member| self.peers.get(&member.id).map_or(own, &value))
+    }
+
+    /// The latest round that a quorum has acknowledged.
+    pub(super) fn round_of_quorum(&self, voters: &Configuration) -> u64 {
+        self.of_quorum(voters, u64::MAX, |progress| progress.acknowledged_round)
     }
 
     pub(super) fn request_heartbeats(&mut self) {
@@ -109,23 +181,10 @@ impl LeaderState {
     }
 }
 
-impl Raft {
+impl<A: Application> Raft<A> {
     /// Whether the leader has committed an entry of its own term, and with it all earlier entries (Raft 5.4.2).
-    pub(super) fn term_has_commit(&self) -> bool {
-        self.log.term_at(self.commit) == Some(self.term)
-    }
-
-    /// The latest round that a quorum has acknowledged; 0 if this member does not lead.
-    pub(super) fn round_of_quorum(&self) -> u64 {
-        self.leader_state().map_or(0, |leader_state| {
-            let round_of = |id| {
-                leader_state
-                    .peers
-                    .get(&id)
-                    .map_or(u64::MAX, |progress| progress.acknowledged_round)
-            };
-            self.configuration().quorum_value(|member| round_of(member.id))
-        })
+    pub fn term_has_commit(&self) -> bool {
+        self.log.has_commit_in(self.term)
     }
 
     /// When a leader has heard no quorum for the maximum election timeout (check-quorum).
@@ -136,18 +195,15 @@ impl Raft {
         else {
             return Time::NEVER;
         };
-        let heard = |id| {
-            leader_state
-                .peers
-                .get(&id)
-                .map_or(u64::MAX, |progress| progress.acknowledged_at.0)
-        };
-        Time(self.configuration().quorum_value(|member| heard(member.id))) + self.config.election_timeout_max
+        let heard = leader_state.of_quorum(self.configuration(), Time::NEVER, |progress| {
+            progress.acknowledged_at
+        });
+        heard + self.config.election_timeout_max
     }
 
-    /// Steps down. The outcome of pending proposals is unknown.
+    /// Steps down, and ends everything that waits for this leader.
     pub(super) fn step_down(&mut self, now: Time, why: &'static str) {
-        let follower_state = Role::Follower(FollowerState::new(self.commit));
+        let follower_state = Role::Follower(FollowerState::new(self.log.committed()));
         let Role::Leader(leader_state) = mem::replace(&mut self.role, follower_state) else {
             return;
         };
@@ -157,19 +213,7 @@ impl Raft {
             term: self.term,
             why,
         });
-        let refusal = if self.has(Bug::LostLeadershipDenied) {
-            Refusal::NotAppended(why)
-        } else {
-            Refusal::LeadershipLost
-        };
-        for (_, id) in leader_state.pending_proposals {
-            self.effects.push(Effect::Answer(id, Err(refusal.clone())));
-        }
-        let undecided = leader_state.conditions.into_waiting().map(|append| append.id);
-        for id in undecided.chain(leader_state.refusals.iter().map(|waiting| waiting.id)) {
-            let refusal = Refusal::NotAppended("the leader has stepped down before it could decide");
-            self.effects.push(Effect::Answer(id, Err(refusal)));
-        }
+        self.application.stepped_down(why, &self.log, &mut self.effects);
         for id in leader_state.pending_changes {
             self.effects
                 .push(Effect::MembershipChanged(id, Err(ChangeRefusal::LeadershipLost)));
@@ -177,26 +221,15 @@ impl Raft {
         for id in leader_state.reads.into_local() {
             self.effects.push(Effect::ReadReady(id, None));
         }
-        self.reset_election_timer(now);
+        self.timer.reset(now, &self.config);
     }
 
     pub(super) fn append_noop(&mut self) {
         // Another leader may have served clients for any time.
-        if self.log.replicated_state().operation_index > OperationIndex(0) {
-            self.founding = None;
+        if self.log.operation_index_at(self.log.last().index) > OperationIndex(0) {
+            self.levels.founding = None;
         }
-        self.append_payload(Payload::Noop);
-    }
-
-    pub(super) fn append_payload(&mut self, payload: Payload) -> LogIndex {
-        let entry = self
-            .log
-            .replicated_state()
-            .next_entry(self.log.last().index + 1, self.term, payload);
-        let at = entry.log_index;
-        self.log.push(entry.clone());
-        self.entries.push(entry);
-        at
+        self.append_control(Control::Noop);
     }
 
     /// Advances the commit index to the highest entry that a quorum has on disk, if it is of the current term (Raft
@@ -210,20 +243,14 @@ impl Raft {
         } else {
             self.durability.persisted()
         };
-        let match_index = |id| {
-            leader_state
-                .peers
-                .get(&id)
-                .map_or(own, |progress| progress.match_index)
-        };
-        let reached = self
-            .deciding_configuration()
-            .quorum_value(|member| match_index(member.id));
+        let reached = leader_state.of_quorum(&self.deciding_configuration(), own, |progress| {
+            progress.match_index
+        });
         let of_this_term = self.log.term_at(reached) == Some(self.term) || self.has(Bug::OlderTermByCount);
-        if reached <= self.commit || !of_this_term {
+        if reached <= self.log.committed() || !of_this_term {
             return;
         }
-        let before = mem::replace(&mut self.commit, reached);
+        let before = self.log.committed();
         if let Role::Leader(leader_state) = &mut self.role {
             for progress in leader_state.peers.values_mut() {
                 progress.is_outside_quorum = progress.match_index < reached;
@@ -232,18 +259,11 @@ impl Raft {
         self.durability.committed(reached, now);
         self.log.commit_to(reached);
         self.persist_committed_configuration(before);
-        while let Role::Leader(leader_state) = &mut self.role
-            && let Some((at, id)) = leader_state
-                .pending_proposals
-                .pop_front_if(|(at, _)| *at <= reached)
-        {
-            self.answer_committed(at, id);
-        }
-        // Only now, because the answers take their times from the entries.
+        self.application.committed(&self.log, &mut self.effects);
         self.log.evict(own);
         self.start_waiting_reads(now);
         self.advance_membership(now, before);
-        self.settle_refusals();
+        self.report_confirmation();
         self.raise_feature_level(now);
     }
 }

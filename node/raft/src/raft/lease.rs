@@ -11,49 +11,28 @@
 //! Only a leadership transfer bypasses this rule. A leader that has sent TimeoutNow has no lease for the rest of its
 //! term, as that message may arrive at any time.
 
-use super::{Raft, Role};
-use crate::planted::Bug;
 use raftlog_time::Time;
 
-impl Raft {
-    /// Whether this member holds a lease: no other member can have been elected until `now`.
-    pub fn has_lease(&self, now: Time) -> bool {
-        now < self.lease_end()
-    }
+use super::leader::Leading;
+use crate::log::State;
 
+impl<S: State> Leading<'_, S> {
     /// When the lease ends; time 0 without a lease.
-    fn lease_end(&self) -> Time {
+    pub(super) fn lease_end(&self) -> Time {
         let none = Time(0);
-        let Some(leader_state) = self.leader_state() else {
-            return none;
-        };
         // Before the term's first commit, the leader's commit index may be too low.
-        if !self.config.lease_reads || leader_state.sent_timeout_now || !self.term_has_commit() {
+        if !self.config.lease_reads || self.state.sent_timeout_now || !self.log.has_commit_in(self.term) {
             return none;
         }
-        let me = self.config.id;
-        let acknowledged_since = |id| {
-            let progress = leader_state.peers.get(&id);
-            progress.map_or(0, |progress| leader_state.sent_at(progress.acknowledged_round).0)
-        };
         // The leader itself votes for no other candidate while it leads.
-        let since = self.configuration().quorum_value(|member| {
-            if member.id == me {
-                u64::MAX
-            } else {
-                acknowledged_since(member.id)
-            }
-        });
-        if since == 0 {
+        let since = self
+            .state
+            .of_quorum(self.log.configuration(), Time::NEVER, |progress| {
+                self.state.sent_at(progress.acknowledged_round)
+            });
+        if since == none {
             return none;
         }
-        Time(since) + self.config.lease()
-    }
-
-    /// Gives up the lease for the rest of this term, as another member was asked to campaign.
-    pub(super) fn give_up_lease(&mut self) {
-        if let Role::Leader(leader_state) = &mut self.role {
-            leader_state.sent_timeout_now = !self.config.planted.has(Bug::LeaseAfterTimeoutNow);
-        }
+        since + self.config.lease()
     }
 }

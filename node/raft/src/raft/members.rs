@@ -3,14 +3,16 @@
 
 use std::collections::BTreeSet;
 
+use raftlog_planted::Bug;
+use raftlog_time::Time;
+
 use super::{Progress, Raft, Role};
-use crate::effect::{Effect, Notice, RequestId, Roster};
-use crate::entry::Payload;
-use crate::ids::{LogIndex, MemberId};
+use crate::application::Application;
+use crate::effect::{Effect, Notice, Roster};
+use crate::ids::{LogIndex, MemberId, RequestId};
+use crate::log::Control;
 use crate::membership::Configuration;
 use crate::membership::change::{ChangeRefusal, MembershipChange};
-use crate::planted::Bug;
-use raftlog_time::Time;
 
 /// Limit on requests that wait for one change; they are repetitions of the same request.
 const WAITING_MAX: usize = 64;
@@ -25,7 +27,7 @@ enum Plan {
     Wait,
 }
 
-impl Raft {
+impl<A: Application> Raft<A> {
     /// Starts a membership change. The response is [`Effect::MembershipChanged`], once the last configuration of the
     /// change is committed.
     pub fn change_membership(&mut self, now: Time, change: &MembershipChange) {
@@ -42,9 +44,11 @@ impl Raft {
     }
 
     fn plan(&self, now: Time, change: &MembershipChange) -> Result<Plan, ChangeRefusal> {
-        if !self.is_leader() {
-            return Err(ChangeRefusal::NotLeader { leader: self.leader });
-        }
+        let Some(leading) = self.leading() else {
+            return Err(ChangeRefusal::NotLeader {
+                leader: self.known_leader(),
+            });
+        };
         if !self.term_has_commit() {
             // A change that an earlier leader began may still turn out to be committed or not (thesis 4.1).
             return Err(ChangeRefusal::NotNow(
@@ -72,8 +76,8 @@ impl Raft {
             self.check_new_voters(&target, |id| self.holds_configuration(id))?;
         }
         if !change.force {
-            self.check_new_voters(&target, |id| self.is_caught_up(now, id))?;
-            self.check_responsive_quorum(now, &target)?;
+            self.check_new_voters(&target, |id| leading.is_caught_up(now, id))?;
+            check_quorum(&target, |id| id == self.config.id || leading.responds(now, id))?;
         }
         Ok(Plan::Change(target))
     }
@@ -81,7 +85,7 @@ impl Raft {
     /// Whether a change of the configuration is not complete yet.
     fn is_changing(&self) -> bool {
         let configuration = self.configuration();
-        configuration.is_joint() || configuration.version > self.commit
+        configuration.is_joint() || configuration.version > self.log.committed()
     }
 
     /// Lists a member at the addresses to which it has moved. Does nothing if this member does not lead or cannot change
@@ -125,31 +129,8 @@ impl Raft {
     /// cluster may reject all candidates, or discard its ID at its next start because an earlier configuration removed
     /// it. If a quorum needed its vote, the cluster could never elect a leader again.
     fn holds_configuration(&self, id: MemberId) -> bool {
-        let progress = self
-            .leader_state()
-            .and_then(|leader_state| leader_state.peers.get(&id));
+        let progress = self.leading().and_then(|leading| leading.peer(id));
         progress.is_some_and(|progress| progress.match_index >= self.configuration().version)
-    }
-
-    /// Whether that member holds the leader's log, except for the latest entries.
-    pub fn is_caught_up(&self, now: Time, id: MemberId) -> bool {
-        let progress = self
-            .leader_state()
-            .and_then(|leader_state| leader_state.peers.get(&id));
-        progress.is_some_and(|progress| {
-            progress.is_responsive(now, self.config.election_timeout_max)
-                && progress.is_caught_up(now, self.config.election_timeout_min)
-        })
-    }
-
-    fn check_responsive_quorum(&self, now: Time, target: &Configuration) -> Result<(), ChangeRefusal> {
-        let within = self.config.election_timeout_max;
-        check_quorum(target, |id| {
-            let progress = self
-                .leader_state()
-                .and_then(|leader_state| leader_state.peers.get(&id));
-            id == self.config.id || progress.is_some_and(|progress| progress.is_responsive(now, within))
-        })
     }
 
     fn begin_change(&mut self, now: Time, id: RequestId, target: &Configuration) {
@@ -182,7 +163,7 @@ impl Raft {
     /// Appends a configuration, which takes effect at once: new members receive the log from now on.
     fn append_configuration(&mut self, now: Time, configuration: Configuration) {
         let members: Vec<MemberId> = configuration.members().iter().map(|member| member.id).collect();
-        let last = self.append_payload(Payload::Configuration(configuration));
+        let last = self.append_control(Control::Configuration(configuration));
         let me = self.config.id;
         let Role::Leader(leader_state) = &mut self.role else {
             return;
@@ -198,7 +179,7 @@ impl Raft {
     pub(super) fn advance_membership(&mut self, now: Time, before: LogIndex) {
         let configuration = self.configuration();
         let version = configuration.version;
-        if version > self.commit {
+        if version > self.log.committed() {
             return;
         }
         if configuration.is_joint() {
@@ -216,8 +197,8 @@ impl Raft {
     /// disk, and a removed member receives no more entries.
     pub(super) fn persist_committed_configuration(&mut self, before: LogIndex) {
         let version = self.configuration().version;
-        if before < version && version <= self.commit {
-            self.hard_state_changed = true;
+        if before < version && version <= self.log.committed() {
+            self.unwritten.hard_state_changed = true;
         }
     }
 
@@ -242,13 +223,13 @@ impl Raft {
     /// configuration.
     pub(super) fn is_leader_without_vote(&self) -> bool {
         let configuration = self.configuration();
-        self.is_leader() && configuration.version <= self.commit && !self.is_voter()
+        self.is_leader() && configuration.version <= self.log.committed() && !self.is_voter()
     }
 
     /// Drops removed members that know that their removal is committed, or that do not respond. Until then the leader
     /// sends them the log, so that they learn of their removal and stop campaigning.
     pub(super) fn drop_removed_members(&mut self, now: Time) {
-        let (commit, version) = (self.commit, self.configuration().version);
+        let (commit, version) = (self.log.committed(), self.configuration().version);
         let within = self.config.election_timeout_max;
         let members: BTreeSet<MemberId> = self
             .configuration()

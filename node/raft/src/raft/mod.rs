@@ -1,13 +1,10 @@
 //! The state machine of one member. Messages, proposals, time and completed writes go in; effects come out.
 
-mod append;
-mod clock;
-mod conditions;
 mod divergence;
 mod election;
-mod execution_mark;
 mod feature_level;
 mod follower;
+mod health;
 mod history;
 mod leader;
 mod lease;
@@ -15,50 +12,43 @@ mod members;
 mod progress;
 mod proposals;
 mod reads;
-mod refusals;
-mod repeats;
 mod replication;
 mod reserves;
 mod snapshot;
-#[cfg(test)]
-mod tests;
-mod ticks;
+mod timer;
 mod transfer;
 mod watchdog;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
+use std::collections::VecDeque;
 
-use rand::RngExt;
+use raftlog_planted::Bug;
+use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
-use crate::config::{Config, ELECTION_TIMEOUT_MAX};
-use crate::durability::{Durability, Ticket};
-use crate::effect::{Effect, ElectedBy, LookupId, Notice, Persist, Refusal, RequestId, StreamId};
-use crate::entry::{Entry, HardState};
-use crate::feature::FeatureLevel;
+use crate::application::{Application, EffectOf, MessageOf};
+use crate::config::Config;
+use crate::durability::{Durability, HardState, Ticket};
+use crate::effect::{Effect, ElectedBy, Notice, Persist};
 use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
 use crate::load::Load;
-use crate::log::Log;
-use crate::membership::Configuration;
-use crate::message::{Body, Full, Message};
-use crate::planted::Bug;
-use raftlog_time::Time;
-
-use clock::Clocks;
-use divergence::DivergenceCheck;
+use crate::log::{Log, State as _};
+use crate::membership::{Configuration, Leader};
+use crate::message::{Body, Comparison, Message};
+use divergence::{Comparer, Integrity};
 use election::Votes;
-use feature_level::Founding;
+use feature_level::Levels;
 use follower::FollowerState;
+use health::Health;
+pub use health::Shortage;
 use history::History;
-use leader::LeaderState;
+use leader::{LeaderState, Leading};
 pub use progress::Progress;
+pub use proposals::Capacity;
+use reads::OwnReads;
 pub use reads::ReadCounts;
-use repeats::Repeats;
-pub use snapshot::Installed;
-use ticks::Ticks;
-pub use ticks::{TICK_SUBJECT, Wake};
+pub use snapshot::{Installed, SnapshotConflict};
+use timer::ElectionTimer;
 use transfer::Transfer;
 
 /// Limit on terms in messages. Elections never reach it; a message with a higher term is invalid, and accepting it
@@ -67,89 +57,47 @@ const TERM_MAX: Term = Term(u64::MAX / 2);
 
 /// The Raft state machine of one member.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub struct Raft {
+pub struct Raft<A: Application> {
     config: Config,
-    random: ChaCha8Rng,
     /// The highest term that this member has seen, so at least the term of every entry in `log`.
     term: Term,
     voted_for: Option<MemberId>,
-    /// The largest minimum election timeout that a leader has stated.
-    leader_timeout_min: Duration,
-    /// The write that persists `leader_timeout_min`.
-    leader_timeout_write: Ticket,
-    log: Log,
-    /// Equals the commit index of `log`. It may be ahead of the own disk, because other members can form the quorum.
-    commit: LogIndex,
-    history: History,
-    /// Never counts an entry as persisted that `log` does not have.
-    durability: Durability,
     role: Role,
     /// The leader of this term, once known.
     leader: Option<MemberId>,
-    /// When this member last heard a leader. After a restart this is the start time, as it may have heard a leader
-    /// just before; a member that has never been in any term has heard none.
-    leader_heard_at: Option<Time>,
-    election_deadline: Time,
-    /// An outdated candidate has shortened the election timeout. Doing that repeatedly would split votes.
-    is_timeout_halved: bool,
-    full: Full,
-    /// A snapshot that ends after this entry would make room in the log.
-    wants_snapshot: Option<LogIndex>,
-    /// Since when the own replicator cannot execute operations.
-    execution_fails_since: Option<Time>,
-    /// Since when the disk has completed no write, once that exceeds the minimum election timeout.
-    stalled_since: Option<Time>,
-    /// Acknowledged entries may be missing. Until the leader has sent them again, this member does not campaign, and
-    /// its votes count only if all voters grant theirs.
-    suspect: bool,
-    /// Why the leader's entries were rejected. Cleared once entries are accepted again or no committed entry is
-    /// missing.
-    rejection: Option<String>,
-    /// The running comparison of hashes, which finds out whether this member or another is corrupt.
-    divergence_check: Option<DivergenceCheck>,
-    /// Set once this member is known to be corrupt.
-    corrupt: Option<String>,
-    /// A feature level in use by others that this member does not support.
-    unsupported_feature_level: Option<FeatureLevel>,
-    /// The highest feature level that the own replicator supports, while it is connected.
-    replicator_level: Option<FeatureLevel>,
-    /// Clients watch the own replicator.
-    is_watched: bool,
+    timer: ElectionTimer,
+    /// Its commit index may be ahead of the own disk, because other members can form the quorum.
+    log: Log<A::State>,
+    history: History,
+    /// Never counts an entry as persisted that `log` does not have.
+    durability: Durability,
+    unwritten: Unwritten<A>,
+    health: Health,
+    integrity: Integrity,
+    levels: Levels,
     load: Load,
-    /// Set while this member belongs to a new cluster whose feature level needs no delay.
-    founding: Option<Founding>,
-    clocks: Clocks,
-    ticks: Ticks,
-    /// The last lookup of subjects, in any term.
-    last_lookup: LookupId,
-    /// Streams of proposals: the term in which each began, or `None` once one of its proposals was rejected.
-    streams: BTreeMap<StreamId, Option<Term>>,
-    repeats: Repeats,
-    /// This member's pending ReadIndex requests to the leader.
-    reads: BTreeMap<RequestId, Time>,
-    read_counts: ReadCounts,
+    reads: OwnReads,
     transfer: Option<Transfer>,
-
-    // Collected for the next flush.
-    truncate_from: Option<LogIndex>,
-    entries: Vec<Entry>,
-    hard_state_changed: bool,
-    /// The commit index in the last write: at most `commit`.
-    persisted_commit: LogIndex,
-    /// Messages that wait for a write, in order.
-    deferred_messages: VecDeque<(Ticket, Message)>,
-    effects: Vec<Effect>,
+    application: A,
+    /// Collected for the next flush.
+    effects: Vec<EffectOf<A>>,
 }
 
-impl Full {
-    /// The reason to reject proposals, if a resource is full.
-    fn refusal(self) -> Option<Refusal> {
-        match self {
-            Self { disk: true, .. } => Some(Refusal::DiskFull),
-            Self { log: true, .. } => Some(Refusal::LogFull),
-            _ => None,
-        }
+/// What the next flush writes, and what waits for writes.
+#[derive(Debug)]
+struct Unwritten<A: Application> {
+    truncate_from: Option<LogIndex>,
+    entries: Vec<A::Entry>,
+    hard_state_changed: bool,
+    /// The commit index in the last write: at most that of the log.
+    persisted_commit: LogIndex,
+    /// Messages that wait for a write, in order.
+    messages: VecDeque<(Ticket, MessageOf<A>)>,
+}
+
+impl<A: Application> Unwritten<A> {
+    fn is_empty(&self) -> bool {
+        self.truncate_from.is_none() && self.entries.is_empty() && !self.hard_state_changed
     }
 }
 
@@ -177,64 +125,51 @@ pub enum RoleName {
     Learner,
 }
 
-impl Raft {
+impl<A: Application> Raft<A> {
     /// Starts a member from its disk, which holds everything in `log` and `hard_state`.
-    pub fn new(config: Config, hard_state: HardState, mut log: Log, random: ChaCha8Rng, now: Time) -> Self {
-        log.plant(config.planted);
-        log.commit_to(hard_state.commit.min(log.last().index).max(log.committed()));
-        log.begin_counts();
+    pub fn new(
+        config: Config,
+        application: A,
+        hard_state: HardState,
+        mut log: Log<A::State>,
+        random: ChaCha8Rng,
+        now: Time,
+    ) -> Self {
         // Everything that a snapshot covers is committed, even if the hard state has an older commit index.
-        let commit = log.committed();
-        let durability = Durability::new(log.last().index);
+        log.commit_to(hard_state.commit.min(log.last().index).max(log.committed()));
+        log.state_mut().start(config.planted);
         // Entries may be on disk while the hard state of their term is not. A vote counts only for the hard state's own
         // term.
         let term = hard_state.term.max(log.last().term);
-        let mut raft = Self {
-            random,
+        let leader_heard_at = (term > Term(0) && !config.planted.has(Bug::VoteAfterRestart)).then_some(now);
+        let mut timer = ElectionTimer::new(random, leader_heard_at, hard_state.leader_timeout_min);
+        timer.reset(now, &config);
+        Self {
             term,
             voted_for: hard_state.voted_for.filter(|_| hard_state.term == term),
-            leader_timeout_min: hard_state.leader_timeout_min.min(ELECTION_TIMEOUT_MAX),
-            leader_timeout_write: 0,
-            commit,
-            durability,
-            history: History::new(*log.base()),
-            role: Role::Follower(FollowerState::new(commit)),
+            role: Role::Follower(FollowerState::new(log.committed())),
             leader: None,
-            leader_heard_at: (term > Term(0) && !config.planted.has(Bug::VoteAfterRestart)).then_some(now),
-            election_deadline: now,
-            is_timeout_halved: false,
-            full: Full::default(),
-            wants_snapshot: None,
-            execution_fails_since: None,
-            stalled_since: None,
-            suspect: false,
-            rejection: None,
-            divergence_check: None,
-            corrupt: None,
-            unsupported_feature_level: None,
-            replicator_level: None,
-            is_watched: false,
+            timer,
+            history: History::new(*log.base()),
+            durability: Durability::new(log.last().index),
+            unwritten: Unwritten {
+                truncate_from: None,
+                entries: Vec::new(),
+                hard_state_changed: false,
+                persisted_commit: log.committed(),
+                messages: VecDeque::new(),
+            },
+            health: Health::default(),
+            integrity: Integrity::default(),
+            levels: Levels::new(&config, &log, now),
             load: Load::default(),
-            founding: Founding::of(&config, &log, now),
-            clocks: Clocks::default(),
-            ticks: Ticks::default(),
-            last_lookup: 0,
-            streams: BTreeMap::new(),
-            repeats: Repeats::default(),
-            reads: BTreeMap::new(),
-            read_counts: ReadCounts::default(),
+            reads: OwnReads::default(),
             transfer: None,
-            truncate_from: None,
-            entries: Vec::new(),
-            hard_state_changed: false,
-            persisted_commit: commit,
-            deferred_messages: VecDeque::new(),
+            application,
             effects: Vec::new(),
             log,
             config,
-        };
-        raft.reset_election_timer(now);
-        raft
+        }
     }
 
     /// This member's ID.
@@ -253,13 +188,19 @@ impl Raft {
     }
 
     /// Its log.
-    pub fn log(&self) -> &Log {
+    pub fn log(&self) -> &Log<A::State> {
         &self.log
+    }
+
+    /// For tests that simulate corruption or eviction.
+    #[doc(hidden)]
+    pub fn log_mut(&mut self) -> &mut Log<A::State> {
+        &mut self.log
     }
 
     /// Its commit index.
     pub fn commit(&self) -> LogIndex {
-        self.commit
+        self.log.committed()
     }
 
     /// The last log index that is on its disk.
@@ -272,6 +213,16 @@ impl Raft {
         self.leader
     }
 
+    /// The leader with its address, if the configuration lists it.
+    pub fn known_leader(&self) -> Option<Leader> {
+        self.configuration().leader(self.leader?)
+    }
+
+    /// When this member last heard a leader, or started.
+    pub fn leader_heard_at(&self) -> Option<Time> {
+        self.timer.leader_heard_at
+    }
+
     /// The latest committed configuration.
     pub fn committed_configuration(&self) -> &Configuration {
         self.log.committed_configuration()
@@ -279,17 +230,17 @@ impl Raft {
 
     /// The latest configuration in the log, which is in force even if uncommitted.
     pub fn configuration(&self) -> &Configuration {
-        &self.log.replicated_state().configuration
+        self.log.configuration()
     }
 
     /// Counts of the reads that this member has answered as leader.
     pub fn read_counts(&self) -> ReadCounts {
-        self.read_counts
+        self.reads.counts
     }
 
     /// Whether the disk is full.
     pub fn disk_full(&self) -> bool {
-        self.full.disk
+        self.health.full.disk
     }
 
     /// Its role.
@@ -324,9 +275,32 @@ impl Raft {
             return self.term_has_commit() && now < self.quorum_deadline();
         }
         let heard = self
+            .timer
             .leader_heard_at
             .is_some_and(|at| now <= at + self.config.election_timeout_max);
         self.leader.is_some() && heard
+    }
+
+    /// Whether this member holds a lease: no other member can have been elected until `now`.
+    pub fn has_lease(&self, now: Time) -> bool {
+        self.leading().is_some_and(|leading| now < leading.lease_end())
+    }
+
+    /// Whether that member holds this leader's log, except for the latest entries.
+    pub fn is_caught_up(&self, now: Time, id: MemberId) -> bool {
+        self.leading()
+            .is_some_and(|leading| leading.is_caught_up(now, id))
+    }
+
+    /// Whether that member has reported to this leader that its log is full.
+    pub fn has_full_log(&self, id: MemberId) -> bool {
+        self.leading().is_some_and(|leading| leading.full(id).log)
+    }
+
+    /// Whether this leader or every quorum has a full disk, so that new entries use up the space for elections.
+    pub fn writes_into_reserves(&self) -> bool {
+        self.leading()
+            .is_some_and(|leading| leading.writes_into_reserves())
     }
 
     /// When [`Raft::tick`] is due.
@@ -334,10 +308,10 @@ impl Raft {
         let by_role = match &self.role {
             Role::Leader(leader_state) => leader_state
                 .heartbeat_due
-                .min(leader_state.commit_notice_due(self.commit))
+                .min(leader_state.commit_notice_due(self.log.committed()))
                 .min(self.quorum_deadline())
                 .min(self.disk_behind_deadline()),
-            _ if self.may_campaign() => self.election_deadline,
+            _ if self.may_campaign() => self.timer.deadline,
             _ => Time::NEVER,
         };
         let transfer = self
@@ -346,6 +320,7 @@ impl Raft {
             .map_or(Time::NEVER, |transfer| transfer.deadline);
         let read = self
             .reads
+            .asked
             .values()
             .copied()
             .min()
@@ -369,7 +344,7 @@ impl Raft {
                 }
             }
             _ => {
-                if now >= self.election_deadline && self.may_campaign() {
+                if now >= self.timer.deadline && self.may_campaign() {
                     self.start_pre_vote(now);
                 }
             }
@@ -378,7 +353,7 @@ impl Raft {
 
     /// Applies expired timeouts. Every event calls this first: after a suspension of the process, a leader must not act
     /// on leadership that has expired meanwhile.
-    fn expire(&mut self, now: Time) {
+    pub fn expire(&mut self, now: Time) {
         if now >= self.quorum_deadline() {
             self.step_down(now, "no majority answered within the maximum election timeout");
         }
@@ -388,35 +363,24 @@ impl Raft {
     }
 
     /// Handles a message. The runtime has rejected messages for other members and from other clusters.
-    pub fn message(&mut self, now: Time, message: Message) {
+    pub fn message(&mut self, now: Time, message: MessageOf<A>) {
         self.expire(now);
         assert_eq!(
             message.to, self.config.id,
             "the runtime rejects messages for other members"
         );
-        let Message {
-            from,
-            term,
-            level,
-            wall_clock,
-            body,
-            ..
-        } = message;
-        if term > TERM_MAX || !self.supports_message(level, &body) {
+        if message.term > TERM_MAX || !self.supports_message(message.level, &message.body) {
             return;
         }
-        if let Some(wall_clock) = wall_clock {
-            self.clock_heard(now, from, term, wall_clock, &body);
-        }
-        if self.has(Bug::LevelAtOnce) {
-            self.log.force_feature_level(level);
-        }
-        match body {
+        self.application
+            .received(now, &message, self.term, self.leader, self.log.state_mut());
+        let (from, term) = (message.from, message.term);
+        match message.body {
             Body::RequestVote(request) => self.handle_request_vote(now, from, term, request),
             Body::Vote { pre_vote, answer } => self.handle_vote(now, from, term, pre_vote, answer),
             Body::AppendEntries(request) => {
-                // Versions that do not report their clock know nothing of whole logs either.
-                self.history.leader_hands_over = wall_clock.is_some();
+                // Versions that attach nothing know nothing of whole logs either.
+                self.history.leader_hands_over = message.attachment.is_some();
                 self.handle_append_entries(now, from, term, request);
             }
             Body::AppendEntriesResponse(response) => {
@@ -426,8 +390,8 @@ impl Raft {
                 }
             }
             Body::TimeoutNow => self.handle_timeout_now(now, from, term),
-            Body::Compare(theirs) => self.handle_compare(now, from, theirs),
-            Body::Compared(theirs) => self.handle_compared(from, theirs),
+            Body::Compare(theirs) => self.comparer().handle_compare(now, from, theirs),
+            Body::Compared(theirs) => self.comparer().handle_compared(from, theirs),
         }
     }
 
@@ -437,7 +401,8 @@ impl Raft {
         self.end_disk_stall(now);
         self.expire(now);
         while let Some((_, message)) = self
-            .deferred_messages
+            .unwritten
+            .messages
             .pop_front_if(|(ticket, _)| self.durability.is_done(*ticket))
         {
             self.effects.push(Effect::Send(message));
@@ -461,7 +426,7 @@ impl Raft {
     /// proposals until then.
     pub fn set_disk_full(&mut self, now: Time, full: bool) {
         self.expire(now);
-        self.full.disk = full;
+        self.health.full.disk = full;
         self.hand_over_if_impaired(now);
     }
 
@@ -469,55 +434,68 @@ impl Raft {
     /// member with free space, and rejects proposals until then.
     pub fn set_log_full(&mut self, now: Time, full: bool) {
         self.expire(now);
-        self.full.log = full;
+        self.health.full.log = full;
         self.hand_over_if_impaired(now);
     }
 
     /// Reports whether the own replicator must execute every operation. While the log is full, a leader then rejects proposals.
     pub fn set_executes_all(&mut self, executes_all: bool) {
-        self.full.executes_all = executes_all;
+        self.health.full.executes_all = executes_all;
     }
 
     /// Reports since when the own replicator cannot execute operations; `None` while it can. After a while, a leader hands
     /// over to a member whose replicator can. A time in the future postpones that, and counts as a failure already.
     pub fn set_execution_failure(&mut self, since: Option<Time>) {
-        self.execution_fails_since = since;
+        self.health.execution_fails_since = since;
     }
 
     /// Whether the log has reached its limit.
     pub fn log_full(&self) -> bool {
-        self.full.log
+        self.health.full.log
     }
 
     /// Reports that the end of the log was corrupt and dropped, so that acknowledged entries may be missing. Until a
     /// leader has sent all committed entries again, this member does not campaign, and its votes count only if all
     /// voters grant theirs.
     pub fn set_suspect(&mut self) {
-        self.suspect = true;
+        self.integrity.is_suspect = true;
     }
 
     /// Whether acknowledged entries may still be missing.
     pub fn is_suspect(&self) -> bool {
-        self.suspect
+        self.integrity.is_suspect
     }
 
     /// Why this member rejects its leader's entries: one of the two is corrupt.
     pub fn rejection(&self) -> Option<&str> {
-        self.rejection.as_deref()
+        self.integrity.rejection.as_deref()
+    }
+
+    /// Why this member has to stop, once it is known to be corrupt.
+    pub fn corrupt(&self) -> Option<&str> {
+        self.integrity.corrupt.as_deref()
+    }
+
+    /// Takes the running hash that was read from disk for [`Effect::ReadHash`].
+    pub fn hash_read(&mut self, now: Time, member: MemberId, theirs: Comparison, own: u64) {
+        self.expire(now);
+        // The log may have been truncated meanwhile.
+        if self.log.term_at(theirs.position.index) == Some(theirs.position.term) {
+            self.comparer().compare(now, member, theirs, own);
+        }
     }
 
     /// Returns the effects of all events since the last flush. The more events, the larger the batches.
-    pub fn flush(&mut self, now: Time) -> Vec<Effect> {
+    pub fn flush(&mut self, now: Time) -> Vec<EffectOf<A>> {
         let last = self.log.operation_index_at(self.log.last().index);
         self.load.observe(now, last);
         self.broadcast(now);
         self.persist(now);
         self.assert_invariants();
-        self.clocks.observe_log(now, self.log.replicated_state().time);
-        let wall_clock = self.clocks.report(now);
+        let attachment = self.application.attachment(now, self.log.state());
         for effect in &mut self.effects {
             if let Effect::Send(message) = effect {
-                message.wall_clock = wall_clock;
+                message.attachment = attachment;
             }
         }
         std::mem::take(&mut self.effects)
@@ -533,13 +511,8 @@ impl Raft {
             "the log has no entry after term {}",
             self.term
         );
-        assert_eq!(
-            self.commit,
-            self.log.committed(),
-            "member and log have the same commit index"
-        );
         assert!(
-            self.persisted_commit <= self.commit,
+            self.unwritten.persisted_commit <= self.log.committed(),
             "the commit index never goes back"
         );
         assert!(
@@ -548,11 +521,6 @@ impl Raft {
         );
         if let Some(leader_state) = self.leader_state() {
             assert_eq!(self.leader, Some(self.id()), "a term has one leader");
-            let waiting = leader_state.pending_proposals.back();
-            assert!(
-                waiting.is_none_or(|&(index, _)| index <= last.index),
-                "proposals wait for entries of the log"
-            );
             for progress in leader_state.peers.values() {
                 progress.assert_invariants(&self.log, self.history_start().position.index);
             }
@@ -560,17 +528,18 @@ impl Raft {
     }
 
     fn persist(&mut self, now: Time) {
-        if self.truncate_from.is_none() && self.entries.is_empty() && !self.hard_state_changed {
+        if self.unwritten.is_empty() {
             return;
         }
         let ticket = self.durability.issue(self.log.last().index, now);
-        let state_due = self.hard_state_changed || self.commit != self.persisted_commit;
-        self.hard_state_changed = false;
-        self.persisted_commit = self.commit;
+        let state_due =
+            self.unwritten.hard_state_changed || self.log.committed() != self.unwritten.persisted_commit;
+        self.unwritten.hard_state_changed = false;
+        self.unwritten.persisted_commit = self.log.committed();
         self.effects.push(Effect::Persist(Persist {
             ticket,
-            truncate_from: self.truncate_from.take(),
-            entries: std::mem::take(&mut self.entries),
+            truncate_from: self.unwritten.truncate_from.take(),
+            entries: std::mem::take(&mut self.unwritten.entries),
             hard_state: state_due.then(|| self.hard_state()),
         }));
     }
@@ -579,8 +548,8 @@ impl Raft {
         HardState {
             term: self.term,
             voted_for: self.voted_for,
-            commit: self.commit,
-            leader_timeout_min: self.leader_timeout_min,
+            commit: self.log.committed(),
+            leader_timeout_min: self.timer.leader_timeout_min,
         }
     }
 
@@ -594,58 +563,30 @@ impl Raft {
         }
         self.term = term;
         self.voted_for = None;
-        self.hard_state_changed = true;
+        self.unwritten.hard_state_changed = true;
         self.become_follower(None);
     }
 
     fn become_follower(&mut self, leader: Option<MemberId>) {
-        self.role = Role::Follower(FollowerState::new(self.commit));
+        self.role = Role::Follower(FollowerState::new(self.log.committed()));
         self.leader = leader;
-    }
-
-    fn reset_election_timer(&mut self, now: Time) {
-        let (low, high) = (self.config.election_timeout_min, self.config.election_timeout_max);
-        let spread = u64::try_from(high.saturating_sub(low).as_micros()).unwrap_or(u64::MAX - 1);
-        self.is_timeout_halved = false;
-        // A candidate votes for itself, so it must wait as long as any voter.
-        self.election_deadline =
-            now + self.vote_timeout() + Duration::from_micros(self.random.random_range(0..=spread));
     }
 
     fn notice(&mut self, notice: Notice) {
         self.effects.push(Effect::Notice(notice));
     }
 
-    fn send(&mut self, to: MemberId, term: Term, body: Body) {
-        let message = self.message_to(to, term, body);
+    fn send(&mut self, to: MemberId, term: Term, body: Body<A::Entry>) {
+        let message = message_to::<A>(&self.config, &self.log, to, term, body);
         self.effects.push(Effect::Send(message));
     }
 
-    /// Sends `body` to every other voter.
-    fn send_to_voters(&mut self, term: Term, body: &Body) {
-        let voters = self.configuration().voters().map(|member| member.id);
-        let others: Vec<MemberId> = voters.filter(|&id| id != self.config.id).collect();
-        for id in others {
-            self.send(id, term, body.clone());
-        }
-    }
-
     /// Sends a message after the next write has reached the disk.
-    fn send_persisted(&mut self, to: MemberId, body: Body) {
-        let message = self.message_to(to, self.term, body);
-        self.deferred_messages
+    fn send_persisted(&mut self, to: MemberId, body: Body<A::Entry>) {
+        let message = message_to::<A>(&self.config, &self.log, to, self.term, body);
+        self.unwritten
+            .messages
             .push_back((self.durability.next(), message));
-    }
-
-    fn message_to(&self, to: MemberId, term: Term, body: Body) -> Message {
-        Message {
-            from: self.config.id,
-            to,
-            term,
-            level: self.committed_feature_level(),
-            wall_clock: None,
-            body,
-        }
     }
 
     /// The configuration whose quorums elect and commit.
@@ -671,10 +612,11 @@ impl Raft {
     /// the only member that holds the new configuration, and then no other member can be elected (thesis 4.2.2).
     fn may_campaign(&self) -> bool {
         let is_needed = self.is_voter() || self.committed_configuration().is_voter(self.config.id);
-        is_needed && !self.suspect
+        is_needed && !self.integrity.is_suspect
     }
 
-    fn is_leader(&self) -> bool {
+    /// Whether this member leads.
+    pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
@@ -685,13 +627,67 @@ impl Raft {
         }
     }
 
+    fn leading(&self) -> Option<Leading<'_, A::State>> {
+        Some(Leading {
+            state: self.leader_state()?,
+            config: &self.config,
+            log: &self.log,
+            term: self.term,
+            health: &self.health,
+            successor: self.transfer.as_ref().map(|transfer| transfer.target),
+        })
+    }
+
+    fn comparer(&mut self) -> Comparer<'_, A> {
+        Comparer {
+            integrity: &mut self.integrity,
+            config: &self.config,
+            log: &self.log,
+            effects: &mut self.effects,
+        }
+    }
+
     /// Node number of another member, for notices; 0 if it is not in the configuration.
     fn node_of(&self, id: MemberId) -> NodeNumber {
         self.configuration().member(id).map_or(0, |member| member.node)
     }
 
     fn own_node(&self) -> NodeNumber {
-        let listed = self.configuration().member(self.config.id);
-        listed.map_or(self.config.node, |member| member.node)
+        own_node(&self.config, self.configuration())
     }
+}
+
+fn own_node(config: &Config, configuration: &Configuration) -> NodeNumber {
+    configuration
+        .member(config.id)
+        .map_or(config.node, |member| member.node)
+}
+
+/// The flush adds the attachment.
+fn message_to<A: Application>(
+    config: &Config,
+    log: &Log<A::State>,
+    to: MemberId,
+    term: Term,
+    body: Body<A::Entry>,
+) -> MessageOf<A> {
+    Message {
+        from: config.id,
+        to,
+        term,
+        level: log.state().committed_feature_level(),
+        attachment: None,
+        body,
+    }
+}
+
+/// The effects that send `body` to every other voter.
+fn to_voters<A: Application>(
+    config: &Config,
+    log: &Log<A::State>,
+    term: Term,
+    body: Body<A::Entry>,
+) -> impl Iterator<Item = EffectOf<A>> {
+    let others = log.configuration().voters().filter(|voter| voter.id != config.id);
+    others.map(move |voter| Effect::Send(message_to::<A>(config, log, voter.id, term, body.clone())))
 }

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::feature::{FeatureLevel, Supports};
-use crate::ids::{LogIndex, OperationIndex};
-use crate::log::{Base, Log};
-use crate::message::{LogPosition, READS_MAX, ReadAnswer};
 use raftlog_time::Time;
 
-use super::watchdog::EXECUTION_FAILS_MAX;
+use super::health::EXECUTION_FAILS_MAX;
+use crate::feature::{FeatureLevel, Supports};
+use crate::ids::{LogIndex, OperationIndex};
+use crate::log::{Base, Log, State};
+use crate::message::{LogPosition, READS_MAX, ReadAnswer};
 
 /// Entries in flight to a follower whose connection keeps breaking are not limited to less than this many bytes.
 const WINDOW_BYTES_MIN: usize = 64 << 10;
@@ -158,7 +158,7 @@ impl Progress {
     }
 
     /// Checks what the comments of the fields state.
-    pub(super) fn assert_invariants(&self, log: &Log, start: LogIndex) {
+    pub(super) fn assert_invariants(&self, log: &Log<impl State>, start: LogIndex) {
         let (matched, next) = (self.match_index, self.next_index);
         let last = log.last().index;
         assert!(
@@ -198,7 +198,11 @@ impl Progress {
     }
 
     /// The entry before the next index, with its running hash if that is in memory. `None` if it has to be read from disk.
-    pub(super) fn before_next(&self, log: &Log, start: &Base) -> Option<(LogPosition, Option<u64>)> {
+    pub(super) fn before_next(
+        &self,
+        log: &Log<impl State>,
+        start: &Base,
+    ) -> Option<(LogPosition, Option<u64>)> {
         let index = self.next_index - 1;
         if let Some(term) = log.term_at(index) {
             return Some((LogPosition { index, term }, log.running_hash_at(index)));
@@ -265,7 +269,7 @@ impl Progress {
     }
 
     /// Bytes of entries that may still be sent before a response.
-    pub(super) fn in_flight_room(&self, bytes_max: usize) -> usize {
+    pub(super) fn in_flight_capacity(&self, bytes_max: usize) -> usize {
         bytes_max
             .min(self.window_bytes)
             .saturating_sub(self.in_flight_bytes)
@@ -278,7 +282,7 @@ impl Progress {
 
     /// Decides whether new entries wait. While faster members commit them, this follower needs a single message and fsync for all of
     /// them. It joins the quorum again once it acknowledges an entry before its commit.
-    pub(super) fn delay_entries(&mut self, log: &Log, now: Time) -> bool {
+    pub(super) fn delay_entries(&mut self, log: &Log<impl State>, now: Time) -> bool {
         let has_message = self.pending_send != PendingSend::Nothing || !self.read_answers.is_empty();
         self.entries_wait = self.is_outside_quorum
             && self.pipelining
@@ -421,5 +425,58 @@ impl Progress {
     /// Queues the response to a ReadIndex request for the next message.
     pub(super) fn answer_read(&mut self, id: u64, index: Option<OperationIndex>) {
         self.read_answers.push(ReadAnswer { id, index });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn t4_2_1_rounds_of_catching_up_get_shorter() {
+        let at = |millis: u64| Time(millis * 1_000);
+        let limit = Duration::from_secs(1);
+        let mut progress = Progress::new(LogIndex(0), at(0));
+        let mut answer = |match_index, last, millis| {
+            progress.acknowledge_round(1, at(millis));
+            progress.acknowledge_entries(match_index, match_index);
+            progress.update_catch_up(last, at(millis), limit);
+            progress.is_caught_up(at(millis), limit)
+        };
+        assert!(
+            !answer(LogIndex(0), LogIndex(100), 0),
+            "the first round goes to 100"
+        );
+        assert!(!answer(LogIndex(99), LogIndex(150), 2_900));
+        assert!(
+            !answer(LogIndex(100), LogIndex(150), 3_000),
+            "the first round took three seconds; the second goes to 150"
+        );
+        assert!(
+            answer(LogIndex(150), LogIndex(160), 3_500),
+            "the second round took half a second"
+        );
+        assert!(
+            answer(LogIndex(155), LogIndex(500), 4_400),
+            "the third round is still short"
+        );
+        assert!(
+            !answer(LogIndex(159), LogIndex(500), 4_600),
+            "the third round takes too long"
+        );
+        assert!(
+            !answer(LogIndex(160), LogIndex(500), 4_700),
+            "the third round took more than a second"
+        );
+        assert!(answer(LogIndex(500), LogIndex(500), 5_000));
+        assert!(
+            answer(LogIndex(500), LogIndex(900), 60_000),
+            "it held the whole log until just now"
+        );
+        progress.reset(LogIndex(900), 1 << 20);
+        assert!(
+            !progress.is_caught_up(at(60_000), limit),
+            "it may have lost its disk"
+        );
     }
 }

@@ -1,14 +1,16 @@
 //! Linearizable reads by ReadIndex (thesis 6.4). The leader notes its commit index and confirms that it still leads, by
 //! its lease or by a round to a quorum. The reader then waits until it has committed that index itself.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use super::{Raft, Role};
-use crate::effect::{Effect, RequestId};
-use crate::ids::{LogIndex, MemberId, OperationIndex};
-use crate::message::{AppendEntriesResponse, Body, ReadAnswer};
-use crate::planted::Bug;
+use raftlog_planted::Bug;
 use raftlog_time::Time;
+
+use super::{LeaderState, Raft, Role};
+use crate::application::Application;
+use crate::effect::Effect;
+use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId};
+use crate::message::{AppendEntriesResponse, Body, ReadAnswer};
 
 /// The source of a ReadIndex request: this member or a follower.
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +34,14 @@ pub struct ReadCounts {
     pub by_lease: u64,
     /// Reads answered after a quorum acknowledged a round.
     pub by_round: u64,
+}
+
+/// What a member keeps about reads in any role.
+#[derive(Debug, Default)]
+pub(super) struct OwnReads {
+    /// Its pending ReadIndex requests to the leader, with the time of each.
+    pub(super) asked: BTreeMap<RequestId, Time>,
+    pub(super) counts: ReadCounts,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +69,7 @@ impl LeaderReads {
     }
 }
 
-impl Raft {
+impl<A: Application> Raft<A> {
     /// Requests the read index for a linearizable read. The response is [`Effect::ReadReady`].
     pub fn read_index(&mut self, now: Time, id: RequestId) {
         self.expire(now);
@@ -69,22 +79,13 @@ impl Raft {
             return;
         }
         match self.leader {
-            Some(leader) if self.reads.len() < self.config.reads_max => {
-                self.reads.insert(id, now);
+            Some(leader) if self.reads.asked.len() < self.config.reads_max => {
+                self.reads.asked.insert(id, now);
                 let response = AppendEntriesResponse {
-                    round: 0,
                     match_index: LogIndex(0),
                     received: LogIndex(0),
-                    conflict: None,
                     read_requests: vec![id],
-                    full: self.full,
-                    reserved_bytes: self.config.reserved_bytes,
-                    supports: self.config.supports,
-                    wants_snapshot: self.wants_snapshot,
-                    history_after: self.history_after(),
-                    execution_fails: self.execution_fails_since.is_some(),
-                    replicator_level: self.replicator_level,
-                    is_watched: self.is_watched,
+                    ..self.response(0, None)
                 };
                 self.send(leader, self.term, Body::AppendEntriesResponse(response));
             }
@@ -100,10 +101,10 @@ impl Raft {
     /// committed anything by then; it may expire before the response arrives.
     fn start_read(&mut self, now: Time, reader: Reader) {
         let ready = self.term_has_commit() || self.has(Bug::ReadBeforeCommit);
-        let index = self.log.operation_index_at(self.commit);
+        let index = self.log.committed_operations();
         let reads_max = self.config.reads_max;
         if self.has_lease(now) {
-            self.read_counts.by_lease += 1;
+            self.reads.counts.by_lease += 1;
             return self.finish_read(reader, Some(index));
         }
         let Role::Leader(leader_state) = &mut self.role else {
@@ -165,16 +166,14 @@ impl Raft {
 
     /// Answers the reads whose round a quorum has acknowledged.
     fn confirm_reads(&mut self) {
-        if self
-            .leader_state()
-            .is_none_or(|leader_state| leader_state.reads.confirming.is_empty())
-        {
+        let waits = |leader_state: &&LeaderState| !leader_state.reads.confirming.is_empty();
+        let Some(leader_state) = self.leader_state().filter(waits) else {
             return;
-        }
+        };
         let acknowledged = if self.has(Bug::ReadWithoutQuorum) {
             u64::MAX
         } else {
-            self.round_of_quorum()
+            leader_state.round_of_quorum(self.configuration())
         };
         while let Role::Leader(leader_state) = &mut self.role
             && let Some(read) = leader_state
@@ -182,7 +181,7 @@ impl Raft {
                 .confirming
                 .pop_front_if(|read| read.round <= acknowledged)
         {
-            self.read_counts.by_round += 1;
+            self.reads.counts.by_round += 1;
             self.finish_read(read.reader, Some(read.index));
         }
     }
@@ -201,14 +200,14 @@ impl Raft {
     }
 
     pub(super) fn handle_read_answer(&mut self, answer: ReadAnswer) {
-        if self.reads.remove(&answer.id).is_some() {
+        if self.reads.asked.remove(&answer.id).is_some() {
             self.effects.push(Effect::ReadReady(answer.id, answer.index));
         }
     }
 
     /// Rejects this member's pending reads: their leader no longer leads.
     pub(super) fn reject_own_reads(&mut self) {
-        for id in std::mem::take(&mut self.reads).into_keys() {
+        for id in std::mem::take(&mut self.reads.asked).into_keys() {
             self.effects.push(Effect::ReadReady(id, None));
         }
     }
@@ -216,15 +215,11 @@ impl Raft {
     /// Rejects reads that have waited for the maximum election timeout, as requests and responses may get lost.
     pub(super) fn expire_reads(&mut self, now: Time) {
         let limit = self.config.election_timeout_max;
-        let expired: Vec<RequestId> = self
-            .reads
-            .iter()
-            .filter(|(_, since)| now >= **since + limit)
-            .map(|(&id, _)| id)
-            .collect();
-        for id in expired {
-            self.reads.remove(&id);
-            self.effects.push(Effect::ReadReady(id, None));
-        }
+        self.reads.asked.retain(|&id, &mut since| {
+            let is_expired = now >= since + limit;
+            self.effects
+                .extend(is_expired.then_some(Effect::ReadReady(id, None)));
+            !is_expired
+        });
     }
 }

@@ -3,79 +3,41 @@
 use std::cmp::Reverse;
 use std::mem;
 
-use super::progress::PendingSend;
-use super::{Raft, Role};
-use crate::effect::Effect;
-use crate::entry::Entry;
-use crate::ids::MemberId;
-use crate::log::Base;
-use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict};
-use crate::planted::Bug;
+use raftlog_planted::Bug;
 use raftlog_time::Time;
 
-impl Raft {
-    /// Takes whether clients watch the own replicator. The leader learns that with the next response.
-    pub fn set_watched(&mut self, is_watched: bool) {
-        self.is_watched = is_watched;
-    }
+use super::progress::{PendingSend, Progress};
+use super::{Raft, Role, message_to};
+use crate::application::{Application, EffectOf};
+use crate::config::Config;
+use crate::effect::Effect;
+use crate::ids::{MemberId, Term};
+use crate::log::{Base, Entry, Log};
+use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict};
 
-    /// Whether the own replicator should learn of each commit at once.
-    pub fn is_commit_urgent(&self) -> bool {
-        self.is_watched && !self.load.is_high()
-    }
+/// A leader while it sends to one follower.
+struct Sender<'a, A: Application> {
+    to: MemberId,
+    progress: &'a mut Progress,
+    config: &'a Config,
+    term: Term,
+    log: &'a Log<A::State>,
+    /// The entry after which the log on disk begins.
+    start: Base,
+    effects: &'a mut Vec<EffectOf<A>>,
+}
 
-    /// Sends each follower everything that is due: entries, the commit index, a heartbeat, responses to
-    /// reads.
-    pub(super) fn broadcast(&mut self, now: Time) {
-        let Role::Leader(leader_state) = &mut self.role else {
-            return;
-        };
-        let round = leader_state.next_round(now);
-        let mut peers = Vec::with_capacity(leader_state.peers.len());
-        for (&id, progress) in &mut leader_state.peers {
-            // Changes of members and of the leader never wait, and watches only under load.
-            if progress.commit_sent < self.log.replicated_state().configuration.version
-                || self.transfer.is_some()
-                || progress.is_watched && !self.load.is_high()
-            {
-                progress.next_commit_notice = now;
-            }
-            if !progress.delay_entries(&self.log, now) {
-                peers.push((Reverse(progress.next_index), id));
-            }
-        }
-        // The quorum comes first, and followers that get the same entries can share their encoding.
-        peers.sort_unstable();
-        let mut sent = false;
-        for (_, id) in peers {
-            let paused = self.is_paused_while_full(now, id);
-            while self.send_next(now, id, round, paused) {
-                sent = true;
-            }
-        }
-        if let Role::Leader(leader_state) = &mut self.role
-            && sent
-        {
-            leader_state.sent_round(round, now);
-        }
-    }
-
-    /// Sends one message to a follower if there is a reason to; without entries if `paused`.
-    fn send_next(&mut self, now: Time, id: MemberId, round: u64, paused: bool) -> bool {
-        let start = *self.history_start();
-        let Role::Leader(leader_state) = &mut self.role else {
-            return false;
-        };
-        let Some(progress) = leader_state.peers.get_mut(&id) else {
-            return false;
-        };
+impl<A: Application> Sender<'_, A> {
+    /// Sends one message to the follower if there is a reason to; without entries if `paused`.
+    fn send_next(&mut self, now: Time, round: u64, paused: bool) -> bool {
+        let (progress, start) = (&mut *self.progress, self.start);
         let previous = progress.next_index - 1;
         if previous < self.log.base().position.index
-            && progress.before_next(&self.log, &start).is_none()
+            && progress.before_next(self.log, &start).is_none()
             && !mem::replace(&mut progress.reading, true)
         {
             self.effects.push(Effect::ReadEntries {
-                member: id,
+                member: self.to,
                 first: previous,
                 last: previous,
                 bytes_max: 1,
@@ -83,47 +45,42 @@ impl Raft {
         }
         let due = progress.pending_send != PendingSend::Nothing;
         let last = self.log.last().index;
-        let room = progress.in_flight_room(self.config.in_flight_bytes_max);
+        let capacity = progress.in_flight_capacity(self.config.in_flight_bytes_max);
         let may_send_entries =
-            progress.next_index <= last && room > 0 && !paused && progress.may_send_entries(due);
+            progress.next_index <= last && capacity > 0 && !paused && progress.may_send_entries(due);
         let mut entries = Vec::new();
         if may_send_entries {
-            match self
-                .log
-                .entries(progress.next_index, last, room.min(self.config.append_bytes_max))
-            {
+            match self.log.entries(
+                progress.next_index,
+                last,
+                capacity.min(self.config.append_bytes_max),
+            ) {
                 Some(found) => entries = found,
                 // A probe needs no entries.
                 None if !progress.pipelining => {}
                 None => {
                     progress.reading = true;
                     self.effects.push(Effect::ReadEntries {
-                        member: id,
+                        member: self.to,
                         first: progress.next_index,
                         last: self.log.committed(),
-                        bytes_max: room.min(self.config.append_bytes_max),
+                        bytes_max: capacity.min(self.config.append_bytes_max),
                     });
                 }
             }
         }
-        let push_commit = progress.commit_notice_due(self.commit) <= now;
+        let push_commit = progress.commit_notice_due(self.log.committed()) <= now;
         if entries.is_empty() && !due && !push_commit && progress.read_answers.is_empty() {
             return false;
         }
-        self.send_entries(now, id, round, entries);
+        self.send_entries(now, round, entries);
         true
     }
 
-    fn send_entries(&mut self, now: Time, id: MemberId, round: u64, entries: Vec<Entry>) {
-        let (commit, minimum) = (self.commit, self.config.election_timeout_min);
-        let start = *self.history_start();
-        let Role::Leader(leader_state) = &mut self.role else {
-            return;
-        };
-        let Some(progress) = leader_state.peers.get_mut(&id) else {
-            return;
-        };
-        let (previous, previous_hash) = progress.before_next(&self.log, &start).unwrap_or_else(|| {
+    fn send_entries(&mut self, now: Time, round: u64, entries: Vec<A::Entry>) {
+        let (commit, minimum) = (self.log.committed(), self.config.election_timeout_min);
+        let (progress, start) = (&mut *self.progress, self.start);
+        let (previous, previous_hash) = progress.before_next(self.log, &start).unwrap_or_else(|| {
             assert!(
                 entries.is_empty(),
                 "entries wait for the term of the entry before them"
@@ -131,8 +88,8 @@ impl Raft {
             (start.position, Some(start.running_hash))
         });
         if let Some(last) = entries.last() {
-            progress.previous = Base::after(last);
-            progress.record_sent(last.log_index, entries.iter().map(Entry::weight).sum());
+            progress.previous = last.end();
+            progress.record_sent(last.position().index, entries.iter().map(Entry::weight).sum());
             progress.next_entries = now + self.config.commit_notice_interval;
         }
         if mem::replace(&mut progress.commit_sent, commit) < commit {
@@ -151,11 +108,85 @@ impl Raft {
             minimum_election_timeout: minimum,
             read_answers: progress.take_read_answers(),
         };
-        self.send(id, self.term, Body::AppendEntries(request));
+        let message = message_to::<A>(
+            self.config,
+            self.log,
+            self.to,
+            self.term,
+            Body::AppendEntries(request),
+        );
+        self.effects.push(Effect::Send(message));
+    }
+}
+
+impl<A: Application> Raft<A> {
+    fn sender(&mut self, to: MemberId) -> Option<Sender<'_, A>> {
+        let start = *self.history_start();
+        let Role::Leader(leader_state) = &mut self.role else {
+            return None;
+        };
+        Some(Sender {
+            to,
+            progress: leader_state.peers.get_mut(&to)?,
+            config: &self.config,
+            term: self.term,
+            log: &self.log,
+            start,
+            effects: &mut self.effects,
+        })
+    }
+
+    /// Takes whether clients watch the own replicator. The leader learns that with the next response.
+    pub fn set_watched(&mut self, is_watched: bool) {
+        self.health.is_watched = is_watched;
+    }
+
+    /// Whether the own replicator should learn of each commit at once.
+    pub fn is_commit_urgent(&self) -> bool {
+        self.health.is_watched && !self.load.is_high()
+    }
+
+    /// Sends each follower everything that is due: entries, the commit index, a heartbeat, responses to
+    /// reads.
+    pub(super) fn broadcast(&mut self, now: Time) {
+        let Role::Leader(leader_state) = &mut self.role else {
+            return;
+        };
+        let round = leader_state.next_round(now);
+        let mut peers = Vec::with_capacity(leader_state.peers.len());
+        for (&id, progress) in &mut leader_state.peers {
+            // Changes of members and of the leader never wait, and watches only under load.
+            if progress.commit_sent < self.log.configuration().version
+                || self.transfer.is_some()
+                || progress.is_watched && !self.load.is_high()
+            {
+                progress.next_commit_notice = now;
+            }
+            if !progress.delay_entries(&self.log, now) {
+                peers.push((Reverse(progress.next_index), id));
+            }
+        }
+        // The quorum comes first, and followers that get the same entries can share their encoding.
+        peers.sort_unstable();
+        let mut sent = false;
+        for (_, id) in peers {
+            let paused = self
+                .leading()
+                .is_some_and(|leading| leading.is_paused_while_full(now, id));
+            let mut sender = self.sender(id).expect("the leader has this follower");
+            while sender.send_next(now, round, paused) {
+                sent = true;
+            }
+        }
+        if let Role::Leader(leader_state) = &mut self.role
+            && sent
+        {
+            leader_state.sent_round(round, now);
+        }
     }
 
     /// Takes entries that were read from disk for [`Effect::ReadEntries`].
-    pub fn entries_read(&mut self, now: Time, member: MemberId, entries: Vec<Entry>) {
+    pub fn entries_read(&mut self, now: Time, member: MemberId, entries: Vec<A::Entry>) {
         self.expire(now);
         let start = *self.history_start();
         let Role::Leader(leader_state) = &mut self.role else {
@@ -170,20 +201,21 @@ impl Raft {
         }
         if progress.before_next(&self.log, &start).is_none() {
             if let Some(previous) = entries.first() {
-                progress.previous = Base::after(previous);
+                progress.previous = previous.end();
                 progress.request_round();
             }
             return;
         }
         let is_next = entries
             .first()
-            .is_some_and(|entry| entry.log_index == progress.next_index);
+            .is_some_and(|entry| entry.position().index == progress.next_index);
         let committed = entries
             .last()
-            .is_some_and(|entry| entry.log_index <= self.log.committed());
+            .is_some_and(|entry| entry.position().index <= self.log.committed());
         if is_next && committed && progress.pipelining {
             leader_state.sent_round(round, now);
-            self.send_entries(now, member, round, entries);
+            let mut sender = self.sender(member).expect("the leader has this follower");
+            sender.send_entries(now, round, entries);
         }
     }
 
@@ -250,7 +282,7 @@ impl Raft {
         progress.history_after = history_after;
         let has_other_reserve = mem::replace(&mut progress.reserved_bytes, reserved_bytes) != reserved_bytes;
         progress.report_execution(execution_fails, now);
-        if full.refusal().is_some() {
+        if full.shortage().is_some() {
             leader_state.full_members.insert(from, full);
         } else {
             leader_state.full_members.remove(&from);
@@ -294,13 +326,13 @@ impl Raft {
             self.find_smallest_reserve();
         }
         self.count_claims_on_reserves(now);
-        if self.full.disk {
-            // Clients would get `DiskFull` until the next heartbeat, although this response may show that a quorum has space.
+        if self.health.full.disk {
+            // Clients would be refused until the next heartbeat, although this response may show that a quorum has space.
             self.hand_over_if_impaired(now);
         }
         self.confirm_reads_by(round);
         self.advance_transfer();
-        self.settle_refusals();
+        self.report_confirmation();
         self.raise_feature_level(now);
     }
 }

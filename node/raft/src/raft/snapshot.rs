@@ -2,14 +2,33 @@
 //! continues from a snapshot. The runtime transfers the data, apart from the heartbeats; this module decides which follower
 //! needs a snapshot and how that changes its log.
 
-use super::{Raft, Role, TERM_MAX};
-use crate::durability::Ticket;
-use crate::ids::{LogIndex, Term};
-use crate::log::Log;
-use crate::message::LogPosition;
-use crate::planted::Bug;
-use crate::replicated_state::ReplicatedState;
 use raftlog_time::Time;
+use thiserror::Error;
+
+use super::{Raft, Role, TERM_MAX};
+use crate::application::Application;
+use crate::durability::Ticket;
+use crate::ids::{LogIndex, OperationIndex, Term};
+use crate::log::{Base, State};
+use crate::message::LogPosition;
+
+/// How a snapshot contradicts this member's log: one of the two is corrupt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum SnapshotConflict {
+    /// The snapshot's term, and the lower term of this member.
+    #[error("it ends with an entry of term {0}, and this member is in term {1}")]
+    LaterTerm(Term, Term),
+    /// The snapshot's last entry, and its term in the log.
+    #[error("it ends with entry {index} of term {term}, which has term {1} in this member's log", index = .0.index, term = .0.term)]
+    OtherTerm(LogPosition, Term),
+    /// The snapshot's operations, its last entry, and the operations of the log up to there.
+    #[error(
+        "it has {0} operations up to entry {1}, which differ from the {2} operations in this member's log"
+    )]
+    OtherOperations(OperationIndex, LogIndex, OperationIndex),
+}
+
+type Replicated<A> = <<A as Application>::State as State>::Replicated;
 
 /// The effect of a snapshot on the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +41,7 @@ pub enum Installed {
     LogReplaced,
 }
 
-impl Raft {
+impl<A: Application> Raft<A> {
     /// Updates the term from a source other than a [`crate::message::Message`], such as a snapshot stream.
     pub fn observe_peer_term(&mut self, now: Time, term: Term) {
         self.expire(now);
@@ -34,14 +53,19 @@ impl Raft {
     /// Requests a snapshot from the leader that ends after the entry at `after`, because the log is nearly full and
     /// the own replicator does not execute. `None` withdraws the request.
     pub fn request_snapshot(&mut self, after: Option<LogIndex>) {
-        self.wants_snapshot = after;
+        self.health.wants_snapshot = after;
+    }
+
+    /// Whether it has requested a snapshot.
+    pub fn wants_snapshot(&self) -> bool {
+        self.health.wants_snapshot.is_some()
     }
 
     /// Whether to accept a leader's snapshot that ends at `index`: it contains entries that are not known to be
-    /// committed here, or it makes room.
+    /// committed here, or it frees space.
     pub fn accepts_snapshot(&self, index: LogIndex) -> bool {
-        let makes_room = self.wants_snapshot.is_some_and(|after| after < index);
-        !self.is_leader() && (index > self.commit || makes_room)
+        let frees_space = self.health.wants_snapshot.is_some_and(|after| after < index);
+        !self.is_leader() && (index > self.log.committed() || frees_space)
     }
 
     /// Truncates entries that contradict a received snapshot before it is saved. The snapshot may be saved once the
@@ -60,11 +84,10 @@ impl Raft {
             self.end_candidacy();
             self.truncate(position.index);
         }
-        let unwritten = self.truncate_from.is_some() || !self.entries.is_empty() || self.hard_state_changed;
-        Some(if unwritten {
-            self.durability.next()
-        } else {
+        Some(if self.unwritten.is_empty() {
             self.durability.last_issued()
+        } else {
+            self.durability.next()
         })
     }
 
@@ -73,34 +96,30 @@ impl Raft {
         self.durability.is_done(ticket)
     }
 
-    /// Continues from a leader's snapshot that is on disk and ends at `position`, with `replicated_state` there. The
-    /// error states how the snapshot contradicts this member's log: one of the two is corrupt. Hashes of entries that
-    /// are no longer in memory are not compared.
+    /// Continues from a leader's snapshot that is on disk and ends at `position`, with `replicated_state` there. Hashes of entries
+    /// that are no longer in memory are not compared.
     pub fn snapshot_installed(
         &mut self,
         now: Time,
         position: LogPosition,
-        replicated_state: ReplicatedState,
-    ) -> Result<Installed, String> {
+        replicated_state: Replicated<A>,
+    ) -> Result<Installed, SnapshotConflict> {
         self.expire(now);
         let LogPosition { index, term } = position;
         let held = self.log.term_at(index);
         if let Some(held) = held {
-            self.check_snapshot(position, held, &replicated_state)?;
+            self.check_snapshot(&A::State::base(&replicated_state, position), held)?;
         }
         if self.is_leader() {
             return Ok(Installed::Unchanged);
         }
-        let installed = if index <= self.commit {
+        let installed = if index <= self.log.committed() {
             Installed::Unchanged
         } else if held.is_some() {
             self.commit_to(index);
             Installed::CommitAdvanced
         } else if term > self.term {
-            return Err(format!(
-                "it ends with an entry of term {term}, and this member is in term {}",
-                self.term
-            ));
+            return Err(SnapshotConflict::LaterTerm(term, self.term));
         } else {
             self.replace_log(position, replicated_state);
             Installed::LogReplaced
@@ -109,51 +128,34 @@ impl Raft {
         Ok(installed)
     }
 
-    fn check_snapshot(
-        &self,
-        position: LogPosition,
-        held: Term,
-        replicated_state: &ReplicatedState,
-    ) -> Result<(), String> {
-        let LogPosition { index, term } = position;
+    fn check_snapshot(&self, end: &Base, held: Term) -> Result<(), SnapshotConflict> {
+        let LogPosition { index, term } = end.position;
         if held != term {
-            return Err(format!(
-                "it ends with entry {index} of term {term}, which has term {held} in this member's log"
-            ));
+            return Err(SnapshotConflict::OtherTerm(end.position, held));
         }
         let operation = self.log.operation_index_at(index);
         let hash = self.log.running_hash_at(index);
-        if operation != replicated_state.operation_index
-            || hash.is_some_and(|hash| hash != replicated_state.running_hash)
-        {
-            return Err(format!(
-                "it has {} operations up to entry {index}, which differ from the {operation} operations in this member's log",
-                replicated_state.operation_index
+        if operation != end.operation_index || hash.is_some_and(|hash| hash != end.running_hash) {
+            return Err(SnapshotConflict::OtherOperations(
+                end.operation_index,
+                index,
+                operation,
             ));
         }
         Ok(())
     }
 
-    fn replace_log(&mut self, position: LogPosition, mut replicated_state: ReplicatedState) {
+    fn replace_log(&mut self, position: LogPosition, replicated_state: Replicated<A>) {
         self.end_candidacy();
-        if self.has(Bug::SessionsNotTakenOver) {
-            replicated_state
-                .sessions
-                .clone_from(&self.log.replicated_state().sessions);
-        }
-        let mut log = Log::after_snapshot(position, replicated_state, self.config.recent_bytes_max);
-        log.plant(self.config.planted);
-        log.continue_counts(&self.log);
-        self.log = log;
+        self.log.replace(position, replicated_state);
         self.history.start = *self.log.base();
-        self.truncate_from = None;
-        self.entries.clear();
+        self.unwritten.truncate_from = None;
+        self.unwritten.entries.clear();
         self.durability.cover_by_snapshot(position.index);
-        self.commit = position.index;
-        self.rejection = None;
-        self.divergence_check = None;
+        self.integrity.rejection = None;
+        self.integrity.check = None;
         // The hard state has to be written again, after the new beginning of the log.
-        self.hard_state_changed = true;
+        self.unwritten.hard_state_changed = true;
     }
 
     /// Ends a candidacy, which applied to the previous log.

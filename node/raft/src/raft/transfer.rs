@@ -1,11 +1,14 @@
 //! Leadership transfer (thesis 3.10): the leader stops accepting proposals, waits until the target has the whole log,
 //! and asks it to campaign.
 
-use super::{Raft, Role};
-use crate::effect::{Effect, ElectedBy, Notice, RequestId, TransferRefusal};
-use crate::ids::{MemberId, NodeNumber, Term};
-use crate::message::Body;
+use raftlog_planted::Bug;
 use raftlog_time::Time;
+
+use super::{Raft, Role};
+use crate::application::Application;
+use crate::effect::{Effect, ElectedBy, Notice, TransferRefusal};
+use crate::ids::{MemberId, NodeNumber, RequestId, Term};
+use crate::message::Body;
 
 const RESIGNED: &str = "it is no voter any more";
 
@@ -14,12 +17,12 @@ const RESIGNED: &str = "it is no voter any more";
 pub(super) struct Transfer {
     /// The request, or `None` if the leader hands over by itself.
     id: Option<RequestId>,
-    target: MemberId,
+    pub(super) target: MemberId,
     timeout_now_sent: bool,
     pub(super) deadline: Time,
 }
 
-impl Raft {
+impl<A: Application> Raft<A> {
     /// Transfers leadership to that node, or to the voter with the highest match index. The response is
     /// [`Effect::Transferred`]. A transfer is given up after the minimum election timeout.
     pub fn transfer_leadership(&mut self, now: Time, id: RequestId, node: Option<NodeNumber>) {
@@ -53,15 +56,9 @@ impl Raft {
         self.advance_transfer();
     }
 
-    pub(super) fn is_transferring(&self) -> bool {
+    /// Whether leadership is being transferred.
+    pub fn is_transferring(&self) -> bool {
         self.transfer.is_some()
-    }
-
-    /// Whether leadership is being transferred to that member.
-    pub(super) fn is_transferring_to(&self, id: MemberId) -> bool {
-        self.transfer
-            .as_ref()
-            .is_some_and(|transfer| transfer.target == id)
     }
 
     /// Gives up leadership after the committed configuration has removed this member as a voter (Raft 6).
@@ -81,7 +78,9 @@ impl Raft {
 
     pub(super) fn choose_target(&self, node: Option<NodeNumber>) -> Result<MemberId, TransferRefusal> {
         let Some(leader_state) = self.leader_state() else {
-            return Err(TransferRefusal::NotLeader { leader: self.leader });
+            return Err(TransferRefusal::NotLeader {
+                leader: self.known_leader(),
+            });
         };
         if self.transfer.is_some() {
             return Err(TransferRefusal::Busy);
@@ -125,7 +124,7 @@ impl Raft {
     /// Sends TimeoutNow as soon as the target has the whole log.
     pub(super) fn advance_transfer(&mut self) {
         let last = self.log.last().index;
-        let Role::Leader(leader_state) = &self.role else {
+        let Role::Leader(leader_state) = &mut self.role else {
             return;
         };
         let Some(transfer) = &mut self.transfer else {
@@ -138,7 +137,8 @@ impl Raft {
         if caught_up && !transfer.timeout_now_sent {
             transfer.timeout_now_sent = true;
             let target = transfer.target;
-            self.give_up_lease();
+            // This ends the lease for the rest of the term.
+            leader_state.sent_timeout_now = !self.config.planted.has(Bug::LeaseAfterTimeoutNow);
             self.send(target, self.term, Body::TimeoutNow);
         }
     }

@@ -7,40 +7,27 @@
 //! Clients wait for results of the leader's replicator. So a leader whose replicator does not execute hands over to a
 //! member whose replicator does. If all fail, for example at the same operation, the leader stays.
 
-use std::time::Duration;
-
-use super::leader::LeaderState;
-use super::{Progress, Raft, Role};
-use crate::effect::{ElectedBy, Notice, Refusal};
-use crate::ids::MemberId;
-use crate::planted::Bug;
+use raftlog_planted::Bug;
 use raftlog_time::Time;
+
+use super::health::{EXECUTION_FAILS_MAX, EXECUTION_HANDOVER_INTERVAL, Shortage};
+use super::leader::Leading;
+use super::{Raft, Role};
+use crate::application::Application;
+use crate::effect::Notice;
+use crate::ids::MemberId;
+use crate::log::State;
 
 const DISK_BEHIND: &str = "its own disk is behind those of a majority";
 const DISK_FULL: &str = "its own disk is full";
 const LOG_FULL: &str = "its own log is full, as its replicator does not execute";
 const EXECUTION_FAILS: &str = "its own replicator does not execute";
 
-/// A leader whose replicator has not executed for this long hands over. A restart of the replicator, or a few failed
-/// attempts, take less. Meanwhile the other replicators reach the same operation, and the leader learns whether they fail
-/// at it, too.
-pub(super) const EXECUTION_FAILS_MAX: Duration = Duration::from_secs(10);
-/// After leadership was transferred, or an attempt at that, it does not move because of execution for this long.
-const EXECUTION_HANDOVER_INTERVAL: Duration = Duration::from_mins(1);
-
-/// The earliest time at which a new leader hands over because its replicator does not execute.
-pub(super) fn first_execution_handover(elected_by: ElectedBy, now: Time) -> Time {
-    now + match elected_by {
-        ElectedBy::Election => EXECUTION_FAILS_MAX,
-        ElectedBy::Transfer => EXECUTION_HANDOVER_INTERVAL,
-    }
-}
-
-impl Raft {
+impl<A: Application> Raft<A> {
     /// Whether the disk has pending writes and has completed none for longer than the minimum election timeout. A
     /// working disk never pauses that long.
     pub fn disk_stalled(&self) -> bool {
-        self.stalled_since.is_some()
+        self.health.stalled_since.is_some()
     }
 
     /// Since when the oldest entries that this member's disk has not written have been committed, as a quorum's disks
@@ -56,7 +43,7 @@ impl Raft {
 
     /// When pending writes count as a stall.
     pub(super) fn stall_deadline(&self) -> Time {
-        match (self.stalled_since, self.durability.waiting_since()) {
+        match (self.health.stalled_since, self.durability.waiting_since()) {
             (None, Some(since)) => since + self.config.election_timeout_min,
             _ => Time::NEVER,
         }
@@ -74,7 +61,7 @@ impl Raft {
 
     pub(super) fn watch_disk(&mut self, now: Time) {
         if now >= self.stall_deadline() {
-            self.stalled_since = self.durability.waiting_since();
+            self.health.stalled_since = self.durability.waiting_since();
             self.notice(Notice::DiskStalled {
                 node: self.own_node(),
                 silent: self.config.election_timeout_min,
@@ -93,7 +80,7 @@ impl Raft {
 
     /// Ends a stall after the disk has completed a write.
     pub(super) fn end_disk_stall(&mut self, now: Time) {
-        if let Some(since) = self.stalled_since.take() {
+        if let Some(since) = self.health.stalled_since.take() {
             self.notice(Notice::DiskRecovered {
                 node: self.own_node(),
                 after: now - since,
@@ -101,24 +88,71 @@ impl Raft {
         }
     }
 
+    /// Hands leadership from a full member to a member with space, if that lets the cluster accept proposals, or from a
+    /// member whose replicator does not execute to a member whose replicator does, or to a member with entries that a
+    /// follower needs. Repeated with every heartbeat.
+    pub(super) fn hand_over_if_impaired(&mut self, now: Time) {
+        let Some(leading) = self.leading() else { return };
+        let target = || {
+            self.choose_target(None)
+                .ok()
+                .filter(|&target| leading.has_space(now, target))
+        };
+        if self.health.full.shortage().is_some() && leading.quorum_has_space(now) {
+            let why = if self.health.full.disk {
+                DISK_FULL
+            } else {
+                LOG_FULL
+            };
+            if let Some(target) = target() {
+                self.start_transfer(now, None, target, Some(why));
+            }
+        } else if leading.has_not_executed_for_long(now)
+            && let Some(target) = target().filter(|&target| leading.can_execute(target))
+            && let Role::Leader(leader_state) = &mut self.role
+        {
+            // A target that does not take over would otherwise be tried again at once, and each attempt holds up proposals.
+            leader_state.next_execution_handover = now + EXECUTION_HANDOVER_INTERVAL;
+            self.start_transfer(now, None, target, Some(EXECUTION_FAILS));
+        }
+        self.hand_over_for_history(now);
+    }
+
+    pub(super) fn find_smallest_reserve(&mut self) {
+        let smallest = self.leading().map(|leading| leading.smallest_reserve());
+        if let (Some(smallest), Role::Leader(leader_state)) = (smallest, &mut self.role) {
+            leader_state.smallest_reserve = smallest;
+        }
+    }
+
+    /// Call this whenever the commit index or a match index may have advanced.
+    pub(super) fn count_claims_on_reserves(&mut self, now: Time) {
+        let claimed = self
+            .leading()
+            .map(|leading| leading.claimed_reserve(now, self.persisted_index()));
+        if let (Some(claimed), Role::Leader(leader_state)) = (claimed, &mut self.role) {
+            leader_state.claimed_reserve = claimed;
+        }
+    }
+}
+
+impl<S: State> Leading<'_, S> {
     /// The reason why this leader rejects proposals for lack of space, if it does: its own disk or log is full; no
     /// quorum has space; or the remaining members with space do not keep up, so that a follower with a full log would
     /// have to store new entries.
-    pub fn space_refusal(&self, now: Time) -> Option<Refusal> {
-        let leader_state = self.leader_state()?;
-        let own = self.full.refusal();
-        if own.is_some() || leader_state.full_members.is_empty() {
+    pub(super) fn shortage(&self, now: Time) -> Option<Shortage> {
+        let (own, full_members) = (self.health.full.shortage(), &self.state.full_members);
+        if own.is_some() || full_members.is_empty() {
             return own;
         }
         if self.quorum_has_space(now) {
-            let mut full = leader_state.full_members.iter();
-            let (_, full_follower) = full.find(|(id, full)| {
+            let (_, full_follower) = full_members.iter().find(|(id, full)| {
                 full.log && !self.retains_all(**id) && !self.is_paused_while_full(now, **id)
             })?;
-            return full_follower.refusal();
+            return full_follower.shortage();
         }
-        let disk = leader_state.full_members.values().find(|full| full.disk);
-        disk.or(leader_state.full_members.values().next())?.refusal()
+        let disk = full_members.values().find(|full| full.disk);
+        disk.or(full_members.values().next())?.shortage()
     }
 
     /// Whether to send a follower no entries because its log is full and a quorum commits without it. It gets a
@@ -127,86 +161,29 @@ impl Raft {
     /// whole log needs all entries anyway, and can use a snapshot only once it has them. One that must execute everything
     /// is not left behind as long as it responds.
     pub(super) fn is_paused_while_full(&self, now: Time, id: MemberId) -> bool {
-        let responds = || {
-            let progress = self
-                .leader_state()
-                .and_then(|leader_state| leader_state.peers.get(&id));
-            progress.is_some_and(|progress| progress.is_responsive(now, self.config.election_timeout_max))
-        };
-        let is_full = self
-            .leader_state()
-            .and_then(|leader_state| leader_state.full_members.get(&id))
-            .is_some_and(|full| full.log && !(full.executes_all && responds()));
+        let full = self.full(id);
         let commits = |id| self.has_space(now, id) && (id == self.config.id || self.is_caught_up(now, id));
-        is_full
+        full.log
+            && !(full.executes_all && self.responds(now, id))
             && !self.retains_all(id)
-            && !self.is_transferring_to(id)
-            && self.configuration().is_quorum(commits)
+            && self.successor != Some(id)
+            && self.log.configuration().is_quorum(commits)
     }
 
     pub(super) fn quorum_has_space(&self, now: Time) -> bool {
-        self.configuration().is_quorum(|id| self.has_space(now, id))
+        self.log.configuration().is_quorum(|id| self.has_space(now, id))
     }
 
     /// Members that do not respond do not count.
     pub(super) fn has_space(&self, now: Time, id: MemberId) -> bool {
         if id == self.config.id {
-            return self.full.refusal().is_none();
+            return self.health.full.shortage().is_none();
         }
-        let Some(leader_state) = self.leader_state() else {
-            return false;
-        };
-        let progress = leader_state.peers.get(&id);
-        !leader_state.full_members.contains_key(&id)
-            && progress.is_some_and(|progress| progress.is_responsive(now, self.config.election_timeout_max))
-    }
-
-    /// Whether that member has reported that its log is full.
-    pub fn has_full_log(&self, id: MemberId) -> bool {
-        let leader_state = self.leader_state();
-        let full = leader_state.and_then(|leader_state| leader_state.full_members.get(&id));
-        full.is_some_and(|full| full.log)
-    }
-
-    /// Hands leadership from a full member to a member with space, if that lets the cluster accept proposals, or from a
-    /// member whose replicator does not execute to a member whose replicator does, or to a member with entries that a
-    /// follower needs. Repeated with every heartbeat.
-    pub(super) fn hand_over_if_impaired(&mut self, now: Time) {
-        if self.full.refusal().is_some() && self.quorum_has_space(now) {
-            let why = if self.full.disk { DISK_FULL } else { LOG_FULL };
-            if let Ok(target) = self.choose_target(None)
-                && self.has_space(now, target)
-            {
-                self.start_transfer(now, None, target, Some(why));
-            }
-        } else if self.has_not_executed_for_long(now)
-            && let Ok(target) = self.choose_target(None)
-            && self.has_space(now, target)
-            && self.can_execute(target)
-        {
-            self.postpone_execution_handover(now + EXECUTION_HANDOVER_INTERVAL);
-            self.start_transfer(now, None, target, Some(EXECUTION_FAILS));
-        }
-        self.hand_over_for_history(now);
+        !self.state.full_members.contains_key(&id) && self.responds(now, id)
     }
 
     fn has_not_executed_for_long(&self, now: Time) -> bool {
         let fails = |since: Time| now >= since + EXECUTION_FAILS_MAX;
-        let may_hand_over = |leader_state: &LeaderState| now >= leader_state.next_execution_handover;
-        self.execution_fails_since.is_some_and(fails) && self.leader_state().is_some_and(may_hand_over)
-    }
-
-    pub(super) fn can_execute(&self, id: MemberId) -> bool {
-        let progress = self
-            .leader_state()
-            .and_then(|leader_state| leader_state.peers.get(&id));
-        progress.is_some_and(Progress::can_execute)
-    }
-
-    /// A target that does not take over would otherwise be tried again at once, and each attempt holds up proposals.
-    fn postpone_execution_handover(&mut self, until: Time) {
-        if let Role::Leader(leader_state) = &mut self.role {
-            leader_state.next_execution_handover = until;
-        }
+        self.health.execution_fails_since.is_some_and(fails) && now >= self.state.next_execution_handover
     }
 }

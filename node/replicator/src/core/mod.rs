@@ -58,7 +58,7 @@ pub use event::{Event, FetchId, ReadIndexId};
 pub use replicator::Replicator;
 pub use status::{Readiness, Status};
 
-pub use raftlog_raft::replicated_state::Parent;
+pub use raftlog_application::replicated_state::Parent;
 pub use replicate_log::{
     Hello, Leading, Operation, OperationPosition, Position, Progress, StartAction, StateSnapshot, StreamId,
     ToReplicator,

@@ -2,9 +2,9 @@
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_raft::planted::Planted;
 use raftlog_replicator_executors::{Core, Execution, ExecutorEvent, Order, PARKING_FILES, Parking};
 use raftlog_replicator_log::{
     DurableState, Log, LogNotice, OperationRecord, Pairing, Purpose, STORE_IDENTITY,

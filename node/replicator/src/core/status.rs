@@ -1,7 +1,7 @@
 //! The status of the replicator, for readiness, `/status` and metrics.
 
+use raftlog_application::replicated_state::Parent;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::replicated_state::Parent;
 use raftlog_replicator_executors::ParkedCounts;
 use replicate_log::OperationPosition;
 

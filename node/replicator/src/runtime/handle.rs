@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use raftlog_application::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
-use raftlog_raft::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::scheduler::{Command, Selection};
 use raftlog_replicator_executors::{CommandError, ParkedPage, Source, Wanted};

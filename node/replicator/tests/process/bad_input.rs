@@ -208,7 +208,7 @@ async fn an_invalid_feed_ends_only_its_stream() {
     let directory = tempfile::tempdir().unwrap();
     let program = Program::start(directory.path());
     let hash = |index: u64, data: &[u8]| {
-        raftlog_raft::replicated_state::running_hash(0, OperationIndex(index), Term(1), data)
+        raftlog_application::entry::running_hash(0, OperationIndex(index), Term(1), data)
     };
     let operation = |index: u64, data: Vec<u8>| ReplicatedOperation {
         index,

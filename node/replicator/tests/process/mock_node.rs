@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use raftlog_application::attributes::{Envelope, Submitter, attributes_hash};
+use raftlog_application::entry::running_hash;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
@@ -11,9 +13,7 @@ use raftlog_proto::v1::{
     ReadIndexAnswer, ReplicateLogRequest, ReplicateLogResponse, ReplicatedOperation, ResultsWanted, Snapshot,
     SnapshotChunk, Start, TakeSnapshot, start,
 };
-use raftlog_raft::attributes::{Envelope, Submitter, attributes_hash};
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::replicated_state::running_hash;
 use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

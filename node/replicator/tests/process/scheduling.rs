@@ -1,6 +1,6 @@
 //! The scheduler in the real binary: parallel attempts, early answers, and the window.
 
-use raftlog_raft::attributes::Envelope;
+use raftlog_application::attributes::Envelope;
 use tempfile::TempDir;
 
 use crate::http_executor::start;

@@ -1,6 +1,8 @@
 //! The executor `state-machine`: operations are applied exactly once, with results, while processes are restarted.
 
 use bytes::Bytes;
+use raftlog_application::attributes::Envelope;
+use raftlog_application::entry::ContentHash;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
@@ -9,8 +11,6 @@ use raftlog_proto::v1::{
     AppliedOperation, ExecutorStatus, GetResultHashesRequest, HashOperationsRequest, QueryRefusal, Snapshot,
     SnapshotChunk, SnapshotKept, Start, TakeSnapshot, start,
 };
-use raftlog_raft::attributes::Envelope;
-use raftlog_raft::entry::ContentHash;
 use tempfile::TempDir;
 use tokio::time::timeout;
 

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use raftlog_application::attributes::Envelope;
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
 use raftlog_proto::v1::replicate_log_request::Message;
@@ -11,7 +12,6 @@ use raftlog_proto::v1::{
     Condition, GetLogStatusRequest, LoggedOperation, LookUpSubjectsRequest, ReadRequest, SnapshotKept,
     WatchRequest,
 };
-use raftlog_raft::attributes::Envelope;
 use tonic::{Code, Status};
 
 use crate::history::{behind, from, message, metric, read_to, start, watch};

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_raft::attributes::{Envelope, Submitter};
-use raftlog_raft::entry::{self, Entry, Operation, Payload, SessionStamp, Submission};
+use raftlog_application::attributes::{Envelope, Submitter};
+use raftlog_application::consensus::{Log, WallClock};
+use raftlog_application::entry::{self, Entry, Operation, Payload, SessionStamp, Submission};
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, MemberId, Term};
-use raftlog_raft::log::Log;
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
-use raftlog_raft::message::WallClock;
-use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_time::UnixMicros;
 
 const OPERATION_BYTES: usize = 256;

@@ -3,11 +3,11 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use raftlog_raft::effect::Effect;
-use raftlog_raft::entry::HardState;
+use raftlog_application::Replica;
+use raftlog_application::consensus::{AppendEntries, Body, Effect, Message};
+use raftlog_raft::Config;
+use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::message::{AppendEntries, Body, Message};
-use raftlog_raft::{Config, Raft};
 use raftlog_time::Time;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -19,7 +19,7 @@ const FOLLOWER: u64 = 2;
 
 /// From a message with one entry, through its write to disk, to the acknowledgement.
 pub(super) struct Appends {
-    raft: Raft,
+    raft: Replica,
     now: Time,
     entries: Entries,
     running_hash: u64,
@@ -31,7 +31,7 @@ impl Appends {
     pub(super) fn new() -> Self {
         let random = ChaCha8Rng::seed_from_u64(FOLLOWER);
         let config = Config::new(id(FOLLOWER));
-        let mut raft = Raft::new(config, HardState::default(), empty_log(), random, Time(0));
+        let mut raft = Replica::new(config, HardState::default(), empty_log(), random, Time(0));
         raft.set_wall_clock(Time(0), WALL_CLOCK);
         Self {
             raft,
@@ -65,7 +65,7 @@ impl Appends {
             term: TERM,
             level: LEVEL,
             body: Body::AppendEntries(request),
-            wall_clock: Some(REPORTED_CLOCK),
+            attachment: Some(REPORTED_CLOCK),
         }
     }
 

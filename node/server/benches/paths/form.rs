@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use raftlog_raft::entry::Entry;
+use raftlog_application::entry::Entry;
 
 use super::Path;
 use super::entries::Entries;

@@ -1,16 +1,16 @@
 //! The work of the leader of five members for one operation, in two parts: from the proposal to the messages and the write, and from the
 //! acknowledgements to the response.
 
-use raftlog_raft::attributes::Submitter;
 use std::hint::black_box;
 use std::time::Duration;
 
-use raftlog_raft::durability::Ticket;
-use raftlog_raft::effect::{Effect, Proposal, Proposed};
-use raftlog_raft::entry::HardState;
+use raftlog_application::Replica;
+use raftlog_application::consensus::{Body, Effect, Message};
+use raftlog_application::proposal::{Proposal, Request};
+use raftlog_raft::durability::{HardState, Ticket};
 use raftlog_raft::feature::Supports;
-use raftlog_raft::message::{AppendEntriesResponse, Body, Full, Message, VoteAnswer};
-use raftlog_raft::{Config, Raft, RoleName};
+use raftlog_raft::message::{AppendEntriesResponse, Full, VoteAnswer};
+use raftlog_raft::{Config, RoleName};
 use raftlog_time::Time;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -23,7 +23,7 @@ const STEP: Duration = Duration::from_micros(10);
 
 /// A leader and its clock.
 struct Leader {
-    raft: Raft,
+    raft: Replica,
     now: Time,
     operations: Operations,
     proposed: u64,
@@ -33,7 +33,7 @@ impl Leader {
     /// Elected by two others. All members have its entries, the last of which raises the feature level.
     fn elected() -> Self {
         let random = ChaCha8Rng::seed_from_u64(1);
-        let raft = Raft::new(
+        let raft = Replica::new(
             // As without load: every follower gets every entry at once.
             Config {
                 commit_notice_interval: Duration::ZERO,
@@ -96,19 +96,14 @@ impl Leader {
         }
     }
 
-    fn next_proposal(&mut self) -> Proposal {
+    fn next_proposal(&mut self) -> Request {
         self.proposed += 1;
-        Proposal {
-            id: self.proposed,
-            stream: None,
-            proposed: Proposed::Operation(self.operations.next()),
-            submitter: Submitter::default(),
-        }
+        Request::of([Proposal::plain(self.proposed, self.operations.next())])
     }
 
-    fn propose(&mut self, proposal: Proposal) -> Vec<Effect> {
+    fn propose(&mut self, proposal: Request) -> Vec<Effect> {
         self.now = self.now + STEP;
-        self.raft.propose(self.now, proposal);
+        self.raft.submit(self.now, proposal);
         self.raft.flush(self.now)
     }
 }
@@ -120,7 +115,7 @@ fn from(member: u64, body: Body) -> Message {
         term: TERM,
         level: LEVEL,
         body,
-        wall_clock: Some(REPORTED_CLOCK),
+        attachment: Some(REPORTED_CLOCK),
     }
 }
 
@@ -171,7 +166,7 @@ fn responses(effects: Vec<Effect>) -> Responses {
 /// From a proposal to its effects: a write and four messages.
 pub(super) struct Proposals {
     leader: Leader,
-    prepared: Vec<Proposal>,
+    prepared: Vec<Request>,
     /// Effects of the last run.
     effects: Vec<Effect>,
 }

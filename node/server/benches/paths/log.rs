@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use raftlog_raft::entry::Entry;
+use raftlog_application::entry::Entry;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, Outcome, Wal, WalEvent, WalOptions};
 

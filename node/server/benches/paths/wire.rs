@@ -4,8 +4,8 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_application::consensus::AppendEntries;
 use raftlog_raft::ids::{ClusterId, LogIndex};
-use raftlog_raft::message::AppendEntries;
 use raftlog_server::fuzzing::{self, PeerMessage};
 
 use super::Path;

@@ -6,28 +6,27 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
-use bytes::Bytes;
+use raftlog_application::Replica;
+use raftlog_application::consensus::{Body, Message};
 use raftlog_process::clock;
 use raftlog_proto::v1;
-use raftlog_raft::Raft;
-use raftlog_raft::effect::Room;
+use raftlog_raft::Capacity;
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::Configuration;
-use raftlog_raft::message::{AppendEntriesResponse, Body, Message};
+use raftlog_raft::message::AppendEntriesResponse;
 use raftlog_storage::{Op, OpId};
 use raftlog_time::Time;
 use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::driver::batches::Batches;
 use crate::driver::disk_thread::Completion;
 use crate::driver::formation::Formation;
 use crate::driver::held::Held;
+use crate::driver::requests::Requests;
 use crate::driver::responses::Responses;
-use crate::grpc::limits::Reservation;
-use crate::handle::{BatchWaiter, Command};
-use crate::peers::outbox::{Outbox, Outgoing, Sent};
+use crate::handle::{Command, Submit};
+use crate::peers::link::Outgoing;
+use crate::peers::outbox::{Outbox, Sent};
 use crate::replicator::history::History;
 use crate::replicator::subjects::Subjects;
 use crate::telemetry::commits::{self, Commits};
@@ -37,31 +36,18 @@ use crate::telemetry::timings::Timings;
 use crate::wall_clock;
 use crate::wire::{self, Envelope};
 use raftlog_core::{
-    BootstrapRefusal, Committed, FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, LookupId,
-    MembershipChange, MembershipRefusal, Node, Notice, Output, Proposal, Proposed, Query, QueryRefusal,
-    QueryResult, Refusal, ReplicatorEvent, RequestId, SnapshotRefusal, Status, StreamEnd, TakenSnapshot,
-    ToReplicator, TransferRefusal, Transferred,
+    FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, LookupId, Node, Notice, Output,
+    ReplicatorEvent, RequestId, Status, StreamEnd, ToReplicator,
 };
 
 /// Maximum number of commands in a batch.
 const BATCH_INPUTS_MAX: usize = 1_024;
 /// A batch waits for at most this many turns of the runtime's other tasks.
-const GATHERING_TURNS_MAX: usize = 8;
+const GATHERING_YIELDS_MAX: usize = 8;
 /// Minimum interval between published statuses in which only indexes, bytes or times changed.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
 /// The node learns this soon that the wall clock was set.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The caller that waits for the result of a request.
-enum Waiter {
-    Submit(oneshot::Sender<Result<Committed, Refusal>>),
-    Query(oneshot::Sender<Result<QueryResult, QueryRefusal>>),
-    Transfer(oneshot::Sender<Result<Transferred, TransferRefusal>>),
-    Change(oneshot::Sender<Result<Configuration, MembershipRefusal>>),
-    TakeSnapshot(oneshot::Sender<Result<TakenSnapshot, SnapshotRefusal>>),
-    ReadSnapshot(oneshot::Sender<Option<Bytes>>),
-    Bootstrap(oneshot::Sender<Result<(), BootstrapRefusal>>),
-}
 
 /// The parts that carry out the node's outputs.
 pub(crate) struct Edges {
@@ -84,13 +70,12 @@ pub(crate) struct Core {
     unpublished: bool,
     wall_clock_due: Time,
     next_request: RequestId,
-    waiters: BTreeMap<RequestId, Waiter>,
-    batches: Batches,
+    /// The callers of [`Command::Ask`].
+    waiters: BTreeMap<RequestId, oneshot::Sender<Output>>,
+    requests: Requests,
     held: Held<Command>,
     /// The trace contexts of requests that wait for a lookup of subjects.
-    traced_lookups: BTreeMap<LookupId, TraceContext>,
-    /// Proposals of this batch that are not passed to the node yet.
-    proposals: Vec<Proposal>,
+    traced_lookups: BTreeMap<LookupId, Box<TraceContext>>,
     /// Inputs that resulted from carrying out outputs, for the next batch.
     follow_up: Vec<Input>,
     /// The streams for responses to AppendEntries.
@@ -120,10 +105,9 @@ impl Core {
             wall_clock_due: Time::default(),
             next_request: 0,
             waiters: BTreeMap::new(),
-            batches: Batches::default(),
+            requests: Requests::default(),
             held: Held::default(),
             traced_lookups: BTreeMap::new(),
-            proposals: Vec::new(),
             follow_up: Vec::new(),
             responses: Responses::default(),
             snapshot_responses: Responses::default(),
@@ -214,21 +198,21 @@ impl Core {
         if self.unpublished {
             deadline = deadline.min(self.published_at + PUBLISH_INTERVAL);
         }
-        // The last outputs may have made room.
-        if !self.follow_up.is_empty() || self.held.fits(self.room().left) {
+        // The last outputs may have freed space.
+        if !self.follow_up.is_empty() || self.held.fits(self.capacity().left) {
             return Duration::ZERO;
         }
         // A timer overflows if it is set too far in the future.
         (deadline - clock::now()).min(Duration::from_hours(1))
     }
 
-    /// Takes the commands in their order, except that submissions wait for room in the log.
+    /// Takes the commands in their order, except that submissions wait for space in the log.
     fn take_all(&mut self, now: Time, commands: impl Iterator<Item = Command>) {
-        let mut room = self.room();
+        let mut capacity = self.capacity();
         for command in commands {
-            match command.submitted_bytes().map(|bytes| bytes.min(room.max)) {
-                Some(bytes) if self.held.is_empty() && bytes <= room.left => {
-                    room.left -= bytes;
+            match command.submitted_bytes().map(|bytes| bytes.min(capacity.max)) {
+                Some(bytes) if self.held.is_empty() && bytes <= capacity.left => {
+                    capacity.left -= bytes;
                     self.take(now, command);
                 }
                 Some(bytes) => self.held.push(now, command, bytes),
@@ -241,90 +225,25 @@ impl Core {
                 None => self.take(now, command),
             }
         }
-        self.propose(now);
         // These commands may have committed entries.
-        while let Some(command) = self.held.pop(now, self.room().left) {
+        while let Some(command) = self.held.pop(now, self.capacity().left) {
             self.take(now, command);
-            self.propose(now);
         }
         self.edges.metrics.held_bytes.set(self.held.bytes() as u64);
     }
 
-    fn room(&self) -> Room {
-        self.node.raft().map_or(Room::UNLIMITED, Raft::room_for_proposals)
+    fn capacity(&self) -> Capacity {
+        self.node
+            .raft()
+            .map_or(Capacity::UNLIMITED, |raft| raft.capacity())
     }
 
     fn take(&mut self, now: Time, command: Command) {
         match command {
-            Command::Submit {
-                proposed,
-                submitter,
-                answer,
-            } => {
-                let id = self.register(Waiter::Submit(answer));
-                self.proposals.push(Proposal {
-                    id,
-                    stream: None,
-                    proposed,
-                    submitter,
-                });
-            }
-            Command::SubmitMany {
-                operations,
-                submitter,
-                reservation,
-                answer,
-            } => {
-                let stream = match answer {
-                    BatchWaiter::Call(_) => None,
-                    BatchWaiter::Stream { stream, .. } => Some(stream),
-                };
-                let first = self.register_batch(operations.len(), reservation, answer);
-                let proposals = operations
-                    .into_iter()
-                    .zip(first..)
-                    .map(|(operation, id)| Proposal {
-                        id,
-                        stream,
-                        proposed: Proposed::Operation(operation),
-                        submitter: submitter.clone(),
-                    });
-                self.proposals.extend(proposals);
-            }
-            other => {
-                // Commands reach the node in the order in which they arrived.
-                self.propose(now);
-                self.take_other(now, other);
-            }
-        }
-    }
-
-    fn take_other(&mut self, now: Time, command: Command) {
-        match command {
-            Command::Submit { .. } | Command::SubmitMany { .. } => {
-                unreachable!("take() collects proposals")
-            }
-            Command::Traced(traced) => {
-                let (context, submission) = *traced;
-                self.take_traced(now, submission, context);
-            }
-            Command::Append {
-                mut request,
-                reservation,
-                answer,
-            } => {
-                let first = self.register_batch(request.len(), reservation, BatchWaiter::Call(answer));
-                for (append, id) in request.iter_mut().zip(first..) {
-                    append.id = id;
-                }
-                self.edges.metrics.proposals.inc_by(request.len() as u64);
-                self.node.handle(now, Input::Append(request));
-            }
+            Command::Submit(submit) => self.submit(now, submit),
             Command::Input(input @ Input::SubjectsFound { id, .. }) => {
-                match self.traced_lookups.remove(&id) {
-                    Some(context) => self.take_traced(now, Command::Input(input), context),
-                    None => self.node.handle(now, input),
-                }
+                let trace = self.traced_lookups.remove(&id);
+                self.handle_traced(now, input, trace);
             }
             Command::Input(input) => {
                 if matches!(input, Input::Replicator(ReplicatorEvent::Closed)) {
@@ -332,48 +251,10 @@ impl Core {
                 }
                 self.node.handle(now, input);
             }
-            Command::Transfer { target, answer } => {
-                let id = self.register(Waiter::Transfer(answer));
-                self.node.handle(now, Input::TransferLeadership { id, target });
-            }
-            Command::ChangeMembership { change, answer } => {
-                let id = self.register(Waiter::Change(answer));
-                let change = MembershipChange { id, ..change };
-                self.node.handle(now, Input::ChangeMembership(change));
-            }
-            Command::TakeSnapshot { within, answer } => {
-                let id = self.register(Waiter::TakeSnapshot(answer));
-                self.node.handle(now, Input::TakeSnapshot { id, within });
-            }
-            Command::ReadSnapshot {
-                snapshot,
-                offset,
-                answer,
-            } => {
-                let id = self.register(Waiter::ReadSnapshot(answer));
-                self.node
-                    .handle(now, Input::ReadSnapshot { id, snapshot, offset });
-            }
-            Command::Bootstrap {
-                cluster_id,
-                to_member,
-                members,
-                answer,
-            } => {
-                let id = self.register(Waiter::Bootstrap(answer));
-                self.node.handle(
-                    now,
-                    Input::Bootstrap {
-                        id,
-                        cluster_id,
-                        to_member,
-                        members,
-                    },
-                );
-            }
-            Command::Query { query, answer } => {
-                let id = self.register(Waiter::Query(answer));
-                self.node.handle(now, Input::Query(Query { id, ..query }));
+            Command::Ask { input, answer } => {
+                self.next_request += 1;
+                self.waiters.insert(self.next_request, answer);
+                self.node.handle(now, input(self.next_request));
             }
             Command::RequestVote { message, answer } => {
                 if let Body::RequestVote(request) = &message.body {
@@ -407,41 +288,34 @@ impl Core {
         }
     }
 
-    /// Takes a command that may append the operations of a traced request.
-    fn take_traced(&mut self, now: Time, command: Command, context: TraceContext) {
-        let last_lookup = |node: &Node| node.raft().map(Raft::last_lookup);
+    fn submit(&mut self, now: Time, submit: Submit) {
+        let Submit {
+            mut request,
+            reservation,
+            recipient,
+            trace,
+        } = submit;
+        let (first, count) = (self.next_request + 1, request.proposals.len());
+        for proposal in &mut request.proposals {
+            self.next_request += 1;
+            proposal.id = self.next_request;
+        }
+        self.requests.begin(first, count, reservation, recipient);
+        self.edges.metrics.proposals.inc_by(count as u64);
+        self.handle_traced(now, Input::Submit(request), trace);
+    }
+
+    /// Passes on an input that may append the operations of a request with that trace context.
+    fn handle_traced(&mut self, now: Time, input: Input, trace: Option<Box<TraceContext>>) {
+        let Some(context) = trace else {
+            return self.node.handle(now, input);
+        };
+        let last_lookup = |node: &Node| node.raft().map(Replica::last_lookup);
         let (first, earlier_lookup) = (commits::next_index(&self.node), last_lookup(&self.node));
-        self.take(now, command);
-        self.propose(now);
+        self.node.handle(now, input);
         self.commits.trace(&self.node, first, &context);
         if let Some(lookup) = last_lookup(&self.node).filter(|&lookup| Some(lookup) != earlier_lookup) {
             self.traced_lookups.insert(lookup, context);
-        }
-    }
-
-    /// Registers the caller of a request under a new ID.
-    fn register(&mut self, waiter: Waiter) -> RequestId {
-        self.next_request += 1;
-        self.waiters.insert(self.next_request, waiter);
-        self.next_request
-    }
-
-    /// Registers the caller of `count` requests under new consecutive IDs, and returns the first.
-    fn register_batch(&mut self, count: usize, reservation: Reservation, waiter: BatchWaiter) -> RequestId {
-        let first = self.next_request + 1;
-        self.next_request += count as u64;
-        self.batches.begin(first, count, reservation, waiter);
-        first
-    }
-
-    fn propose(&mut self, now: Time) {
-        if !self.proposals.is_empty() {
-            let proposals = std::mem::take(&mut self.proposals);
-            self.edges
-                .metrics
-                .proposals
-                .inc_by(u64::try_from(proposals.len()).unwrap_or(u64::MAX));
-            self.node.handle(now, Input::Submit(proposals));
         }
     }
 
@@ -506,35 +380,16 @@ impl Core {
             }
             Output::InstallSnapshot(message) => self.install_snapshot(message),
             Output::InstallSnapshotResponse(response) => self.respond_to_snapshot(response),
-            Output::Answer { id, result } => self.answer(id, result),
-            Output::Transferred { id, result } => {
-                if let Some(Waiter::Transfer(answer)) = self.waiters.remove(&id) {
-                    let _ = answer.send(result);
-                }
-            }
-            Output::MembershipChanged { id, result } => {
-                if let Some(Waiter::Change(answer)) = self.waiters.remove(&id) {
-                    let _ = answer.send(result);
-                }
-            }
-            Output::SnapshotTaken { id, result } => {
-                if let Some(Waiter::TakeSnapshot(answer)) = self.waiters.remove(&id) {
-                    let _ = answer.send(result);
-                }
-            }
-            Output::SnapshotRead { id, data } => {
-                if let Some(Waiter::ReadSnapshot(answer)) = self.waiters.remove(&id) {
-                    let _ = answer.send(data);
-                }
-            }
-            Output::Bootstrapped { id, result } => {
-                if let Some(Waiter::Bootstrap(answer)) = self.waiters.remove(&id) {
-                    let _ = answer.send(result);
-                }
-            }
-            Output::QueryAnswered { id, result } => {
-                if let Some(Waiter::Query(answer)) = self.waiters.remove(&id) {
-                    let _ = answer.send(result);
+            Output::Answer { id, result } => self.requests.answer(id, result),
+            Output::Transferred { id, .. }
+            | Output::MembershipChanged { id, .. }
+            | Output::SnapshotTaken { id, .. }
+            | Output::SnapshotRead { id, .. }
+            | Output::Bootstrapped { id, .. }
+            | Output::QueryAnswered { id, .. } => {
+                if let Some(answer) = self.waiters.remove(&id) {
+                    // The caller may have given up.
+                    let _ = answer.send(output);
                 }
             }
             Output::AskPeer { node, address } => self.edges.formation.ask(node, address),
@@ -547,7 +402,7 @@ impl Core {
             } => {
                 self.edges
                     .formation
-                    .bootstrap(node, address, (cluster_id, to_member), &members);
+                    .bootstrap(node, address, cluster_id, to_member, &members);
             }
             Output::Replicator(message) => self.send_to_replicator(Ok(message)),
             Output::HashOperation { id, index } => {
@@ -560,21 +415,11 @@ impl Core {
                 if let Notice::SnapshotTaken { took, .. } = &notice {
                     self.edges.metrics.observe_snapshot(*took);
                 }
-                let term = notice.term().or(self.node.raft().map(Raft::term));
+                let term = notice.term().or(self.node.raft().map(|raft| raft.term()));
                 let (term, index) = (term.map(u64::from), notice.index().map(u64::from));
                 tracing::info!(term, peer = notice.peer(), index, "{notice}");
             }
             Output::Stop(why) => self.stop_reason = Some(why),
-        }
-    }
-
-    fn answer(&mut self, id: RequestId, result: Result<Committed, Refusal>) {
-        // The caller may have given up, which does not affect the operation.
-        match self.waiters.remove(&id) {
-            Some(Waiter::Submit(answer)) => {
-                let _ = answer.send(result);
-            }
-            _ => self.batches.answer(id, result),
         }
     }
 
@@ -587,7 +432,7 @@ impl Core {
             to,
             term,
             level,
-            wall_clock,
+            attachment: wall_clock,
             body,
         } = message;
         let envelope = Envelope {
@@ -700,10 +545,10 @@ impl Core {
 async fn gather(commands: &mut mpsc::Receiver<Command>, batch: &mut Vec<Command>) {
     let is_submission = |command: &Command| command.submitted_bytes().is_some();
     let mut seen = 0;
-    for turns_left in (0..=GATHERING_TURNS_MAX).rev() {
-        let room = BATCH_INPUTS_MAX - batch.len();
-        batch.extend(std::iter::from_fn(|| commands.try_recv().ok()).take(room));
-        if turns_left == 0 || !batch.iter().skip(seen).any(is_submission) {
+    for yields_left in (0..=GATHERING_YIELDS_MAX).rev() {
+        let free = BATCH_INPUTS_MAX - batch.len();
+        batch.extend(std::iter::from_fn(|| commands.try_recv().ok()).take(free));
+        if yields_left == 0 || !batch.iter().skip(seen).any(is_submission) {
             return;
         }
         seen = batch.len();

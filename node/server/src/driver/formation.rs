@@ -66,7 +66,8 @@ impl Formation {
         &mut self,
         node: NodeNumber,
         address: String,
-        (cluster_id, to_member): (ClusterId, MemberId),
+        cluster_id: ClusterId,
+        to_member: MemberId,
         members: &[Member],
     ) {
         let request = v1::BootstrapRequest {

@@ -1,4 +1,4 @@
-//! Submissions that wait until the log has room for more uncommitted entries. The core would refuse them, and their clients would send
+//! Submissions that wait until the log has space for more uncommitted entries. The core would refuse them, and their clients would send
 //! them again, which costs most when the node is busiest.
 
 use std::collections::VecDeque;
@@ -40,9 +40,9 @@ impl<T> Held<T> {
         self.queue.front().map_or(Time::NEVER, |&(_, _, until)| until)
     }
 
-    /// Whether the first submission fits into `room`.
-    pub(super) fn fits(&self, room: usize) -> bool {
-        self.queue.front().is_some_and(|&(_, bytes, _)| bytes <= room)
+    /// Whether the first submission fits into `space`.
+    pub(super) fn fits(&self, space: usize) -> bool {
+        self.queue.front().is_some_and(|&(_, bytes, _)| bytes <= space)
     }
 
     pub(super) fn push(&mut self, now: Time, submission: T, bytes: usize) {
@@ -50,10 +50,10 @@ impl<T> Held<T> {
         self.queue.push_back((submission, bytes, now + WAIT_MAX));
     }
 
-    /// The first submission, if it fits into `room` or must not wait any longer. Callers that have given up no longer count against the
-    /// limit on requests, so that limit applies here as well.
-    pub(super) fn pop(&mut self, now: Time, room: usize) -> Option<T> {
-        let is_due = self.fits(room) || self.deadline() <= now || self.bytes > BYTES_MAX;
+    /// The first submission, if it fits into `space` or must not wait any longer. Requests that open sessions reserve nothing, so the limit on
+    /// requests applies here as well.
+    pub(super) fn pop(&mut self, now: Time, space: usize) -> Option<T> {
+        let is_due = self.fits(space) || self.deadline() <= now || self.bytes > BYTES_MAX;
         let (submission, bytes, _) = self.queue.pop_front_if(|_| is_due)?;
         self.bytes -= bytes;
         Some(submission)
@@ -65,10 +65,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn submissions_wait_in_order_for_room_their_time_or_the_limit() {
+    fn submissions_wait_in_order_for_space_their_time_or_the_limit() {
         let (mut held, now) = (Held::default(), Time::default());
-        let taken = |held: &mut Held<char>, now, room| -> String {
-            std::iter::from_fn(|| held.pop(now, room)).collect()
+        let taken = |held: &mut Held<char>, now, space| -> String {
+            std::iter::from_fn(|| held.pop(now, space)).collect()
         };
         for (name, bytes) in [('a', 4), ('b', 5), ('c', 1), ('d', 9)] {
             held.push(now, name, bytes);

@@ -4,9 +4,9 @@
 //! executes disk operations, `formation` calls peers while the cluster forms, `responses` knows the streams on which leaders
 //! receive this node's responses, and `appends` collects the answers to the submissions of a request.
 
-mod batches;
 pub(crate) mod core_task;
 pub(crate) mod disk_thread;
 pub(crate) mod formation;
 mod held;
+mod requests;
 mod responses;

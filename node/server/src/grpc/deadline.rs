@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
@@ -21,6 +22,14 @@ pub(crate) fn for_execution(timeout: Duration) -> Duration {
 pub(crate) fn of(metadata: &MetadataMap) -> Option<Duration> {
     let timeout = given(metadata.as_ref())?;
     Some(timeout.saturating_sub(MARGIN_MAX.min(timeout / 10)))
+}
+
+/// The output of `future`, or `None` once the deadline has passed.
+pub(crate) async fn until<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+    match deadline {
+        None => Some(future.await),
+        Some(deadline) => tokio::time::timeout_at(deadline, future).await.ok(),
+    }
 }
 
 /// The caller's `grpc-timeout`.

@@ -3,8 +3,8 @@
 
 use std::error::Error;
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use raftlog_access::{Guard, Identity, Permission};
@@ -12,39 +12,20 @@ use raftlog_proto::http2::ABANDONED_CALLS_MAX;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{MemberId, NodeNumber};
-use raftlog_tls::Settings;
 use raftlog_trace::TraceContext;
 use tonic::codegen::http::HeaderMap;
-use tonic::metadata::{AsciiMetadataValue, MetadataMap};
-use tonic::transport::Channel;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Status, TimeoutExpired};
 
-use crate::grpc::operations::timed_out;
-use crate::grpc::origin::Origin;
+use crate::grpc::origin::{FORWARDED_BY, FORWARDED_TO, Origin};
 use crate::grpc::refusal;
 use crate::handle::Handle;
 use crate::peers::addresses::Addresses;
-use crate::peers::connect;
+use crate::peers::connections::{Connection, Connections};
 use raftlog_core::Leader;
 
-/// Marks a forwarded request: its value is the node that forwarded it.
-const FORWARDED_BY: &str = "raftlog-forwarded-by";
-/// Identifies the member that a forwarded request is for.
-const FORWARDED_TO: &str = "raftlog-forwarded-to";
 /// How long a forwarded request still waits for its answer once another leader is known.
 const GRACE: Duration = Duration::from_secs(1);
-
-/// Whether another node forwarded this request: it is not forwarded again. Refuses a request for another member: the leader's address may
-/// belong to this node by now.
-pub(crate) fn is_forwarded(metadata: &MetadataMap, own: MemberId) -> Result<bool, Status> {
-    let receiver = metadata.get(FORWARDED_TO).map(AsciiMetadataValue::as_bytes);
-    if receiver.is_some_and(|receiver| receiver != own.to_string().as_bytes()) {
-        let message =
-            "the request was forwarded to the leader, but another node is at its address; try again later";
-        return Err(error::status(Code::Unavailable, reason::NO_LEADER, message));
-    }
-    Ok(is_from_node(metadata.as_ref()))
-}
 
 /// Whether another node sent this request.
 pub(crate) fn is_from_node(headers: &HeaderMap) -> bool {
@@ -74,8 +55,8 @@ pub(crate) struct Forwarder {
     addresses: Arc<Addresses>,
     guard: Guard,
     timeout: Duration,
-    leader: Mutex<Option<ToLeader>>,
-    /// The calls that were given up or have failed since the connection was made.
+    connections: Connections,
+    /// The calls that were given up or have failed since a connection was last replaced for that reason.
     abandoned: AtomicUsize,
 }
 
@@ -88,6 +69,15 @@ impl Drop for Unanswered<'_> {
             abandoned.fetch_add(1, Relaxed);
         }
     }
+}
+
+/// The way of a request to the member that serves it.
+#[derive(Clone, Copy)]
+pub(crate) struct Hop<'a> {
+    pub(crate) leader: &'a Leader,
+    pub(crate) origin: &'a Origin,
+    pub(crate) needed: Needed,
+    pub(crate) timeout: Option<Duration>,
 }
 
 /// The facts about the client that the leader has to know.
@@ -121,37 +111,28 @@ impl Needed {
     }
 }
 
-#[derive(Clone)]
-pub(crate) struct ToLeader {
-    address: String,
-    /// With other settings, another connection is needed.
-    settings: Arc<Settings>,
-    pub(crate) channel: Channel,
-}
-
 impl Forwarder {
     /// `timeout` limits connection attempts, and the time until a dead leader is detected.
     pub(crate) fn new(core: Handle, addresses: Arc<Addresses>, guard: Guard, timeout: Duration) -> Self {
         Self {
+            connections: Connections::new(addresses.dialer.clone(), timeout),
             core,
             addresses,
             guard,
             timeout,
-            leader: Mutex::default(),
             abandoned: AtomicUsize::new(0),
         }
     }
 
     /// A request for the leader, for a connection with or without TLS. It identifies the client if the leader trusts this node with that.
     /// Otherwise a client that needs its identity has to ask the leader itself.
-    pub(crate) fn request<T>(
-        &self,
-        message: T,
-        (leader, uses_tls): (&Leader, bool),
-        origin: &Origin,
-        needed: Needed,
-        timeout: Option<Duration>,
-    ) -> Result<Request<T>, Status> {
+    pub(crate) fn request<T>(&self, message: T, hop: Hop<'_>, uses_tls: bool) -> Result<Request<T>, Status> {
+        let Hop {
+            leader,
+            origin,
+            needed,
+            timeout,
+        } = hop;
         let node = self.core.published().node;
         let mut request = request(message, node, leader.member_id, timeout);
         let is_trusted = uses_tls && self.addresses.accepts_identities(leader.member_id);
@@ -189,26 +170,14 @@ impl Forwarder {
     }
 
     /// A connection to the leader: the existing connection, or a new connection that opens on first use.
-    pub(crate) fn connection(&self, leader: &Leader) -> Result<ToLeader, Status> {
-        let (address, settings) = (self.address(leader), self.addresses.dialer.settings());
-        let mut latest = self.leader.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(to) = &*latest
-            && to.address == address
-            && Arc::ptr_eq(&to.settings, &settings)
-            && self.abandoned.load(Relaxed) < ABANDONED_CALLS_MAX
-        {
-            return Ok(to.clone());
+    pub(crate) fn connection(&self, leader: &Leader) -> Result<Connection, Status> {
+        let reset = |abandoned| (abandoned >= ABANDONED_CALLS_MAX).then_some(0);
+        if self.abandoned.fetch_update(Relaxed, Relaxed, reset).is_ok() {
+            self.connections.forget(leader.member_id);
         }
-        self.abandoned.store(0, Relaxed);
-        let connecting = connect::connect_lazy(&address, &settings, self.timeout);
-        let channel = connecting.map_err(|why| unreachable(&address, &why))?;
-        let to = ToLeader {
-            address,
-            settings,
-            channel,
-        };
-        *latest = Some(to.clone());
-        Ok(to)
+        let address = self.address(leader);
+        let connection = self.connections.to(leader.member_id, &address, |_| false);
+        connection.map_err(|why| unreachable(&address, &why))
     }
 
     /// The leader's port for members, unless the leader is of the first released version, which serves clients only at its other port.
@@ -254,13 +223,6 @@ impl Forwarder {
     }
 }
 
-impl ToLeader {
-    /// Whether the connection uses TLS.
-    pub(crate) fn uses_tls(&self) -> bool {
-        self.settings.to_members().is_some()
-    }
-}
-
 /// The error for the client if the leader answers with an error, or if there is no answer.
 pub(crate) fn failure(address: &str, status: &Status) -> Status {
     if error::reason_of(status).is_some() {
@@ -283,7 +245,7 @@ pub(crate) fn failure(address: &str, status: &Status) -> Status {
             if status.source().is_none()
                 || raftlog_text::causes(status).any(<dyn Error>::is::<TimeoutExpired>) =>
         {
-            timed_out()
+            refusal::timed_out()
         }
         _ => broken(address, status.message()),
     }
@@ -306,6 +268,8 @@ mod tests {
     use tonic::ConnectError;
 
     use super::*;
+    use crate::grpc::origin::is_forwarded;
+    use tonic::metadata::MetadataMap;
 
     #[test]
     fn forwarding_errors_tell_whether_the_outcome_is_known() {

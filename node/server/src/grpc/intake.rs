@@ -18,7 +18,8 @@ use tonic::codegen::http::Request;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstDecoder;
 
-use crate::grpc::operations::COPIED_BYTES_MAX;
+use crate::grpc::limits::StreamBudgets;
+use crate::grpc::operation::COPIED_BYTES_MAX;
 use crate::grpc::refusal;
 use crate::http2::Demand;
 
@@ -39,13 +40,6 @@ pub(crate) struct Messages {
     rest: Bytes,
     encoding: Option<CompressionEncoding>,
     demand: Option<Arc<Demand>>,
-}
-
-/// The budgets for the messages of streams. They are separate, so that a few long messages that stall do not hold up all streams.
-#[derive(Debug, Clone)]
-pub(crate) struct StreamBudgets {
-    pub(crate) short: Arc<Budget>,
-    pub(crate) long: Arc<Budget>,
 }
 
 /// Memory for a message, until this is dropped.
@@ -102,9 +96,18 @@ impl Messages {
         Ok(is_only.then(|| message.slice(PREFIX_BYTES..)))
     }
 
-    /// The body of a request with a single message, once that has arrived. It keeps the credit until it is read.
-    pub(crate) async fn into_body(mut self, budget: &Arc<Budget>) -> Result<Body, Status> {
-        if self.short().await?.is_some() {
+    /// The body of a request with a single message, once that has arrived. It keeps the credit until it is read. `is_short` is the
+    /// result of [`Self::short`], if the caller has asked.
+    pub(crate) async fn into_body(
+        mut self,
+        budget: &Arc<Budget>,
+        is_short: Option<bool>,
+    ) -> Result<Body, Status> {
+        let is_short = match is_short {
+            Some(known) => known,
+            None => self.short().await?.is_some(),
+        };
+        if is_short {
             return Ok(Body::new(Full::new(self.rest)));
         }
         let Some((message, credit)) = self.next_encoded(budget, budget).await? else {
@@ -319,7 +322,7 @@ mod tests {
         ] {
             let mut messages = of(frames(parts));
             assert_eq!(messages.short().await.unwrap(), None, "{case}");
-            let body = messages.into_body(&budget(8)).await.unwrap();
+            let body = messages.into_body(&budget(8), None).await.unwrap();
             assert_eq!(body.collect().await.unwrap().to_bytes(), parts.concat(), "{case}");
         }
     }
@@ -329,7 +332,7 @@ mod tests {
         let broken = || of(frames(&[WHOLE]).chain(tokio_stream::once(Err(Status::cancelled("reset")))));
         assert_eq!(broken().short().await.unwrap_err().code(), Code::Cancelled);
         assert_eq!(
-            broken().into_body(&budget(8)).await.unwrap_err().code(),
+            broken().into_body(&budget(8), None).await.unwrap_err().code(),
             Code::Cancelled
         );
     }
@@ -365,7 +368,7 @@ mod tests {
     async fn message_above_the_limit_is_not_awaited() {
         let prefix = b"\0\xff\0\0\0";
         let messages = of(frames(&[prefix]).chain(tokio_stream::pending()));
-        let body = messages.into_body(&budget(8)).await.unwrap();
+        let body = messages.into_body(&budget(8), None).await.unwrap();
         assert_eq!(body.collect().await.unwrap().to_bytes(), prefix[..]);
     }
 
@@ -373,8 +376,8 @@ mod tests {
     async fn slow_message_keeps_its_credit_while_it_makes_progress() {
         let budget = budget(8);
         let steps = frames(&[&vec![7; STEP_BYTES][..]; 4]).throttle(PATIENCE * 3 / 4);
-        let slow = of(frames(&[b"\0\0\x04\0\0"]).chain(steps)).into_body(&budget);
-        let other = of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget);
+        let slow = of(frames(&[b"\0\0\x04\0\0"]).chain(steps)).into_body(&budget, None);
+        let other = of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, None);
         let (slow, other) = tokio::join!(biased; async { slow.await.map(drop) }, other);
         assert!(slow.is_ok() && other.is_ok());
     }
@@ -389,12 +392,12 @@ mod tests {
     async fn evict(sent: &[u8]) {
         let budget = budget(8);
         let stalled = of(frames(&[sent]).chain(tokio_stream::pending()));
-        let mut stalled = pin!(stalled.into_body(&budget));
+        let mut stalled = pin!(stalled.into_body(&budget, None));
         assert!(timeout(PATIENCE / 2, &mut stalled).await.is_err());
         let began = Instant::now();
         let (stalled, other) = tokio::join!(
             stalled,
-            of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget)
+            of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, None)
         );
         assert_eq!(stalled.unwrap_err().code(), Code::ResourceExhausted);
         assert_eq!(began.elapsed(), PATIENCE / 2);

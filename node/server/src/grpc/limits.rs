@@ -5,14 +5,13 @@ use std::sync::Arc;
 use raftlog_net::budget::Budget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::grpc::intake::StreamBudgets;
 use crate::telemetry::metrics::{Level, Metrics};
 
 /// Maximum bytes of client requests in progress, including forwarded requests.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 /// Added to the bytes of each request, so that [`BYTES_MAX`] also limits the number of requests.
 pub(crate) const OVERHEAD_BYTES: usize = 512;
-/// The same for all streams, which wait instead of being refused. It is half of what the log may have uncommitted, which leaves room for
+/// The same for all streams, which wait instead of being refused. It is half of what the log may have uncommitted, which leaves memory for
 /// other requests.
 const STREAM_BYTES_MAX: usize = 8 << 20;
 /// Maximum bytes of long messages that are being read.
@@ -26,9 +25,16 @@ const ARRIVING_LONG_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Limits {
     pub(crate) arriving_calls: Arc<Budget>,
     pub(crate) arriving_streams: StreamBudgets,
-    room: Arc<Semaphore>,
-    stream_room: Arc<Semaphore>,
+    free: Arc<Semaphore>,
+    free_for_streams: Arc<Semaphore>,
     in_flight: Level,
+}
+
+/// The budgets for the messages of streams. They are separate, so that a few long messages that stall do not hold up all streams.
+#[derive(Debug, Clone)]
+pub(crate) struct StreamBudgets {
+    pub(crate) short: Arc<Budget>,
+    pub(crate) long: Arc<Budget>,
 }
 
 /// Capacity that is reserved until this is dropped.
@@ -47,28 +53,25 @@ impl Limits {
                 short: arriving(ARRIVING_SHORT_BYTES_MAX),
                 long: arriving(ARRIVING_LONG_BYTES_MAX),
             },
-            room: Arc::new(Semaphore::new(BYTES_MAX)),
-            stream_room: Arc::new(Semaphore::new(STREAM_BYTES_MAX)),
+            free: Arc::new(Semaphore::new(BYTES_MAX)),
+            free_for_streams: Arc::new(Semaphore::new(STREAM_BYTES_MAX)),
             in_flight: metrics.requests_in_flight_bytes.clone(),
         }
     }
 
-    /// Reserves room for an operation of this size, if there is enough.
-    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
-        self.try_reserve_many(1, bytes)
-    }
-
-    /// Reserves room for `count` operations of this size in all, if there is enough.
-    pub(crate) fn try_reserve_many(&self, count: usize, bytes: usize) -> Option<Reservation> {
+    /// Reserves memory for `count` operations of this size in all, if there is enough.
+    pub(crate) fn try_reserve(&self, count: usize, bytes: usize) -> Option<Reservation> {
         let weight = weight(count, bytes, BYTES_MAX);
-        let permit = Arc::clone(&self.room).try_acquire_many_owned(weight).ok()?;
+        let permit = Arc::clone(&self.free).try_acquire_many_owned(weight).ok()?;
         Some(self.reservation(permit))
     }
 
-    /// Reserves room for operations of a stream as soon as there is enough, in the order of the calls.
+    /// Reserves memory for operations of a stream as soon as there is enough, in the order of the calls.
     pub(crate) async fn reserve_for_stream(&self, count: usize, bytes: usize) -> Reservation {
         let weight = weight(count, bytes, STREAM_BYTES_MAX);
-        let permit = Arc::clone(&self.stream_room).acquire_many_owned(weight).await;
+        let permit = Arc::clone(&self.free_for_streams)
+            .acquire_many_owned(weight)
+            .await;
         self.reservation(permit.expect("nothing closes the semaphore"))
     }
 
@@ -92,7 +95,7 @@ impl Drop for Reservation {
 }
 
 fn weight(count: usize, bytes: usize, max: usize) -> u32 {
-    let weight = bytes.saturating_add(OVERHEAD_BYTES.saturating_mul(count.max(1)));
+    let weight = bytes.saturating_add(OVERHEAD_BYTES.saturating_mul(count));
     u32::try_from(weight.min(max)).expect("a budget is below 4 GiB")
 }
 
@@ -102,13 +105,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_is_limited_and_released_when_reservations_are_dropped() {
+    fn space_is_limited_and_released_when_reservations_are_dropped() {
         let limits = Limits::new(&Metrics::default());
-        let reservations: Vec<Reservation> = std::iter::from_fn(|| limits.try_reserve(1 << 20)).collect();
+        let reservations: Vec<Reservation> = std::iter::from_fn(|| limits.try_reserve(1, 1 << 20)).collect();
         assert_eq!(reservations.len(), 63);
         assert!(limits.in_flight.get() <= BYTES_MAX as u64);
         drop(reservations);
-        assert!(limits.try_reserve(BYTES_MAX).is_some());
+        assert!(limits.try_reserve(1, BYTES_MAX).is_some());
         assert_eq!(limits.in_flight.get(), 0);
     }
 }

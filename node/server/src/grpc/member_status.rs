@@ -2,51 +2,40 @@
 //!
 //! The call needs no permission. So it goes only to members of the configuration, one hop, on one connection for each.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{STATUS_OF_MEMBER, error, reason};
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::membership::{Configuration, Member};
 use raftlog_text::root_cause;
-use raftlog_tls::Settings;
-use tokio::sync::Semaphore;
 use tonic::metadata::MetadataMap;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::grpc::{deadline, forward, refusal};
 use crate::handle::Handle;
-use crate::peers::connect::{self, Dialer};
+use crate::peers::connect::Dialer;
+use crate::peers::connections::Connections;
+use crate::telemetry::metrics::{InFlight, Level, Metrics};
 
 /// Maximum number of calls that wait for other members.
-const CALLS_MAX: usize = 64;
+const CALLS_MAX: u64 = 64;
 /// The longest wait for a member.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Requests the status of other members for clients.
 pub(crate) struct MemberStatuses {
     core: Handle,
-    dialer: Dialer,
-    calls: Semaphore,
-    connections: Mutex<BTreeMap<MemberId, Connection>>,
-}
-
-struct Connection {
-    address: String,
-    settings: Arc<Settings>,
-    channel: Channel,
+    /// At most [`CALLS_MAX`].
+    calls: Level,
+    connections: Connections,
 }
 
 impl MemberStatuses {
-    pub(crate) fn new(core: Handle, dialer: Dialer) -> Self {
+    pub(crate) fn new(core: Handle, dialer: Dialer, metrics: &Metrics) -> Self {
         Self {
             core,
-            dialer,
-            calls: Semaphore::new(CALLS_MAX),
-            connections: Mutex::default(),
+            calls: metrics.member_statuses_in_flight.clone(),
+            connections: Connections::new(dialer, WAIT_MAX),
         }
     }
 
@@ -60,7 +49,7 @@ impl MemberStatuses {
         let Some(member) = wanted.and_then(|id| own.configuration.member(id)) else {
             return Ok(None);
         };
-        let _call = self.calls.try_acquire().map_err(|_| refusal::backpressure())?;
+        let _call = InFlight::within(&self.calls, CALLS_MAX).ok_or_else(refusal::backpressure)?;
         // Half, so that the caller learns that it is the member that is silent, also over a slow link.
         let limit = deadline::of(metadata).map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / 2));
         let request = forward::request(v1::GetStatusRequest {}, own.node, member.id, None);
@@ -71,13 +60,21 @@ impl MemberStatuses {
             );
             error::status(Code::Unavailable, reason::FORWARD_BROKEN, message)
         };
-        let mut client = OperationsClient::new(self.channel(member, &own.configuration)?);
+        let (address, is_listed) = (&member.peer_address, |id| own.configuration.member(id).is_some());
+        let connection = self
+            .connections
+            .to(member.id, address, is_listed)
+            .map_err(|why| {
+                let message = format!("cannot connect to node {} at {address}: {why}", member.node);
+                error::status(Code::Unavailable, reason::FORWARD_BROKEN, message)
+            })?;
+        let mut client = OperationsClient::new(connection.channel);
         match tokio::time::timeout(limit, client.get_status(request)).await {
             Ok(Ok(response)) => match response.into_inner().status {
                 Some(status) if status.member_id == member.id.get() => Ok(Some(status)),
                 _ => {
                     // Only a new connection resolves the name again. A broken connection is replaced by its channel.
-                    self.connections().remove(&member.id);
+                    self.connections.forget(member.id);
                     Err(failed("another node answers there"))
                 }
             },
@@ -86,35 +83,5 @@ impl MemberStatuses {
             Ok(Err(status)) => Err(failed(&root_cause(&status))),
             Err(_) => Err(failed(&format!("no answer within {} ms", limit.as_millis()))),
         }
-    }
-
-    /// The connection to a member, which opens on first use.
-    fn channel(&self, member: &Member, configuration: &Configuration) -> Result<Channel, Status> {
-        let settings = self.dialer.settings();
-        let mut connections = self.connections();
-        connections.retain(|&id, known| {
-            let listed = configuration.member(id);
-            listed.is_some_and(|listed| listed.peer_address == known.address)
-                && Arc::ptr_eq(&known.settings, &settings)
-        });
-        if let Some(known) = connections.get(&member.id) {
-            return Ok(known.channel.clone());
-        }
-        let address = member.peer_address.clone();
-        let channel = connect::connect_lazy(&address, &settings, WAIT_MAX).map_err(|why| {
-            let message = format!("cannot connect to node {} at {address}: {why}", member.node);
-            error::status(Code::Unavailable, reason::FORWARD_BROKEN, message)
-        })?;
-        let connection = Connection {
-            address,
-            settings,
-            channel: channel.clone(),
-        };
-        connections.insert(member.id, connection);
-        Ok(channel)
-    }
-
-    fn connections(&self) -> MutexGuard<'_, BTreeMap<MemberId, Connection>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

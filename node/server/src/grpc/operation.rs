@@ -3,10 +3,23 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_proto::{CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, error, reason};
-use raftlog_raft::entry::{Operation, SessionStamp};
-use raftlog_raft::session::owner;
+use raftlog_application::entry::{Operation, SessionStamp};
+use raftlog_application::session::owner;
+use raftlog_proto::{CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, error, reason, v1};
 use tonic::{Code, Status};
+
+/// Operations up to this length are copied out of the buffer in which they arrived.
+pub(crate) const COPIED_BYTES_MAX: usize = 32 << 10;
+
+/// Copies a short operation into its own buffer: the buffer in which it arrived is many times longer, and would be kept for as long
+/// as the log keeps the operation in memory.
+pub(crate) fn unshared(operation: &Bytes) -> Bytes {
+    if operation.len() <= COPIED_BYTES_MAX {
+        Bytes::copy_from_slice(operation)
+    } else {
+        operation.clone()
+    }
+}
 
 /// The operation for the core, if size and `client_id` are valid.
 pub(crate) fn checked(
@@ -15,6 +28,17 @@ pub(crate) fn checked(
     sequence: u64,
     acknowledged_through: u64,
 ) -> Result<Operation, Status> {
+    check(&data, client_id)?;
+    let session = (!client_id.is_empty()).then(|| SessionStamp {
+        client_id: Arc::clone(client_id),
+        sequence,
+        acknowledged_through,
+    });
+    Ok(Operation { data, session })
+}
+
+/// Checks the size of an operation, and its `client_id`.
+pub(crate) fn check(data: &[u8], client_id: &str) -> Result<(), Status> {
     if data.is_empty() {
         return Err(invalid("the operation is empty; give 1 byte to 1 MiB".into()));
     }
@@ -24,13 +48,7 @@ pub(crate) fn checked(
             data.len()
         )));
     }
-    check_client_id(client_id)?;
-    let session = (!client_id.is_empty()).then(|| SessionStamp {
-        client_id: Arc::clone(client_id),
-        sequence,
-        acknowledged_through,
-    });
-    Ok(Operation { data, session })
+    check_client_id(client_id)
 }
 
 /// Checks a `client_id`, which may be empty.
@@ -49,6 +67,10 @@ pub(crate) fn check_client_id(client_id: &str) -> Result<(), Status> {
         )));
     }
     Ok(())
+}
+
+pub(crate) fn wait_for(number: i32) -> Result<v1::WaitFor, Status> {
+    v1::WaitFor::try_from(number).map_err(|_| invalid(format!("wait_for {number} is unknown")))
 }
 
 /// The error for an invalid request.

@@ -1,15 +1,36 @@
 //! The origin of a client's request.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use raftlog_access::Identity;
+use raftlog_application::attributes::Submitter;
 use raftlog_net::listener::Caller;
-use raftlog_raft::attributes::Submitter;
+use raftlog_proto::{error, reason};
 use raftlog_raft::ids::MemberId;
 use tokio::time::Instant;
-use tonic::{Request, Status};
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+use tonic::{Code, Request, Status};
 
-use crate::grpc::{deadline, forward, operation};
+use crate::grpc::{deadline, operation};
+
+/// Marks a forwarded request: its value is the node that forwarded it.
+pub(super) const FORWARDED_BY: &str = "raftlog-forwarded-by";
+
+/// Identifies the member that a forwarded request is for.
+pub(super) const FORWARDED_TO: &str = "raftlog-forwarded-to";
+
+/// Whether another node forwarded this request: it is not forwarded again. Refuses a request for another member: the leader's address may
+/// belong to this node by now.
+pub(crate) fn is_forwarded(metadata: &MetadataMap, own: MemberId) -> Result<bool, Status> {
+    let receiver = metadata.get(FORWARDED_TO).map(AsciiMetadataValue::as_bytes);
+    if receiver.is_some_and(|receiver| receiver != own.to_string().as_bytes()) {
+        let message =
+            "the request was forwarded to the leader, but another node is at its address; try again later";
+        return Err(error::status(Code::Unavailable, reason::NO_LEADER, message));
+    }
+    Ok(metadata.contains_key(FORWARDED_BY))
+}
 
 /// The origin of a client's request.
 #[derive(Debug, Clone)]
@@ -22,14 +43,13 @@ pub(crate) struct Origin {
     pub(crate) submitter: Submitter,
     /// The address from which the request came.
     pub(crate) from: Option<SocketAddr>,
-    /// The deadline for executing the operations of the request.
-    pub(crate) execute_until: Option<Instant>,
+    /// When the request arrived, and the time for it, if that is limited.
+    pub(crate) time: Option<(Instant, Duration)>,
 }
 
 impl Origin {
     /// The origin of a request that has reached the member `own`. Refuses a request that was forwarded to another member.
     pub(crate) fn of<T>(request: &Request<T>, own: MemberId) -> Result<Self, Status> {
-        let timeout = deadline::of(request.metadata()).map(deadline::for_execution);
         let identity = request.extensions().get::<Identity>().cloned();
         let submitter = match &identity {
             None | Some(Identity::Anonymous) => Submitter::default(),
@@ -38,11 +58,22 @@ impl Origin {
             })?,
         };
         Ok(Self {
-            is_forwarded: forward::is_forwarded(request.metadata(), own)?,
+            is_forwarded: is_forwarded(request.metadata(), own)?,
             identity,
             submitter,
-            execute_until: timeout.map(|timeout| Instant::now() + timeout),
+            time: deadline::of(request.metadata()).map(|timeout| (Instant::now(), timeout)),
             from: Caller::of(request.extensions()).and_then(Caller::address),
         })
+    }
+
+    /// The deadline for the answer.
+    pub(crate) fn answer_until(&self) -> Option<Instant> {
+        self.time.map(|(arrived, timeout)| arrived + timeout)
+    }
+
+    /// The deadline for executing the operations of the request.
+    pub(crate) fn execute_until(&self) -> Option<Instant> {
+        self.time
+            .map(|(arrived, timeout)| arrived + deadline::for_execution(timeout))
     }
 }

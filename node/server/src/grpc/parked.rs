@@ -17,8 +17,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::grpc::cluster::ClusterService;
+use crate::grpc::forward::{self, Needed};
 use crate::grpc::origin::Origin;
-use crate::grpc::{deadline, forward, refusal};
+use crate::grpc::{deadline, refusal};
 
 /// Maximum time for a call, and the default if the caller sets no deadline.
 const CALL_MAX: Duration = Duration::from_secs(30);
@@ -117,10 +118,13 @@ impl ClusterService {
         if origin.is_forwarded {
             return Err(refusal::no_leader(self.core.published().leader.as_ref()));
         }
-        match self
-            .to_member(message, &other, (&origin, needs), Some(timeout))
-            .await
-        {
+        let hop = forward::Hop {
+            leader: &other,
+            origin: &origin,
+            needed: Needed::Permission(needs),
+            timeout: Some(timeout),
+        };
+        match self.to_member(message, hop).await {
             Ok((address, client, request)) => Ok(Hop::Node(address, client, request)),
             Err(status) if node == 0 => Err(status),
             Err(_) => {

@@ -9,29 +9,13 @@ use tonic::{Code, Status};
 
 use crate::grpc::operations::OperationsService;
 use crate::grpc::refusal;
-use crate::telemetry::metrics::Metrics;
+use crate::telemetry::metrics::InFlight;
 use raftlog_core::{Query, QueryResult};
 
 /// Timeout of a query if the caller sets no deadline.
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);
-/// Longest timeout of a query: a query takes up room until then, even if the caller has disconnected.
+/// Longest timeout of a query: a query takes up space until then, even if the caller has disconnected.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-
-/// A query in progress, counted until this is dropped.
-struct InFlight<'a>(&'a Metrics);
-
-impl<'a> InFlight<'a> {
-    fn new(metrics: &'a Metrics) -> Self {
-        metrics.queries_in_flight.inc();
-        Self(metrics)
-    }
-}
-
-impl Drop for InFlight<'_> {
-    fn drop(&mut self) {
-        self.0.queries_in_flight.dec();
-    }
-}
 
 impl OperationsService {
     /// Queries the executor of this node's replicator, and records outcome and duration.
@@ -40,7 +24,7 @@ impl OperationsService {
         request: QueryRequest,
         timeout: Option<Duration>,
     ) -> Result<QueryResponse, Status> {
-        let _in_flight = InFlight::new(&self.metrics);
+        let _in_flight = InFlight::within(&self.metrics.queries_in_flight, u64::MAX);
         let since = Instant::now();
         let result = self.query_executor(request, timeout).await;
         self.metrics.observe_query(&result, since.elapsed());

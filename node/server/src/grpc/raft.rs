@@ -312,7 +312,8 @@ impl Raft for RaftService {
                 .try_acquire()
                 .map_err(|_| Status::resource_exhausted("other members announce their addresses"))?;
             reach::verify(
-                (&self.core, &self.addresses.dialer),
+                &self.core,
+                &self.addresses.dialer,
                 member,
                 &announced,
                 self.timeout,

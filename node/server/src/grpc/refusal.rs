@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use raftlog_core::{
-    BootstrapRefusal, Leader, MembershipRefusal, QueryRefusal, QueryRefused, Refusal, ReplicatorView,
+    BootstrapRefusal, ChangeRefusal, Leader, QueryRefusal, QueryRefused, Refusal, ReplicatorView,
     SnapshotRefusal, TransferRefusal, WhyRefused,
 };
 
@@ -87,6 +87,15 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
             "leadership was lost before the commit: the outcome is unknown; retry with the same session and sequence",
         ),
     }
+}
+
+/// The error for a call that may have appended an entry before its deadline passed.
+pub(crate) fn timed_out() -> Status {
+    error::status(
+        Code::DeadlineExceeded,
+        reason::TIMED_OUT,
+        "no answer within the deadline: the outcome is unknown; retry with the same session and sequence",
+    )
 }
 
 /// The error for a proposal that a full log has no space for. `failure` is that of this leader's replicator, if it has one.
@@ -276,23 +285,23 @@ pub(crate) fn transfer(refusal: TransferRefusal) -> Status {
 }
 
 /// The error for a membership change that was not made.
-pub(crate) fn membership(refusal: MembershipRefusal) -> Status {
+pub(crate) fn membership(refusal: ChangeRefusal) -> Status {
     match refusal {
-        MembershipRefusal::NotLeader { leader } => no_leader(leader.as_ref()),
-        MembershipRefusal::NotNow(why) => error::status(
+        ChangeRefusal::NotLeader { leader } => no_leader(leader.as_ref()),
+        ChangeRefusal::NotNow(why) => error::status(
             Code::Unavailable,
             reason::NOT_APPENDED,
             format!("{why}; try again later"),
         ),
-        MembershipRefusal::OtherVersion(version) => error::status(
+        ChangeRefusal::OtherVersion(version) => error::status(
             Code::FailedPrecondition,
             reason::CONFIGURATION_CHANGED,
             format!(
                 "the configuration has changed to version {version}; check it, and try again with this version"
             ),
         ),
-        MembershipRefusal::Invalid(why) => error::status(Code::InvalidArgument, reason::INVALID_CHANGE, why),
-        MembershipRefusal::NotCaughtUp(member) => error::status(
+        ChangeRefusal::Invalid(why) => invalid_change(why),
+        ChangeRefusal::NotCaughtUp(member) => error::status(
             Code::FailedPrecondition,
             reason::NOT_CAUGHT_UP,
             format!(
@@ -300,7 +309,7 @@ pub(crate) fn membership(refusal: MembershipRefusal) -> Status {
                  configuration that lists it"
             ),
         ),
-        MembershipRefusal::WouldLoseQuorum { responsive, voters } => error::status(
+        ChangeRefusal::WouldLoseQuorum { responsive, voters } => error::status(
             Code::FailedPrecondition,
             reason::WOULD_LOSE_QUORUM,
             format!(
@@ -308,12 +317,17 @@ pub(crate) fn membership(refusal: MembershipRefusal) -> Status {
                  the others first, or use force"
             ),
         ),
-        MembershipRefusal::LeadershipLost => error::status(
+        ChangeRefusal::LeadershipLost => error::status(
             Code::Aborted,
             reason::LEADERSHIP_LOST,
             "leadership was lost before the change was complete: the outcome is unknown; repeat the call to complete it",
         ),
     }
+}
+
+/// The error for a membership change that is invalid.
+pub(crate) fn invalid_change(why: impl Display) -> Status {
+    error::status(Code::InvalidArgument, reason::INVALID_CHANGE, why.to_string())
 }
 
 /// The error for a snapshot that was not taken.
@@ -359,7 +373,7 @@ pub(crate) fn invalid(why: impl Into<String>) -> Status {
     error::status(Code::InvalidArgument, reason::INVALID_REQUEST, why)
 }
 
-/// The error for a call whose place a newer call of the same member took.
+/// The error for a call that a newer call of the same member has replaced.
 pub(crate) fn replaced(why: &str) -> Status {
     error::status(Code::Aborted, reason::REPLACED, why)
 }
@@ -458,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_for_lack_of_history_or_room_say_what_to_do() {
+    fn refusals_for_lack_of_history_or_space_say_what_to_do() {
         let first_index = OperationIndex(7);
         let too_old = proposal(Refusal::ConditionTooOld { first_index });
         let info = too_old.get_details_error_info().unwrap();
@@ -474,7 +488,7 @@ mod tests {
 
     #[test]
     fn membership_refusals_have_their_codes_and_reasons() {
-        use MembershipRefusal as Refusal;
+        use ChangeRefusal as Refusal;
         for (refusal, code, reason) in [
             (
                 Refusal::NotLeader { leader: None },
@@ -488,7 +502,7 @@ mod tests {
                 reason::CONFIGURATION_CHANGED,
             ),
             (
-                Refusal::Invalid("no voters left".into()),
+                Refusal::Invalid(raftlog_raft::membership::change::InvalidChange::NoVoter),
                 Code::InvalidArgument,
                 reason::INVALID_CHANGE,
             ),
@@ -643,7 +657,7 @@ mod tests {
                 true,
             ),
             (
-                Refusal::InvalidOperation("empty".into()),
+                Refusal::InvalidOperation("empty"),
                 Code::InvalidArgument,
                 reason::INVALID_OPERATION,
                 true,

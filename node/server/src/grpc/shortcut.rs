@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
+use raftlog_proto::v1;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::BoxFuture;
@@ -85,15 +86,15 @@ where
             // Separate futures, so that no call allocates the size of several.
             "SubmitClientRequest" if is_plain => {
                 Box::pin(self.clone().unary(request, |service, request| async move {
-                    answer(service.submit_unary(request).await)
+                    answer(service.unary::<v1::SubmitClientRequestRequest>(request).await)
                 }))
             }
             "Append" if is_plain => Box::pin(self.clone().unary(request, |service, request| async move {
-                answer(service.append_unary(request).await)
+                answer(service.unary::<v1::AppendRequest>(request).await)
             })),
             _ => {
                 let messages = Messages::of(&mut request);
-                Box::pin(self.clone().route(request, messages))
+                Box::pin(self.clone().route(request, messages, None))
             }
         }
     }
@@ -108,11 +109,13 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
         call: impl FnOnce(Arc<OperationsService>, tonic::Request<M>) -> F,
     ) -> Result<Response<Body>, S::Error> {
         let mut messages = Messages::of(&mut request);
-        let short = messages.short().await;
-        let message = match short.map(|short| M::decode(short?).ok()) {
-            Ok(Some(message)) => message,
-            Ok(None) => return Box::pin(self.route(request, messages)).await,
+        let short = match messages.short().await {
+            Ok(short) => short,
             Err(status) => return Ok(status.into_http()),
+        };
+        let is_short = short.is_some();
+        let Some(message) = short.and_then(|short| M::decode(short).ok()) else {
+            return Box::pin(self.route(request, messages, Some(is_short))).await;
         };
         drop(messages);
         Ok(call(
@@ -122,8 +125,16 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
         .await)
     }
 
-    async fn route(self, request: Request<Body>, messages: Messages) -> Result<Response<Body>, S::Error> {
-        match messages.into_body(&self.operations.limits.arriving_calls).await {
+    async fn route(
+        self,
+        request: Request<Body>,
+        messages: Messages,
+        is_short: Option<bool>,
+    ) -> Result<Response<Body>, S::Error> {
+        match messages
+            .into_body(&self.operations.limits.arriving_calls, is_short)
+            .await
+        {
             Ok(body) => self.router.oneshot(request.map(|_| body)).await,
             Err(status) => {
                 self.operations.metrics.refused(&status);

@@ -31,7 +31,7 @@ pub(crate) use request::Demand;
 pub(crate) use windows::Pool;
 use windows::Windows;
 
-/// Maximum number of concurrent calls on a connection. Watches and reads leave room for others.
+/// Maximum number of concurrent calls on a connection. Watches and reads leave space for others.
 const STREAMS_MAX: u32 = relay::CALLS_MAX + 128;
 /// h2 closes a connection whose unread frames of less than 256 bytes lack this much. By default it is half of the connection's window,
 /// which a few hundred short messages would exceed in a narrow one.

@@ -14,7 +14,7 @@ use tonic::codegen::http::Response;
 use tonic::codegen::http::header::CONTENT_LENGTH;
 use tonic::{Status, TimeoutExpired};
 
-use crate::grpc::operations::until;
+use crate::grpc::deadline::until;
 
 /// Drops `call` if the client cancels it, or if no response has begun within `timeout`.
 pub(super) async fn send(

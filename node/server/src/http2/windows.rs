@@ -1,8 +1,8 @@
 //! The flow control windows of a connection, which bound the bytes of requests that this node has received and not read.
 //!
-//! A stream has a narrow window. A connection whose client needs more leases wide windows from a pool. Requests that wait for memory keep
+//! A stream has a narrow window. A connection whose client needs more is granted wide windows from a pool. Requests that wait for memory keep
 //! their bytes in the window of the connection, and could fill it while those with memory wait for the rest of theirs. So a connection
-//! with several such requests is *crowded*: its streams get smaller windows, and its own window has room for all of them.
+//! with several such requests has *blocked streams*: its streams get smaller windows, and its own window has space for all of them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,47 +14,47 @@ use super::Demand;
 use crate::peers::connect::STREAM_WINDOW_BYTES;
 use crate::telemetry::metrics::Level;
 
-/// The window of a stream without a lease.
+/// The window of a stream without a grant.
 pub(super) const NARROW_BYTES: u32 = 16 << 10;
-/// The window of a connection without a lease. A stream may take 64 KiB of it before the client has read the settings.
+/// The window of a connection without a grant. A stream may take 64 KiB of it before the client has read the settings.
 pub(super) const BASE_BYTES: u32 = 128 << 10;
-/// The sum of all leases. A lease is the window of a stream, and adds twice as much to that of its connection.
+/// The sum of all grants. A grant is the window of a stream, and adds twice as much to that of its connection.
 const POOL_BYTES: u32 = 32 << 20;
-/// A lease is this part of what the pool has left, so that later connections get some as well.
+/// A grant is this part of what the pool has left, so that later connections get some as well.
 const POOL_PARTS: u32 = POOL_BYTES / STREAM_WINDOW_BYTES;
 /// A single waiting request cannot fill the window of its connection.
-const CROWD_MIN: u32 = 2;
-/// Up to this number of waiting requests, a stream keeps one of [`CROWD_PARTS`] of the lease, which is enough for a long round trip. With more,
+const BLOCKED_MIN: u32 = 2;
+/// Up to this number of waiting requests, a stream keeps one of [`BLOCKED_PARTS`] of the grant, which is enough for a long round trip. With more,
 /// it is narrow.
-const SMALL_CROWD_MAX: u32 = 64;
-const CROWD_PARTS: u32 = 16;
-/// The room of a crowd that has gone is forgotten by at least this much in each period.
+const FEW_BLOCKED_MAX: u32 = 64;
+const BLOCKED_PARTS: u32 = 16;
+/// The space of blocked streams that have gone is forgotten by at least this much in each period.
 const FADING_BYTES: usize = 16 << 20;
 
-/// The leases of a process: their sum, which is also a metric. Clones share it.
+/// The grants of a process: their sum, which is also a metric. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pool(pub(crate) Level);
 
 #[derive(Debug)]
-struct Lease {
+struct Grant {
     bytes: u32,
     /// Other members need no pool: they are few.
     pool: Option<Pool>,
 }
 
 impl Pool {
-    fn lease(&self) -> Option<Lease> {
+    fn grant(&self) -> Option<Grant> {
         let mut bytes = 0;
-        let leased = self.0.inner().fetch_update(Relaxed, Relaxed, |leased| {
-            bytes = (POOL_BYTES - u32::try_from(leased).ok()?) / POOL_PARTS;
-            (bytes > NARROW_BYTES).then_some(leased + u64::from(bytes))
+        let granted = self.0.inner().fetch_update(Relaxed, Relaxed, |granted| {
+            bytes = (POOL_BYTES - u32::try_from(granted).ok()?) / POOL_PARTS;
+            (bytes > NARROW_BYTES).then_some(granted + u64::from(bytes))
         });
-        let pool = leased.ok().map(|_| self.clone());
-        pool.is_some().then_some(Lease { bytes, pool })
+        let pool = granted.ok().map(|_| self.clone());
+        pool.is_some().then_some(Grant { bytes, pool })
     }
 }
 
-impl Drop for Lease {
+impl Drop for Grant {
     fn drop(&mut self) {
         if let Some(pool) = &self.pool {
             pool.0.dec_by(self.bytes.into());
@@ -64,19 +64,19 @@ impl Drop for Lease {
 
 /// The requests of a connection that wait. `size` is their highest number since the connection was wide.
 #[derive(Debug, Clone, Copy)]
-enum Crowd {
+enum Blocked {
     Absent,
     Waiting {
         size: u32,
     },
-    /// A window cannot be taken back, so the client may still have `spare` bytes of the room for the crowd.
+    /// A window cannot be taken back, so the client may still have `spare` bytes of the space for the blocked streams.
     Gone {
         size: u32,
         spare: usize,
     },
 }
 
-impl Crowd {
+impl Blocked {
     fn size(self) -> u32 {
         match self {
             Self::Absent => 0,
@@ -89,8 +89,8 @@ impl Crowd {
 pub(super) struct Windows {
     pool: Pool,
     demand: Arc<Demand>,
-    lease: Option<Lease>,
-    crowd: Crowd,
+    grant: Option<Grant>,
+    blocked: Blocked,
     /// The windows that h2 was given.
     stream: u32,
     connection: u32,
@@ -103,8 +103,8 @@ impl Windows {
         Self {
             pool,
             demand,
-            lease: None,
-            crowd: Crowd::Absent,
+            grant: None,
+            blocked: Blocked::Absent,
             stream: NARROW_BYTES,
             connection: BASE_BYTES,
             is_narrowing: true,
@@ -127,7 +127,7 @@ impl Windows {
             }
             (self.is_narrowing, self.stream) = (stream < self.stream, stream);
         }
-        // Wide streams would use up the room for a crowd.
+        // Wide streams would use up the space for blocked streams.
         let is_resized = whole != self.connection && stream == self.stream && !self.is_narrowing;
         if is_resized {
             self.connection = whole;
@@ -138,71 +138,71 @@ impl Windows {
 
     /// The windows of a stream and of the connection.
     fn wanted(&mut self, is_member: bool) -> (u32, u32) {
-        self.observe_crowd();
-        if is_member && self.lease.as_ref().is_none_or(|lease| lease.pool.is_some()) {
+        self.observe_blocked();
+        if is_member && self.grant.as_ref().is_none_or(|grant| grant.pool.is_some()) {
             let (bytes, pool) = (STREAM_WINDOW_BYTES, None);
-            self.lease = Some(Lease { bytes, pool });
-        } else if self.lease.is_none()
-            && !matches!(self.crowd, Crowd::Waiting { .. })
+            self.grant = Some(Grant { bytes, pool });
+        } else if self.grant.is_none()
+            && !matches!(self.blocked, Blocked::Waiting { .. })
             && self.demand.is_short.load(Relaxed)
         {
-            self.lease = self.pool.lease();
+            self.grant = self.pool.grant();
         }
-        let leased = self.leased();
-        let stream = match self.crowd.size() {
-            0 => leased,
-            1..=SMALL_CROWD_MAX => leased / CROWD_PARTS,
+        let granted = self.granted();
+        let stream = match self.blocked.size() {
+            0 => granted,
+            1..=FEW_BLOCKED_MAX => granted / BLOCKED_PARTS,
             _ => 0,
         };
-        let room = match self.crowd {
-            Crowd::Waiting { size } => self.room_for(size),
-            Crowd::Absent | Crowd::Gone { .. } => 0,
+        let space = match self.blocked {
+            Blocked::Waiting { size } => self.space_for(size),
+            Blocked::Absent | Blocked::Gone { .. } => 0,
         };
-        (stream.max(NARROW_BYTES), BASE_BYTES + 2 * leased + room)
+        (stream.max(NARROW_BYTES), BASE_BYTES + 2 * granted + space)
     }
 
-    fn leased(&self) -> u32 {
-        self.lease.as_ref().map_or(0, |lease| lease.bytes)
+    fn granted(&self) -> u32 {
+        self.grant.as_ref().map_or(0, |grant| grant.bytes)
     }
 
-    /// What a crowd may have received with either of its windows.
-    fn room_for(&self, size: u32) -> u32 {
-        size.min(SMALL_CROWD_MAX) * (self.leased() / CROWD_PARTS) + size * NARROW_BYTES
+    /// What blocked streams may have received with either of its windows.
+    fn space_for(&self, size: u32) -> u32 {
+        size.min(FEW_BLOCKED_MAX) * (self.granted() / BLOCKED_PARTS) + size * NARROW_BYTES
     }
 
     /// Returns the highest number of waiting requests in this period.
-    fn observe_crowd(&mut self) -> u32 {
+    fn observe_blocked(&mut self) -> u32 {
         let waiting = number(self.demand.waiting_max.load(Relaxed));
-        if waiting >= CROWD_MIN {
-            let size = self.crowd.size().max(waiting);
-            self.crowd = Crowd::Waiting { size };
+        if waiting >= BLOCKED_MIN {
+            let size = self.blocked.size().max(waiting);
+            self.blocked = Blocked::Waiting { size };
         }
         waiting
     }
 
     /// Gives up what the connection has not needed in this period. Returns the number of bytes that were read in it.
     pub(super) fn end_period(&mut self) -> usize {
-        let waiting = self.observe_crowd();
+        let waiting = self.observe_blocked();
         let demand = &*self.demand;
         demand.waiting_max.store(demand.waiting.load(Relaxed), Relaxed);
         let (read, is_short) = (demand.read.swap(0, Relaxed), demand.is_short.swap(false, Relaxed));
-        if waiting >= CROWD_MIN {
+        if waiting >= BLOCKED_MIN {
             return read;
         }
-        let spare = match self.crowd {
-            Crowd::Absent => 0,
-            Crowd::Waiting { size } => self.room_for(size) as usize,
+        let spare = match self.blocked {
+            Blocked::Absent => 0,
+            Blocked::Waiting { size } => self.space_for(size) as usize,
             // Narrow streams could take minutes to use it up, so a period counts for some bytes in any case.
-            Crowd::Gone { spare, .. } => spare.saturating_sub(read.max(FADING_BYTES)),
+            Blocked::Gone { spare, .. } => spare.saturating_sub(read.max(FADING_BYTES)),
         };
-        let size = self.crowd.size();
-        self.crowd = if spare > 0 {
-            Crowd::Gone { size, spare }
+        let size = self.blocked.size();
+        self.blocked = if spare > 0 {
+            Blocked::Gone { size, spare }
         } else {
-            Crowd::Absent
+            Blocked::Absent
         };
         if waiting == 0 && !is_short {
-            self.lease.take_if(|lease| lease.pool.is_some());
+            self.grant.take_if(|grant| grant.pool.is_some());
         }
         read
     }
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_of_any_number_of_connections_fit_into_the_pool() {
+    fn grants_of_any_number_of_connections_fit_into_the_pool() {
         let pool = Pool::default();
         let mut all: Vec<Windows> = (0..1_000).map(|_| busy(&pool)).collect();
         let added: Vec<u32> = all.iter_mut().map(|it| it.wanted(false).1 - BASE_BYTES).collect();
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn crowded_connection_has_smaller_streams_until_the_client_has_used_up_the_room_for_the_crowd() {
+    fn blocked_connection_has_smaller_streams_until_the_client_has_used_up_the_space_for_the_blocked() {
         let mut windows = busy(&Pool::default());
         let demand = Arc::clone(&windows.demand);
         let mut waiting = vec![demand.wait()];
@@ -266,11 +266,11 @@ mod tests {
             (256 << 10, WIDE.1 + 40 * ((256 + 16) << 10))
         );
         waiting.extend((40..100).map(|_| demand.wait()));
-        let crowded = (NARROW_BYTES, WIDE.1 + (16 << 20) + 100 * NARROW_BYTES);
-        assert_eq!(windows.wanted(false), crowded);
+        let blocked = (NARROW_BYTES, WIDE.1 + (16 << 20) + 100 * NARROW_BYTES);
+        assert_eq!(windows.wanted(false), blocked);
         waiting.clear();
         let spare = (NARROW_BYTES, WIDE.1);
-        for (read, expected) in [(1 << 30, crowded), (1 << 30, spare), (0, spare), (0, WIDE)] {
+        for (read, expected) in [(1 << 30, blocked), (1 << 30, spare), (0, spare), (0, WIDE)] {
             demand.read.store(read, Relaxed);
             demand.fall_short();
             windows.end_period();

@@ -69,13 +69,13 @@ impl Announcer {
             }
             let repeat_at = Instant::now() + intervals.fail();
             // A new leader may not know the addresses, and a leader makes one change at a time.
-            let place = |status: &Status| {
+            let listing = |status: &Status| {
                 let leader = status.leader.as_ref().map(|leader| leader.member_id);
                 (status.configuration.version, leader)
             };
-            let before = place(&status);
+            let before = listing(&status);
             tokio::select! {
-                changed = watch.wait_for(|status| place(status) != before) => match changed {
+                changed = watch.wait_for(|status| listing(status) != before) => match changed {
                     Ok(_) => intervals.reset(),
                     Err(_) => return,
                 },
@@ -115,9 +115,8 @@ impl Announcer {
         let others: Vec<&Member> = members.filter(|member| member.id != status.member_id).collect();
         let mut calls = JoinSet::new();
         for &member in &others {
-            let parties = (status.member_id, member.id);
             let (peer, client) = (&self.config.peer_address, &self.config.client_address);
-            let request = wire::addresses_to_wire(cluster, parties, peer, client);
+            let request = wire::addresses_to_wire(cluster, status.member_id, member.id, peer, client);
             let (core, addresses) = (self.core.clone(), Arc::clone(&self.addresses));
             let (member, timeout) = (member.clone(), self.config.election_timeout_min);
             calls.spawn(async move {

@@ -43,8 +43,8 @@ impl Dialer {
         loop {
             settings.replaced().await;
             let current = self.settings();
-            let is_trusted = |authority| current.peer_authorities().contains(authority);
-            if !settings.peer_authorities().iter().all(is_trusted) {
+            let is_trusted = |ca| current.peer_ca_fingerprints().contains(ca);
+            if !settings.peer_ca_fingerprints().iter().all(is_trusted) {
                 return;
             }
             settings = current;

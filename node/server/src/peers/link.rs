@@ -19,7 +19,6 @@ use crate::handle::Handle;
 use crate::peers::addresses::Addresses;
 use crate::peers::calls::{CallResult, compare_hash, request_vote, timeout_now};
 use crate::peers::connect::RECONNECTS;
-use crate::peers::outbox::Outgoing;
 use crate::peers::snapshot_stream::{self, SnapshotStream};
 use crate::peers::{header, reach};
 use crate::telemetry::metrics::{Metrics, Peer};
@@ -31,6 +30,15 @@ const CALLS_MAX: usize = 4;
 /// A connection on which nothing is sent for this many minimum election timeouts, several heartbeats, is closed: this member no
 /// longer leads.
 const IDLE_TIMEOUTS: u32 = 10;
+
+/// A message to a peer.
+pub(crate) enum Outgoing {
+    AppendEntries(v1::AppendEntriesRequest),
+    RequestVote(v1::RequestVoteRequest),
+    TimeoutNow(v1::TimeoutNowRequest),
+    CompareHash(v1::CompareHashRequest),
+    InstallSnapshot(v1::InstallSnapshotRequest),
+}
 
 /// How a connection ended.
 enum End {
@@ -267,7 +275,7 @@ impl Link {
         }
     }
 
-    /// Sends a request as soon as the connection has room, and handles responses meanwhile.
+    /// Sends a request as soon as the connection has space, and handles responses meanwhile.
     async fn append(
         &self,
         requests: &mpsc::Sender<v1::AppendEntriesRequest>,

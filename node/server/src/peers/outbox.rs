@@ -4,35 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_proto::v1;
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::{Configuration, Member};
 use tokio::sync::{mpsc, watch};
 
 use crate::handle::Handle;
 use crate::peers::addresses::Addresses;
-use crate::peers::link::Link;
+use crate::peers::link::{Link, Outgoing};
 use crate::telemetry::metrics::{Metrics, Peer};
 use raftlog_core::Unreachable;
 
 /// Maximum number of messages queued for a peer. The node bounds the bytes of entries in flight; this bounds the rest.
 const QUEUED_MESSAGES_MAX: usize = 256;
 
-/// A message to a peer.
-pub(crate) enum Outgoing {
-    AppendEntries(v1::AppendEntriesRequest),
-    RequestVote(v1::RequestVoteRequest),
-    TimeoutNow(v1::TimeoutNowRequest),
-    CompareHash(v1::CompareHashRequest),
-    InstallSnapshot(v1::InstallSnapshotRequest),
-}
-
 /// The result of sending a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sent {
     /// The message is queued, or its receiver is not a member.
     Queued,
-    /// The queue was full, for the first time since it had room: the node must be notified.
+    /// The queue was full, for the first time since it had space: the node must be notified.
     Dropped,
     /// The queue is still full.
     DroppedAgain,
@@ -172,6 +162,8 @@ mod tests {
     use raftlog_process::volume::Volume;
     use raftlog_raft::ids::LogIndex;
     use tokio::sync::watch;
+
+    use raftlog_proto::v1;
 
     use super::*;
     use crate::telemetry::readiness::tests::follower;

@@ -29,7 +29,7 @@ pub(crate) async fn reach(
     let candidates = addresses.candidates(member);
     let (connection, address) = match &candidates[..] {
         [address] => (addresses.dialer.open(address, timeout).await?, address.clone()),
-        _ => find_first((core, &addresses.dialer), member, candidates, timeout).await?,
+        _ => find_first(core, &addresses.dialer, member, candidates, timeout).await?,
     };
     if address == member.peer_address {
         let unresolved = "the name cannot be resolved, and its last address is used".to_owned();
@@ -41,7 +41,8 @@ pub(crate) async fn reach(
 
 /// Tries all addresses. Returns the first connection to the member, and its address.
 async fn find_first(
-    (core, dialer): (&Handle, &Dialer),
+    core: &Handle,
+    dialer: &Dialer,
     member: &Member,
     candidates: Vec<String>,
     timeout: Duration,
@@ -52,7 +53,7 @@ async fn find_first(
         let (core, dialer, member) = (core.clone(), dialer.clone(), member.clone());
         attempts.spawn(async move {
             tokio::time::sleep(delay).await;
-            let found = find((&core, &dialer), &member, &address, timeout).await;
+            let found = find(&core, &dialer, &member, &address, timeout).await;
             (address, found)
         });
         delay += timeout / HEAD_START_PART;
@@ -70,7 +71,8 @@ async fn find_first(
 }
 
 async fn find(
-    (core, dialer): (&Handle, &Dialer),
+    core: &Handle,
+    dialer: &Dialer,
     member: &Member,
     address: &str,
     timeout: Duration,
@@ -83,7 +85,8 @@ async fn find(
 
 /// Looks for a member at the addresses that it announces. The error says why they are refused.
 pub(crate) async fn verify(
-    (core, dialer): (&Handle, &Dialer),
+    core: &Handle,
+    dialer: &Dialer,
     member: &Member,
     announced: &Announced,
     timeout: Duration,

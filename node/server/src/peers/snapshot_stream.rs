@@ -52,7 +52,7 @@ impl SnapshotStream {
         }
     }
 
-    /// Queues a message; false if there is no room. An offer starts a new stream and ends the previous
+    /// Queues a message; false if there is no space. An offer starts a new stream and ends the previous
     /// stream.
     pub(crate) fn send(&mut self, request: v1::InstallSnapshotRequest) -> bool {
         if matches!(request.part, Some(Part::Offer(_))) {

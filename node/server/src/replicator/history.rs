@@ -39,7 +39,7 @@ impl History {
         Self { questions }
     }
 
-    /// Queues a question; false if there is no room.
+    /// Queues a question; false if there is no space.
     pub(crate) fn ask(&self, id: RequestId, index: OperationIndex) -> bool {
         self.questions.try_send((id, index)).is_ok()
     }

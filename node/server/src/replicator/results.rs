@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn number_of_waiting_clients_is_limited_and_disconnected_clients_make_room() {
+    fn number_of_waiting_clients_is_limited_and_disconnected_clients_free_space() {
         let results = results();
         results.begin();
         results.has_results();

@@ -38,7 +38,7 @@ impl Subjects {
         Self { lookups }
     }
 
-    /// Queues a lookup, which is then always answered; false if there is no room.
+    /// Queues a lookup, which is then always answered; false if there is no space.
     pub(crate) fn ask(&self, id: LookupId, through: OperationIndex, conditions: Vec<Condition>) -> bool {
         let lookup = Lookup {
             id,

@@ -9,11 +9,11 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use raftlog_application::keys::KEY_AGE_MAX;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_proto::v1;
 use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::keys::KEY_AGE_MAX;
 use raftlog_time::UnixMicros;
 
 use raftlog_core::{Role, Status};
@@ -184,6 +184,8 @@ raftlog_metrics::declare! {
         pub(crate) commit_seconds: Histogram = "raftlog_node_commit_seconds" with Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
         /// Queries in progress
         pub(crate) queries_in_flight: Level = "raftlog_node_queries_in_flight",
+        /// Calls of `GetStatus` that wait for the status of another member
+        pub(crate) member_statuses_in_flight: Level = "raftlog_node_member_statuses_in_flight",
         /// Client requests forwarded to the leader
         pub(crate) forwards: Counter = "raftlog_node_forwards",
         /// Repeated sequences whose first operation this leader had compacted, and asked its replicator for
@@ -192,7 +194,7 @@ raftlog_metrics::declare! {
         pub(crate) history_misses: Counter = "raftlog_node_history_misses",
         /// Bytes of client requests in progress
         pub(crate) requests_in_flight_bytes: Level = "raftlog_node_requests_in_flight_bytes",
-        /// Bytes of gRPC messages of clients that are arriving, or that wait for room among the requests in progress
+        /// Bytes of gRPC messages of clients that are arriving, or that wait for space among the requests in progress
         pub(crate) arriving_bytes: Gauge = "raftlog_node_arriving_bytes",
         /// Messages that were refused because they were slow to arrive, and others needed their memory
         pub(crate) arriving_evictions: Counter = "raftlog_node_arriving_evictions",
@@ -321,7 +323,7 @@ impl Metrics {
         self.session_bytes.set(now.sessions.bytes);
         self.disk_full.set(u64::from(now.disks.full));
         self.disk_stalled.set(u64::from(now.disks.stalled));
-        self.lacks_room.set(u64::from(now.disks.lack_room));
+        self.lacks_room.set(u64::from(now.disks.lack_space));
         self.observe_followers(before, now);
         self.observe_snapshot_failures(before, now);
         for (by, count) in [("lease", now.reads.by_lease), ("round", now.reads.by_round)] {
@@ -421,6 +423,23 @@ fn reason_of(status: &tonic::Status) -> String {
     raftlog_proto::error::reason_of(status).unwrap_or_else(|| format!("{:?}", status.code()))
 }
 
+/// A call that counts in a gauge until this is dropped.
+pub(crate) struct InFlight<'a>(&'a Level);
+
+impl<'a> InFlight<'a> {
+    /// `None` if the gauge has reached `max`.
+    pub(crate) fn within(gauge: &'a Level, max: u64) -> Option<Self> {
+        let call = Self(gauge);
+        (gauge.inc() < max).then_some(call)
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -494,5 +513,14 @@ mod tests {
         ] {
             assert!(text.contains(&format!("\nraftlog_node_{line}\n")), "{text}");
         }
+    }
+
+    #[test]
+    fn calls_in_flight_are_counted_and_limited() {
+        let gauge = Level::default();
+        let calls: Vec<_> = std::iter::from_fn(|| InFlight::within(&gauge, 2)).collect();
+        assert_eq!((calls.len(), gauge.get()), (2, 2));
+        drop(calls);
+        assert_eq!(gauge.get(), 0);
     }
 }

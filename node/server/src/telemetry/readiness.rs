@@ -83,7 +83,7 @@ fn disk_problems(status: &Status) -> String {
         (None, true) => problems.push_str("; its disk has stalled"),
         (None, false) => {}
     }
-    if status.disks.lack_room {
+    if status.disks.lack_space {
         problems.push_str(
             "; submissions are refused until its disk and log, and those of a majority, have free space",
         );
@@ -359,7 +359,7 @@ pub(crate) mod tests {
             (with(|s| s.disks.full = true), true, "disk is full"),
             (with(|s| s.disks.stalled = true), true, "disk has stalled"),
             (
-                with(|s| s.disks.lack_room = true),
+                with(|s| s.disks.lack_space = true),
                 true,
                 "submissions are refused",
             ),

@@ -1,14 +1,13 @@
 //! Entries of the log.
 
-use raftlog_proto::v1::{self, entry::Kind};
-use raftlog_raft::entry::{
+use raftlog_application::entry::{
     CLIENT_ID_BYTES_MAX, Entry, OPERATION_BYTES_MAX, Operation, Payload, SessionStamp,
 };
+use raftlog_proto::v1::{self, entry::Kind};
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 
-use super::Malformed;
 use super::member::{configuration_from_wire, configuration_to_wire};
-use super::raft::feature_level;
+use super::{Malformed, feature_level};
 
 pub(super) fn entry_to_wire(entry: Entry) -> v1::Entry {
     let kind = match entry.payload {

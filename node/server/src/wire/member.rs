@@ -5,8 +5,7 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::change::{Change, MEMBERS_MAX};
 use raftlog_raft::membership::{Configuration, Member, OldVoter};
 
-use super::Malformed;
-use super::raft::header;
+use super::{Malformed, header};
 use crate::config::is_address;
 use raftlog_core::{Leader, MembershipChange, RequestId};
 
@@ -72,7 +71,8 @@ fn member_from_wire(member: v1::Member) -> Result<Member, Malformed> {
 /// The announcement of a member's own addresses to another member.
 pub(crate) fn addresses_to_wire(
     cluster: ClusterId,
-    (from, to): (MemberId, MemberId),
+    from: MemberId,
+    to: MemberId,
     peer_address: &str,
     client_address: &str,
 ) -> v1::AnnounceAddressesRequest {
@@ -211,7 +211,7 @@ mod tests {
             ("a:1", "a b:1", false),
             ("a", "a:1", false),
         ] {
-            let request = addresses_to_wire(cluster, (from, to), peer, client);
+            let request = addresses_to_wire(cluster, from, to, peer, client);
             let expected = valid.then(|| Announced {
                 peer_address: peer.to_owned(),
                 client_address: client.to_owned(),

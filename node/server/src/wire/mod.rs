@@ -25,7 +25,10 @@ pub(crate) use snapshot::{
 };
 pub(crate) use status::{holdback_to_wire, peer_report, status_to_wire};
 
+use raftlog_proto::v1;
 use raftlog_proto::{error, reason};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{ClusterId, MemberId};
 use thiserror::Error;
 use tonic::Code;
 
@@ -42,6 +45,23 @@ impl From<Malformed> for tonic::Status {
             malformed.to_string(),
         )
     }
+}
+
+fn header(cluster: ClusterId, from: MemberId, to: MemberId) -> v1::Header {
+    v1::Header {
+        cluster_id: cluster.get(),
+        from_member: from.get(),
+        to_member: to.get(),
+        feature_level: 0,
+        accepts_identities: true,
+        wall_clock_micros: 0,
+        trusted_clock_micros: 0,
+    }
+}
+
+fn feature_level(level: u32) -> Result<FeatureLevel, Malformed> {
+    let level = u8::try_from(level).ok().and_then(FeatureLevel::new);
+    level.ok_or(Malformed("feature_level"))
 }
 
 /// Changes of single bytes for tests. Random bytes almost never decode, and so do not reach the conversions.

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
+use raftlog_application::entry::{Entry, Operation, Payload, SessionStamp};
 use raftlog_proto::v1;
-use raftlog_raft::entry::{Entry, Operation, Payload, SessionStamp};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
 use super::Malformed;

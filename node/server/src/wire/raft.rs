@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
+use raftlog_application::consensus::{AppendEntries, Body, Message, WallClock};
 use raftlog_proto::v1;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::message::{
-    AppendEntries, AppendEntriesResponse, Body, Comparison, Conflict, Full, LogPosition, Message, READS_MAX,
-    ReadAnswer, RequestVote, VoteAnswer, WallClock,
+    AppendEntriesResponse, Comparison, Conflict, Full, LogPosition, READS_MAX, ReadAnswer, RequestVote,
+    VoteAnswer,
 };
 use raftlog_time::UnixMicros;
 
-use super::Malformed;
 use super::entry::{entry_from_wire, entry_to_wire};
 use super::packed::{self, Packed, Packer};
+use super::{Malformed, feature_level, header};
 
 /// The fields that all messages have in addition to their bodies.
 #[derive(Debug, Clone, Copy)]
@@ -41,24 +42,29 @@ impl Envelope {
     }
 }
 
-pub(super) fn header(cluster: ClusterId, from: MemberId, to: MemberId) -> v1::Header {
-    v1::Header {
-        cluster_id: cluster.get(),
-        from_member: from.get(),
-        to_member: to.get(),
-        feature_level: 0,
-        accepts_identities: true,
-        wall_clock_micros: 0,
-        trusted_clock_micros: 0,
-    }
-}
-
 /// The feature level whose rules the sender follows.
 pub(crate) fn level_from_wire(header: Option<&v1::Header>) -> Result<FeatureLevel, Malformed> {
     match header.map_or(0, |header| header.feature_level) {
         0 => Ok(FeatureLevel::FIRST),
         level => feature_level(level),
     }
+}
+
+fn message(
+    from: MemberId,
+    to: MemberId,
+    header: Option<&v1::Header>,
+    term: Term,
+    body: Body,
+) -> Result<Message, Malformed> {
+    Ok(Message {
+        from,
+        to,
+        term,
+        level: level_from_wire(header)?,
+        attachment: wall_clock_from_wire(header),
+        body,
+    })
 }
 
 /// The sender's wall clock, unless its version does not report it.
@@ -68,11 +74,6 @@ fn wall_clock_from_wire(header: Option<&v1::Header>) -> Option<WallClock> {
         own: known(header?.wall_clock_micros)?,
         trusted: known(header?.trusted_clock_micros),
     })
-}
-
-pub(super) fn feature_level(level: u32) -> Result<FeatureLevel, Malformed> {
-    let level = u8::try_from(level).ok().and_then(FeatureLevel::new);
-    level.ok_or(Malformed("feature_level"))
 }
 
 /// 0 stands for an unknown level.
@@ -111,14 +112,13 @@ pub(crate) fn request_vote_from_wire(
         transfer: request.transfer,
         last,
     };
-    Ok(Message {
+    message(
         from,
         to,
-        term: term(request.term)?,
-        level: level_from_wire(request.header.as_ref())?,
-        body: Body::RequestVote(body),
-        wall_clock: wall_clock_from_wire(request.header.as_ref()),
-    })
+        request.header.as_ref(),
+        term(request.term)?,
+        Body::RequestVote(body),
+    )
 }
 
 /// The response for a [`Body::Vote`].
@@ -151,14 +151,7 @@ pub(crate) fn vote_from_wire(
             (false, false) => VoteAnswer::Refused,
         },
     };
-    Ok(Message {
-        from,
-        to,
-        term: Term(response.term),
-        level: level_from_wire(response.header.as_ref())?,
-        body,
-        wall_clock: wall_clock_from_wire(response.header.as_ref()),
-    })
+    message(from, to, response.header.as_ref(), Term(response.term), body)
 }
 
 /// The request for a [`Body::TimeoutNow`].
@@ -175,14 +168,13 @@ pub(crate) fn timeout_now_from_wire(
     to: MemberId,
     request: &v1::TimeoutNowRequest,
 ) -> Result<Message, Malformed> {
-    Ok(Message {
+    message(
         from,
         to,
-        term: term(request.term)?,
-        level: level_from_wire(request.header.as_ref())?,
-        body: Body::TimeoutNow,
-        wall_clock: wall_clock_from_wire(request.header.as_ref()),
-    })
+        request.header.as_ref(),
+        term(request.term)?,
+        Body::TimeoutNow,
+    )
 }
 
 /// The request for a [`Body::Compare`].
@@ -205,14 +197,7 @@ pub(crate) fn compare_hash_from_wire(
         position: position(request.log_index, request.log_term)?,
         running_hash: request.running_hash,
     };
-    Ok(Message {
-        from,
-        to,
-        term: Term(0),
-        level: level_from_wire(request.header.as_ref())?,
-        body: Body::Compare(theirs),
-        wall_clock: wall_clock_from_wire(request.header.as_ref()),
-    })
+    message(from, to, request.header.as_ref(), Term(0), Body::Compare(theirs))
 }
 
 /// The response for a [`Body::Compared`].
@@ -235,14 +220,13 @@ pub(crate) fn compared_from_wire(
         position: position(response.log_index, response.log_term)?,
         running_hash: response.running_hash,
     };
-    Ok(Message {
+    message(
         from,
         to,
-        term: Term(0),
-        level: level_from_wire(response.header.as_ref())?,
-        body: Body::Compared(theirs),
-        wall_clock: wall_clock_from_wire(response.header.as_ref()),
-    })
+        response.header.as_ref(),
+        Term(0),
+        Body::Compared(theirs),
+    )
 }
 
 /// The request for a [`Body::AppendEntries`].
@@ -327,7 +311,7 @@ pub(crate) fn append_entries_from_wire(
         term,
         level,
         body: Body::AppendEntries(body),
-        wall_clock: wall_clock_from_wire(request.header.as_ref()),
+        attachment: wall_clock_from_wire(request.header.as_ref()),
     })
 }
 
@@ -415,7 +399,7 @@ pub(crate) fn append_response_from_wire(
         term: Term(response.term),
         level,
         body: Body::AppendEntriesResponse(body),
-        wall_clock: wall_clock_from_wire(response.header.as_ref()),
+        attachment: wall_clock_from_wire(response.header.as_ref()),
     })
 }
 
@@ -443,8 +427,8 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
     use prost::Message as _;
-    use raftlog_raft::attributes::{self, Submitter};
-    use raftlog_raft::entry::{Entry, Operation, Operations, Payload, SessionStamp, Submission};
+    use raftlog_application::attributes::{self, Submitter};
+    use raftlog_application::entry::{Entry, Operation, Operations, Payload, SessionStamp, Submission};
     use raftlog_raft::membership::{Configuration, Member};
 
     use super::*;
@@ -585,7 +569,7 @@ mod tests {
             let wire = v1::AppendEntriesRequest::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(
                 append_entries_from_wire(from, to, wire),
-                Ok(Message { from, to, term: Term(TERM), level: LEVEL, body: Body::AppendEntries(append), wall_clock: CLOCK })
+                Ok(Message { from, to, term: Term(TERM), level: LEVEL, body: Body::AppendEntries(append), attachment: CLOCK })
             );
         }
 
@@ -628,7 +612,7 @@ mod tests {
             term: Term(TERM),
             level: LEVEL,
             body: Body::RequestVote(vote),
-            wall_clock: CLOCK,
+            attachment: CLOCK,
         };
         let wire = request_vote_to_wire(envelope(), vote);
         assert_eq!(request_vote_from_wire(from, to, &wire), Ok(message));
@@ -644,7 +628,7 @@ mod tests {
                 term: Term(TERM),
                 level: LEVEL,
                 body,
-                wall_clock: CLOCK,
+                attachment: CLOCK,
             };
             assert_eq!(vote_from_wire(from, to, &wire), Ok(message));
         }
@@ -658,7 +642,7 @@ mod tests {
             term: Term(0),
             level: LEVEL,
             body,
-            wall_clock: CLOCK,
+            attachment: CLOCK,
         };
         let wire = compare_hash_to_wire(envelope(), comparison);
         let read = compare_hash_from_wire(from, to, &wire);
@@ -705,7 +689,7 @@ mod tests {
                     term: Term(TERM),
                     level: LEVEL,
                     body,
-                    wall_clock: CLOCK,
+                    attachment: CLOCK,
                 })
             );
         }
@@ -837,7 +821,7 @@ mod tests {
         assert_eq!(
             (
                 message.level,
-                message.wall_clock,
+                message.attachment,
                 response.supports,
                 response.replicator_level
             ),

@@ -6,8 +6,8 @@ use raftlog_proto::v1::install_snapshot_response::{Answer, Installed, Refused};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
 use raftlog_storage::snapshots::{DATA_BYTES_MAX, METADATA_BYTES_MAX, Manifest, Whole};
 
-use super::Malformed;
-use super::raft::{header, term};
+use super::raft::term;
+use super::{Malformed, header};
 use raftlog_core::{InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId, SnapshotPart};
 
 /// Maximum bytes of data in a message.

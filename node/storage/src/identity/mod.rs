@@ -22,14 +22,14 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// The binary that created a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Program {
+pub enum Binary {
     /// `raft-node`.
     Node,
     /// `raft-replicator`.
     Replicator,
 }
 
-impl fmt::Display for Program {
+impl fmt::Display for Binary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Node => "raft-node",
@@ -49,7 +49,7 @@ impl fmt::Display for Program {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The binary that created the directory.
-    pub program: Program,
+    pub binary: Binary,
     /// The node number from `--id`.
     pub node: NodeNumber,
     /// The member ID, created when the directory was first used. It owns the log.
@@ -84,9 +84,9 @@ pub struct RecoveredFrom {
 
 impl Identity {
     /// The identity of a new directory.
-    pub fn new(program: Program, node: NodeNumber, member: MemberId) -> Self {
+    pub fn new(binary: Binary, node: NodeNumber, member: MemberId) -> Self {
         Self {
-            program,
+            binary,
             node,
             member,
             cluster: None,
@@ -140,11 +140,11 @@ impl Identity {
     }
 
     /// Returns an error if the directory belongs to another binary or node.
-    pub fn check(&self, program: Program, node: NodeNumber, directory: &str) -> Result<(), OpenError> {
-        if self.program != program {
+    pub fn check(&self, binary: Binary, node: NodeNumber, directory: &str) -> Result<(), OpenError> {
+        if self.binary != binary {
             return Err(OpenError::Identity(format!(
-                "data directory {directory} belongs to {}, not to {program}: give each process its own --data-dir",
-                self.program
+                "data directory {directory} belongs to {}, not to {binary}: give each process its own --data-dir",
+                self.binary
             )));
         }
         if self.node != node {
@@ -160,18 +160,18 @@ impl Identity {
     pub fn check_log(identity: Option<&Self>, recovery: &Recovery, directory: &str) -> Result<(), OpenError> {
         const NODE_ADVICE: &str =
             "restore the missing file, or move the directory away and start empty, as a new member";
-        let is = |program| identity.is_some_and(|of| of.program == program);
+        let is = |binary| identity.is_some_and(|of| of.binary == binary);
         let belongs = identity.is_some_and(Self::belongs);
         let (problem, advice) = match identity {
             None if recovery.batches > 0 => ("a log but no identity file", NODE_ADVICE),
-            Some(_) if is(Program::Node) && belongs && recovery.batches == 0 => {
+            Some(_) if is(Binary::Node) && belongs && recovery.batches == 0 => {
                 ("the identity of a formed member but no log", NODE_ADVICE)
             }
-            Some(_) if is(Program::Node) && !belongs && recovery.last_index > 0 => (
+            Some(_) if is(Binary::Node) && !belongs && recovery.last_index > 0 => (
                 "a log with records but the identity of a member that was never formed",
                 NODE_ADVICE,
             ),
-            Some(_) if is(Program::Replicator) && belongs && recovery.batches == 0 => (
+            Some(_) if is(Binary::Replicator) && belongs && recovery.batches == 0 => (
                 "the identity of a replicator that has executed but no log",
                 "restore the log, or empty the directory so that the replicator receives and executes all operations again",
             ),
@@ -183,9 +183,9 @@ impl Identity {
     }
 
     fn belongs(&self) -> bool {
-        match self.program {
-            Program::Node => self.formed,
-            Program::Replicator => self.cluster.is_some(),
+        match self.binary {
+            Binary::Node => self.formed,
+            Binary::Replicator => self.cluster.is_some(),
         }
     }
 }
@@ -215,7 +215,7 @@ mod tests {
                 member(3, ""),
             ],
             paired: MemberId::new(9),
-            ..Identity::new(Program::Node, 1, MemberId::new(1).unwrap())
+            ..Identity::new(Binary::Node, 1, MemberId::new(1).unwrap())
         }
     }
 
@@ -241,12 +241,12 @@ mod tests {
     #[test]
     fn directory_of_another_binary_or_node_is_refused() {
         let identity = formed();
-        assert_eq!(identity.check(Program::Node, 1, "/d"), Ok(()));
-        for (program, node, names) in [
-            (Program::Node, 2, "node 1, not to node 2"),
-            (Program::Replicator, 1, "raft-node, not to raft-replicator"),
+        assert_eq!(identity.check(Binary::Node, 1, "/d"), Ok(()));
+        for (binary, node, names) in [
+            (Binary::Node, 2, "node 1, not to node 2"),
+            (Binary::Replicator, 1, "raft-node, not to raft-replicator"),
         ] {
-            let line = identity.check(program, node, "/d").unwrap_err().to_string();
+            let line = identity.check(binary, node, "/d").unwrap_err().to_string();
             assert!(
                 line.contains(names) && line.contains("/d") && !line.contains('\n'),
                 "{line}"
@@ -262,7 +262,7 @@ mod tests {
             ..formed.clone()
         };
         let replicator = Identity {
-            program: Program::Replicator,
+            binary: Binary::Replicator,
             ..unformed.clone()
         };
         let alone = Identity {

@@ -6,14 +6,14 @@ use std::str::FromStr;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::membership::Member;
 
-use super::{DIRECTORY_VERSION, Identity, Program, RecoveredFrom};
+use super::{Binary, DIRECTORY_VERSION, Identity, RecoveredFrom};
 
 /// The text of the file, including its CRC.
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = String::new();
         writeln!(text, "format = {DIRECTORY_VERSION}")?;
-        writeln!(text, "program = {}", self.program)?;
+        writeln!(text, "program = {}", self.binary)?;
         writeln!(text, "node = {}", self.node)?;
         writeln!(text, "member = {}", self.member)?;
         writeln!(text, "cluster = {}", or_none(self.cluster))?;
@@ -94,9 +94,9 @@ pub(super) fn parse(data: &[u8]) -> Result<Identity, Problem> {
         return Err(Problem::Version(version));
     }
     let identity = Identity {
-        program: match lines.text("program")? {
-            "raft-node" => Program::Node,
-            "raft-replicator" => Program::Replicator,
+        binary: match lines.text("program")? {
+            "raft-node" => Binary::Node,
+            "raft-replicator" => Binary::Replicator,
             other => {
                 return Err(bad(
                     lines.offset,
@@ -247,7 +247,7 @@ mod tests {
         for identity in [
             formed(),
             recovered(),
-            Identity::new(Program::Replicator, u32::MAX, MemberId::new(u64::MAX).unwrap()),
+            Identity::new(Binary::Replicator, u32::MAX, MemberId::new(u64::MAX).unwrap()),
         ] {
             assert_eq!(parse(identity.to_string().as_bytes()), Ok(identity));
         }

@@ -89,7 +89,7 @@ impl std::fmt::Display for Corruption {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotEvent {
     /// This many bytes of the incoming snapshot survive a power failure.
-    Synced(u64),
+    Fsynced(u64),
     /// The snapshot at this index is complete and survives a power failure.
     Saved(LogIndex),
     /// The answer to [`Snapshots::read`](super::Snapshots::read): data from the requested offset to the end of its

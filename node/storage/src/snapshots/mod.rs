@@ -370,7 +370,7 @@ impl Snapshots {
                 self.incoming = None;
             }
         } else if let Some(incoming) = self.incoming.as_mut().filter(|_| begun == self.begun) {
-            events.extend(incoming.step_done(step).map(SnapshotEvent::Synced));
+            events.extend(incoming.step_done(step).map(SnapshotEvent::Fsynced));
         }
         events
     }

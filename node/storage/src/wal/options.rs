@@ -1,6 +1,6 @@
 //! The options of a log, and the sizes that follow from them.
 
-use raftlog_raft::planted::Planted;
+use raftlog_planted::Planted;
 
 use super::format::payload_capacity;
 use crate::disk::SECTOR_BYTES;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::ids::MemberId;
-use raftlog_storage::identity::{Identity, Program};
+use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Disk, DiskErrorKind, FileDisk, FileName, Op, OpenError, Outcome};
 
 pub(crate) const FILE: FileName = FileName::named("some-file");
@@ -139,7 +139,7 @@ fn identity_is_stored_as_text_and_corruption_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(directory.path()).unwrap();
     assert_eq!(Identity::load(&mut disk).unwrap(), None);
-    let identity = Identity::new(Program::Node, 1, MemberId::new(7).unwrap());
+    let identity = Identity::new(Binary::Node, 1, MemberId::new(7).unwrap());
     disk.execute(&identity.store()).unwrap();
     assert_eq!(Identity::load(&mut disk).unwrap(), Some(identity));
     let file = directory.path().join("identity");

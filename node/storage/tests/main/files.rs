@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use raftlog_raft::entry::{Entry, Operation, Payload};
+use raftlog_application::entry::{Entry, Operation, Payload};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::{
     Append, Disk, DiskErrorKind, FileDisk, Op, OpenError, Recovery, Visit, Wal, WalEvent, WalOptions,

@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn plaintext_is_refused_once_a_cluster_that_requires_tls_has_worked() {
         let now = SystemTime::now();
-        let ca = raftlog_tls::ca::Authority::create("peers", now).unwrap();
+        let ca = raftlog_tls::ca::Ca::create("peers", now).unwrap();
         let roots = [der(&ca.pair().certificate).unwrap()];
         let client = TlsClient::new(&roots, None).unwrap();
         let dial = |spec: &str, mode, has_worked: bool| {

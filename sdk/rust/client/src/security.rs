@@ -11,7 +11,7 @@ use std::{
 
 use http::HeaderValue;
 use raftlog_tls::secrets::shown_path;
-use raftlog_tls::{Changes, TlsError, authorities, key_pair, saved, web};
+use raftlog_tls::{Changes, TlsError, ca_certificates, key_pair, saved, web};
 use rustls::pki_types::CertificateDer;
 
 use crate::{credentials::Credentials, endpoint::Endpoint, error::Error};
@@ -166,10 +166,10 @@ fn read_certificates(credentials: &Credentials) -> Result<raftlog_tls::Client, E
     let own = credentials.certificate.as_ref();
     let own = own.map(|(certificate, key)| key_pair(certificate, key).map(Arc::new));
     let own = own.transpose().map_err(invalid)?;
-    let given = credentials.authorities.iter().map(|file| authorities(file));
+    let given = credentials.authorities.iter().map(|file| ca_certificates(file));
     let given = given.collect::<Result<Vec<_>, _>>().map_err(invalid)?.concat();
     let trusted = if given.is_empty() {
-        system_authorities()?
+        system_ca_certificates()?
     } else {
         &given
     };
@@ -181,8 +181,8 @@ fn read_certificates(credentials: &Credentials) -> Result<raftlog_tls::Client, E
 }
 
 /// The CAs that this system trusts. They are read once, because there are many.
-fn system_authorities() -> Result<&'static [CertificateDer<'static>], Error> {
-    static AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(web::system_authorities);
+fn system_ca_certificates() -> Result<&'static [CertificateDer<'static>], Error> {
+    static AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(web::system_ca_certificates);
     if AUTHORITIES.is_empty() {
         return Err(Error::Invalid(
             "this system trusts no CA: give the CA of the servers (--cacert)".to_owned(),

@@ -21,7 +21,7 @@ use raftlog_proto::{
         operations_server::{Operations, OperationsServer},
     },
 };
-use raftlog_tls::ca::{Authority, Purpose};
+use raftlog_tls::ca::{Ca, Purpose};
 use raftlog_tls::{Audience, Files, Mode, Modes, Presented, Security};
 use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::mpsc};
@@ -159,8 +159,8 @@ impl Operations for Node {
 /// A directory with the files of servers and clients.
 struct Pki {
     directory: TempDir,
-    servers: Authority,
-    clients: Authority,
+    servers: Ca,
+    clients: Ca,
 }
 
 impl Pki {
@@ -168,8 +168,8 @@ impl Pki {
         let now = SystemTime::now();
         let pki = Self {
             directory: tempfile::tempdir().unwrap(),
-            servers: Authority::create("servers", now).unwrap(),
-            clients: Authority::create("clients", now).unwrap(),
+            servers: Ca::create("servers", now).unwrap(),
+            clients: Ca::create("clients", now).unwrap(),
         };
         pki.write("servers.crt", &pki.servers.pair().certificate);
         pki.write("clients.crt", &pki.clients.pair().certificate);

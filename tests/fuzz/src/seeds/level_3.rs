@@ -1,18 +1,18 @@
 //! The seeds with submissions and attributes.
 
 use prost::Message as _;
+use raftlog_application::attributes::{Envelope, Submitter};
+use raftlog_application::entry::{Entry, Operations, Payload, SessionStamp, Submission};
+use raftlog_application::keys::{Digest, KeyStamp};
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_archive::object::{ArchivePosition, Format};
 use raftlog_archive::snapshot::Metadata;
 use raftlog_archive::{names, segment};
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_raft::attributes::{Envelope, Submitter};
-use raftlog_raft::entry::{Entry, Operations, Payload, SessionStamp, Submission};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, Term};
-use raftlog_raft::keys::{Digest, KeyStamp};
 use raftlog_raft::membership::Configuration;
-use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_replicator::core::Operation;
 use raftlog_replicator::fuzzing::subject_file_seed;
 use raftlog_replicator_log::OperationRecord;

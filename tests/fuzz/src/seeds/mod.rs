@@ -6,16 +6,17 @@ mod level_3;
 use std::path::Path;
 
 use prost::Message as _;
+use raftlog_application::entry::{Entry, Payload};
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_raft::entry::{Entry, HardState, Payload};
+use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{Configuration, Member, OldVoter};
-use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_replicator::core::Operation;
 use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::Record;
-use raftlog_storage::identity::{Identity, Program};
+use raftlog_storage::identity::{Binary, Identity};
 
 use crate::{Chunk, input, node, replicator, wal};
 
@@ -85,7 +86,7 @@ fn identity() -> Vec<u8> {
         formed: true,
         bootstrap: vec![member(1), member(2)],
         paired: MemberId::new(3),
-        ..Identity::new(Program::Node, 1, id(1))
+        ..Identity::new(Binary::Node, 1, id(1))
     };
     let text = identity.to_string();
     let (covered, _) = text.rsplit_once("crc = ").unwrap_or((&text, ""));
@@ -99,9 +100,9 @@ fn log() -> Vec<Entry> {
 
 fn log_and_replicated_state() -> (Vec<Entry>, ReplicatedState) {
     let mut replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member(1)]));
-    let operation = raftlog_raft::entry::Operation {
+    let operation = raftlog_application::entry::Operation {
         data: "operation-1".into(),
-        session: Some(raftlog_raft::entry::SessionStamp {
+        session: Some(raftlog_application::entry::SessionStamp {
             client_id: "client".into(),
             sequence: 1,
             acknowledged_through: 0,
@@ -186,12 +187,7 @@ fn first_operation() -> Operation {
     Operation {
         index: OperationIndex(1),
         term: Term(1),
-        running_hash: raftlog_raft::replicated_state::running_hash(
-            0,
-            OperationIndex(1),
-            Term(1),
-            b"operation-1",
-        ),
+        running_hash: raftlog_application::entry::running_hash(0, OperationIndex(1), Term(1), b"operation-1"),
         data: "operation-1".into(),
         attributes: None,
     }
@@ -361,11 +357,13 @@ fn wire_entry(entry: Entry) -> v1::Entry {
     let kind = match entry.payload {
         Payload::Noop => Kind::Noop(v1::Noop {}),
         Payload::Operation(operation) => {
-            let stamp = operation.session.unwrap_or(raftlog_raft::entry::SessionStamp {
-                client_id: "".into(),
-                sequence: 0,
-                acknowledged_through: 0,
-            });
+            let stamp = operation
+                .session
+                .unwrap_or(raftlog_application::entry::SessionStamp {
+                    client_id: "".into(),
+                    sequence: 0,
+                    acknowledged_through: 0,
+                });
             Kind::Operation(v1::Operation {
                 data: operation.data,
                 client_id: stamp.client_id.as_ref().to_owned(),

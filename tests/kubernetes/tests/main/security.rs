@@ -10,7 +10,7 @@ use kubernetes_tests::requirements::{self, Images};
 use kubernetes_tests::toolbox::{self, Toolbox};
 use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::Writer;
-use raftlog_tls::ca::{Authority, Purpose};
+use raftlog_tls::ca::{Ca, Purpose};
 use serde_json::json;
 
 const REPLICAS: u32 = 3;
@@ -249,7 +249,7 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
     let python = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("own", images);
     let namespace = installed.namespace();
-    let authority = Authority::create("company", SystemTime::now()).unwrap();
+    let authority = Ca::create("company", SystemTime::now()).unwrap();
     let names = [format!("demo.{namespace}")];
     let issue = || authority.issue("demo", &names, Purpose::Server, SystemTime::now());
     let (own, other) = (issue().unwrap(), issue().unwrap());

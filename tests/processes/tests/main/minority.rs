@@ -1,10 +1,10 @@
 //! A node whose log differs from that of the majority stops by itself, and rejoins by `raftctl member replace`.
 
 use processes::cluster::{Cluster, Options};
-use raftlog_raft::attributes::Envelope;
-use raftlog_raft::entry::{Entry, Operations, Payload};
+use raftlog_application::attributes::Envelope;
+use raftlog_application::entry::{Entry, Operations, Payload};
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::replicated_state::ReplicatedState;
 use std::path::Path;
 
 use crate::forged;

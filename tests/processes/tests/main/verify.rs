@@ -5,9 +5,9 @@ use std::path::Path;
 use bytes::{Buf, Bytes};
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
-use raftlog_raft::attributes::Envelope;
+use raftlog_application::attributes::Envelope;
+use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::replicated_state::running_hash;
 use raftlog_replicator_log::OperationRecord;
 
 use crate::forged;

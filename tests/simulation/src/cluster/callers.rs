@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_application::entry::{Operation, SessionStamp};
 use raftlog_client::pure::{Queue, Sequences, Ticket};
 use raftlog_core::{Committed, Refusal};
-use raftlog_raft::entry::{Operation, SessionStamp};
+use raftlog_planted::Bug;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::planted::Bug;
 use raftlog_time::Time;
 
 use super::Cluster;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raftlog_application::entry::Operation;
 use raftlog_core::{Committed, Refusal, RequestId};
-use raftlog_raft::entry::Operation;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use rand::RngExt;
 

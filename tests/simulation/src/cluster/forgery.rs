@@ -7,9 +7,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::entry::{Entry, Hashes, Operations, Payload};
+use raftlog_application::entry::{Entry, Hashes, Operations, Payload, running_hash};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::replicated_state::running_hash;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk as _, Visit, Wal, WalOptions};

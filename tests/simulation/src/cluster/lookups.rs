@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use raftlog_application::entry::ContentHash;
 use raftlog_core::{Found, Input, LookupId, RequestId};
-use raftlog_raft::entry::ContentHash;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 
 use super::Cluster;
@@ -69,7 +69,7 @@ impl Cluster {
         });
         let now = self.shown(number);
         if let Some(process) = &mut self.pod(number).node {
-            let lookups = |raft: &raftlog_raft::Raft| raft.condition_counts().1;
+            let lookups = |raft: &raftlog_application::Replica| raft.condition_counts().1;
             let before = process.node.raft().map(lookups);
             process.node.handle(now, Input::SubjectsFound { id, found });
             if before > Some(0) && process.node.raft().map(lookups) == before {

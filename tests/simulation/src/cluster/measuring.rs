@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_application::Replica;
 use raftlog_core::RequestId;
-use raftlog_raft::Raft;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_time::Time;
 
@@ -95,7 +95,7 @@ impl Cluster {
         let Some(leader) = self.leader().and_then(raft) else {
             return false;
         };
-        let is_behind = |other: &Raft| other.commit() < leader.commit() || other.term() != leader.term();
+        let is_behind = |other: &Replica| other.commit() < leader.commit() || other.term() != leader.term();
         let all = self
             .numbers()
             .all(|number| raft(number).is_some_and(|other| !is_behind(other)));

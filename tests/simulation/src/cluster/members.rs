@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raftlog_application::Replica;
 use raftlog_core::{Change, Input, MembershipChange};
-use raftlog_raft::Raft;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
 use rand::RngExt;
@@ -207,11 +207,11 @@ impl Cluster {
 
     /// The last committed configuration.
     fn latest_configuration(&self) -> Option<&Configuration> {
-        self.latest_raft().map(Raft::committed_configuration)
+        self.latest_raft().map(|raft| raft.committed_configuration())
     }
 
     /// The node with the highest commit index among those that must make progress.
-    pub(super) fn latest_raft(&self) -> Option<&Raft> {
+    pub(super) fn latest_raft(&self) -> Option<&Replica> {
         let rafts = self.core.iter().filter_map(|number| {
             let process = self.pods[number].node.as_ref()?;
             process.node.raft()

@@ -24,13 +24,13 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use raftlog_application::keys::KEYS_PER_SESSION;
 use raftlog_core::{Refusal, RequestId};
+use raftlog_planted::Bug;
 use raftlog_raft::RoleName;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_raft::keys::KEYS_PER_SESSION;
 use raftlog_raft::membership::Member;
-use raftlog_raft::planted::Bug;
 use raftlog_time::Time;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
@@ -183,7 +183,7 @@ impl Cluster {
             let clock = Clock::new(cluster.now, shown, cluster.any_rate());
             let mut pod = Pod::new(clock, cluster.options.volume_bytes);
             if cluster.options.planted.has(Bug::FsyncSkipped) {
-                pod.node_disk.content.skip_sync();
+                pod.node_disk.content.skip_fsync();
             }
             if cluster.options.faults.contains_key(&Fault::Upgrade) {
                 if cluster.one_in(2) {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_application::consensus::{AppendEntries, Body, Message};
 use raftlog_core::{
     Input, Notice, Output, PeerReport, Proposal, Query, ReplicatorEvent, RequestId, StreamEnd,
 };
-use raftlog_raft::Raft;
 use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::message::{AppendEntries, Body, Message, VoteAnswer};
+use raftlog_raft::message::VoteAnswer;
 use raftlog_storage::Op;
 use raftlog_time::Time;
 use replicate_log::{StartAction, ToReplicator};
@@ -193,21 +193,27 @@ impl Cluster {
         let now = self.shown(number);
         let proposal = self.requests.get(&id).and_then(|request| {
             Some(Proposal {
-                id,
-                stream: None,
-                proposed: request.proposed()?,
                 submitter: request.submitter(),
+                ..request.proposal(id)?
             })
         });
         if let (Some(proposal), Some(process)) = (proposal, &mut self.pod(number).node) {
-            process.node.handle(now, Input::Submit(vec![proposal]));
+            process
+                .node
+                .handle(now, Input::Submit(raftlog_core::Request::of([proposal])));
         }
     }
 
     fn append(&mut self, number: NodeNumber, ids: &[RequestId]) {
         let (now, request) = (self.shown(number), self.appends(ids));
         if let Some(process) = &mut self.pod(number).node {
-            process.node.handle(now, Input::Append(request));
+            process.node.handle(
+                now,
+                Input::Submit(raftlog_core::Request {
+                    needs_attributes: true,
+                    ..raftlog_core::Request::of(request)
+                }),
+            );
         }
     }
 
@@ -581,7 +587,7 @@ impl Cluster {
 
     fn judge_leases(&mut self, elected: NodeNumber) {
         let raft = |number| self.pods[&number].node.as_ref()?.node.raft();
-        let Some(term) = raft(elected).map(Raft::term) else {
+        let Some(term) = raft(elected).map(|raft| raft.term()) else {
             return;
         };
         let lease = |number| {

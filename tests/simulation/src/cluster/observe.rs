@@ -3,11 +3,12 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use raftlog_raft::entry::{Entry, Payload};
+use raftlog_application::Replica;
+use raftlog_application::consensus::Log;
+use raftlog_application::entry::{Entry, Payload};
+use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_raft::RoleName;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, Term};
-use raftlog_raft::log::Log;
-use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_raft::{Raft, RoleName};
 use raftlog_time::UnixMicros;
 
 use raftlog_core::Bounds;
@@ -52,7 +53,7 @@ impl Cluster {
         let (level_before, level) = (self.invariants.known_level(member), raft.feature_level());
         if base.index > LogIndex(0) && self.invariants.known_term(member, base.index) != Some(base.term) {
             self.coverage.count(Seen::StartedFromSnapshot);
-            if level_before < Some(level) && level == raft.log().committed_feature_level() {
+            if level_before < Some(level) && level == raft.committed_feature_level() {
                 self.coverage.count(Seen::LevelFromSnapshot);
             }
         } else if base.index > self.invariants.base(member) {
@@ -129,7 +130,7 @@ impl Cluster {
         let forgotten = process
             .node
             .raft()
-            .map(|raft| raft.log().session_answers_forgotten());
+            .map(|raft| raft.log().state().session_answers_forgotten());
         if forgotten.is_some_and(|forgotten| forgotten > process.answers_forgotten) {
             process.answers_forgotten = forgotten.unwrap_or_default();
             self.count(Seen::AnswersForgotten);
@@ -140,7 +141,7 @@ impl Cluster {
         let Some(process) = self.pods.get_mut(&number).and_then(|pod| pod.node.as_mut()) else {
             return;
         };
-        let Some(now) = process.node.raft().map(Raft::read_counts) else {
+        let Some(now) = process.node.raft().map(|raft| raft.read_counts()) else {
             return;
         };
         let before = std::mem::replace(&mut process.reads, now);
@@ -236,7 +237,7 @@ impl Cluster {
         let Some(pod) = self.pods.get(&number) else { return };
         let raft = pod.node.as_ref().and_then(|process| process.node.raft());
         let Some(log) = raft
-            .map(Raft::log)
+            .map(|raft| raft.log())
             .filter(|log| log.base().position.index > LogIndex(0))
         else {
             return;
@@ -268,7 +269,7 @@ fn observe_changes(
     seen: &mut Invariants,
     member: MemberId,
     number: NodeNumber,
-    raft: &Raft,
+    raft: &Replica,
     times: &RangeInclusive<UnixMicros>,
 ) -> Result<LogIndex, crate::invariants::Violation> {
     let log = raft.log();
@@ -394,7 +395,7 @@ fn seen_entry(log: &Log, index: LogIndex) -> SeenEntry {
 pub(super) fn observe_restart(
     seen: &mut Invariants,
     member: MemberId,
-    raft: &Raft,
+    raft: &Replica,
     is_aware: bool,
 ) -> Verdict {
     let log = raft.log();

@@ -70,7 +70,7 @@ impl Cluster {
                     return self.moves_aside(number, version);
                 }
                 pod.node_life += 1;
-                let suspect = node.raft().is_some_and(raftlog_raft::Raft::is_suspect);
+                let suspect = node.raft().is_some_and(|raft| raft.is_suspect());
                 let member = node.member_id();
                 let waits = node.raft().is_none() && pod.has_formed;
                 pod.member = Some(member);
@@ -166,7 +166,7 @@ impl Cluster {
     pub(super) fn is_too_old(&mut self, number: NodeNumber, why: &str) -> bool {
         let supports = self.pods[&number].supports;
         let refusal = supports.check(FeatureLevel::LATEST).err();
-        let is_too_old = refusal.is_some_and(|refusal| why.contains(&refusal));
+        let is_too_old = refusal.is_some_and(|refusal| why.contains(&refusal.to_string()));
         if is_too_old {
             self.count(Seen::VersionRefused);
         }

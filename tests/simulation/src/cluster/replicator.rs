@@ -7,7 +7,7 @@ use raftlog_core::ReplicatorEvent;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, StreamId};
 use raftlog_replicator_executors::scheduler::Change;
-use raftlog_replicator_executors::{ExecutionNotice, ExecutorEvent, Order, Restore, Run};
+use raftlog_replicator_executors::{ExecutionNotice, ExecutorEvent, Order, Run};
 use rand::RngExt;
 use replicate_log::{
     FromReplicator, Leading, Malformed, Operation, OperationPosition, Position, ToReplicator,
@@ -161,7 +161,7 @@ impl Cluster {
                 self.judge(violation("node and replicator belong together", what));
             }
             Effect::Notice(Notice::Execution(ExecutionNotice::ParkedMissing { last, .. })) => {
-                self.copies_missing(number, last)
+                self.copies_missing(number, last);
             }
             Effect::Notice(notice) => {
                 if let Notice::Execution(ExecutionNotice::ExecutesForAll { .. }) = notice {
@@ -181,18 +181,22 @@ impl Cluster {
             }
             Effect::Close(..) | Effect::Story(_) | Effect::Stopped => {}
             Effect::Parking(..)
-            | Effect::Executor(Order::TakeOver { .. })
-            | Effect::Executor(Order::MayPark(_))
-            | Effect::Executor(Order::Decided(_))
-            | Effect::Executor(Order::Loaded(_))
-            | Effect::Executor(Order::Command { .. })
-            | Effect::Executor(Order::Answer(..)) => self.carry_out_parking(number, effect),
-            Effect::Executor(Order::Reattach)
-            | Effect::Executor(Order::RefuseExecutor(_))
-            | Effect::Executor(Order::CopyState)
-            | Effect::Executor(Order::RestoreBegin(Restore { .. }))
-            | Effect::Executor(Order::RestoreChunk(_))
-            | Effect::Executor(Order::RestoreAbort(_)) => self.tell_machine(number, effect),
+            | Effect::Executor(
+                Order::TakeOver { .. }
+                | Order::MayPark(_)
+                | Order::Decided(_)
+                | Order::Loaded(_)
+                | Order::Command { .. }
+                | Order::Answer(..),
+            ) => self.carry_out_parking(number, effect),
+            Effect::Executor(
+                Order::Reattach
+                | Order::RefuseExecutor(_)
+                | Order::CopyState
+                | Order::RestoreBegin(_)
+                | Order::RestoreChunk(_)
+                | Order::RestoreAbort(_),
+            ) => self.tell_machine(number, effect),
         }
     }
 

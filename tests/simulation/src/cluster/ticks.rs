@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::entry::Payload;
+use raftlog_application::entry::Payload;
 use raftlog_raft::ids::{LogIndex, NodeNumber};
 use raftlog_replicator::core::Event;
 use raftlog_replicator_executors::ExecutorEvent;

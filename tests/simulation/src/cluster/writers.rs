@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_core::{Append, Committed, Condition, Refusal, RequestId};
-use raftlog_raft::attributes::Envelope;
-use raftlog_raft::entry::{Operations, SessionStamp};
+use raftlog_application::attributes::Envelope;
+use raftlog_application::entry::{Operations, SessionStamp};
+use raftlog_application::keys::{Digest, KeyStamp};
+use raftlog_core::{Committed, Condition, Proposal, Refusal, RequestId};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::keys::{Digest, KeyStamp};
 use raftlog_time::Time;
 use rand::RngExt;
 
@@ -157,9 +157,9 @@ impl Cluster {
                 .and_then(|it| it.session.as_ref())
                 .map_or(sequence, |stamp| stamp.sequence);
             let (operations, conditions) = self.any_content(number);
-            self.invariants.submissions.begin(Append {
+            self.invariants.submissions.begin(Proposal {
                 id: 0,
-                operations,
+                operations: Some(operations),
                 conditions,
                 session: matches!(protection, Protection::Session | Protection::LongSession).then(|| {
                     SessionStamp {
@@ -225,7 +225,7 @@ impl Cluster {
     }
 
     /// The submissions of a request that arrives at a node.
-    pub(super) fn appends(&self, ids: &[RequestId]) -> Vec<Append> {
+    pub(super) fn appends(&self, ids: &[RequestId]) -> Vec<Proposal> {
         let append = |&id: &RequestId| {
             let Some(Request::Append(attempt)) = self.requests.get(&id) else {
                 unreachable!("a request is kept until it is answered");
@@ -234,7 +234,7 @@ impl Cluster {
             if let Some(stamp) = &mut append.session {
                 stamp.acknowledged_through = attempt.acknowledged_through;
             }
-            Append { id, ..append }
+            Proposal { id, ..append }
         };
         ids.iter().map(append).collect()
     }
@@ -251,7 +251,10 @@ impl Cluster {
         let Ok(committed) = result else { return };
         let (submissions, first) = (&self.invariants.submissions, committed.operation_index);
         let (append, is_new) = (submissions.get(attempt.number), first > attempt.committed);
-        let (has_key, count) = (append.key.is_some(), append.operations.count());
+        let (has_key, count) = (
+            append.key.is_some(),
+            append.operations.as_ref().map_or(0, Operations::count),
+        );
         for (seen, occurs) in [
             (Seen::SubmissionAcknowledged, true),
             (Seen::LargeSubmission, is_new && count > 16),
@@ -277,7 +280,13 @@ impl Cluster {
         if let Ok(committed) = result
             && !committed.not_compared
         {
-            let count = self.invariants.submissions.get(number).operations.count();
+            let count = self
+                .invariants
+                .submissions
+                .get(number)
+                .operations
+                .as_ref()
+                .map_or(0, Operations::count);
             self.known = self.known.max(committed.operation_index + (count - 1));
         }
         let (now, gives_up, has_healed) = (self.now, self.one_in(2), self.has_healed());

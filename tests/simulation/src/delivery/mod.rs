@@ -12,8 +12,8 @@ mod store;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::Planted;
 use raftlog_replicator_executors::scheduler::{
     Command, CommandId, Effect, Event, Scheduler, Selection, Takeover,
 };

@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use raftlog_raft::attributes::{Attributes, Envelope};
+use raftlog_application::attributes::{Attributes, Envelope};
+use raftlog_planted::Planted;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::planted::Planted;
 use raftlog_replicator_executors::scheduler::{BatchLimit, Config, OnFailure, Policy};
 use raftlog_time::Time;
 use rand::RngExt as _;

@@ -105,7 +105,7 @@ fn clear_incomplete(directory: &Path) -> Result<bool, Failure> {
 #[cfg(test)]
 mod tests {
     use raftlog_raft::ids::MemberId;
-    use raftlog_storage::{Disk as _, identity::Program};
+    use raftlog_storage::{Disk as _, identity::Binary};
 
     use super::*;
 
@@ -127,7 +127,7 @@ mod tests {
         assert!(clear_incomplete(&path).unwrap());
         assert!(!path.join("rest").exists());
 
-        let identity = Identity::new(Program::Node, 1, MemberId::new(7).unwrap());
+        let identity = Identity::new(Binary::Node, 1, MemberId::new(7).unwrap());
         FileDisk::open(&path).unwrap().execute(&identity.store()).unwrap();
         fs::write(path.join("rest"), "x").unwrap();
         assert!(!clear_incomplete(&path).unwrap());

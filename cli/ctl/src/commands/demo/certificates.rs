@@ -3,7 +3,7 @@
 use std::{ffi::OsString, path::PathBuf};
 
 use raftlog_client::Credentials;
-use raftlog_tls::ca::{Authority, Purpose};
+use raftlog_tls::ca::{Ca, Purpose};
 
 use crate::certificates::{CLIENTS, Directory, PEERS, names, shell};
 
@@ -27,7 +27,7 @@ impl Certificates {
             }
         });
         let (peers, clients) = (peers?, clients?);
-        let issue = |ca: &Authority, name: &str, hosts: &[String], purpose| {
+        let issue = |ca: &Ca, name: &str, hosts: &[String], purpose| {
             if has(directory, name) {
                 return Ok(());
             }

@@ -133,7 +133,7 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
         ))
         .await;
     }
-    demo.say(&page::serve(&options).await).await;
+    demo.say(&page::serve(&options)).await;
     let end = demo.watch(&options, &mut signals).await;
     let result = demo.stop(end, &mut signals).await;
     data.remove()?;

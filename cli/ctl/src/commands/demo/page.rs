@@ -12,8 +12,8 @@ use crate::{
 
 /// Serves the page until the process ends. Returns a line with its address, or with the reason why there is none: the demo runs without
 /// it.
-pub(super) async fn serve(options: &plan::Options<'_>) -> String {
-    match open(options).await {
+pub(super) fn serve(options: &plan::Options<'_>) -> String {
+    match open(options) {
         Ok(page) => {
             let line = format!("{} shows the cluster", page.url());
             tokio::spawn(page.serve());
@@ -38,11 +38,8 @@ pub(super) fn cluster(options: &plan::Options<'_>) -> Result<Common, Failure> {
 }
 
 /// Listens on the port of the page, or on a free port if that is in use.
-async fn open(options: &plan::Options<'_>) -> Result<Page, Failure> {
+fn open(options: &plan::Options<'_>) -> Result<Page, Failure> {
     let common = cluster(options)?;
-    let open = async |port| Page::open(&common, "--port", console::on_localhost(port), Vec::new()).await;
-    match open(plan::page_port(options)).await {
-        Ok(page) => Ok(page),
-        Err(_) => open(0).await,
-    }
+    let open = |port| Page::open(&common, "--port", console::on_localhost(port), Vec::new());
+    open(plan::page_port(options)).or_else(|_| open(0))
 }

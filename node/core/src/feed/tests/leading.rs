@@ -2,7 +2,7 @@
 
 use raftlog_raft::ids::{OperationIndex, Term};
 
-use super::{empty_position, log, place, position, started, view};
+use super::{empty_position, log, operation_at, position, started, view};
 use crate::api::{Position, Progress, ToReplicator};
 use crate::feed::{Step, View};
 
@@ -88,7 +88,10 @@ fn only_operations_executed_in_the_leaders_own_term_are_marked() {
     let log = log(5);
     let on_leader = Position {
         on_leader: true,
-        ..position(place(&log, OperationIndex(5)), place(&log, OperationIndex(5)))
+        ..position(
+            operation_at(&log, OperationIndex(5)),
+            operation_at(&log, OperationIndex(5)),
+        )
     };
     let (mut feed, _) = started(on_leader, &log, OperationIndex(5));
     let view = |executes_in| View {

@@ -4,12 +4,12 @@ mod feeding;
 mod leading;
 mod start;
 
-use raftlog_raft::entry::{Operation, Payload};
+use raftlog_application::consensus::Log;
+use raftlog_application::entry::{Operation, Payload};
+use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-use raftlog_raft::log::Log;
-use raftlog_raft::planted::Planted;
-use raftlog_raft::replicated_state::ReplicatedState;
 
 use super::{Feed, Step, View};
 use crate::api::{OperationPosition, Position};
@@ -57,8 +57,8 @@ fn view(log: &Log, committed: OperationIndex) -> View<'_> {
     }
 }
 
-/// The place of an operation in the log; the default for 0.
-fn place(log: &Log, index: OperationIndex) -> OperationPosition {
+/// The position of an operation in the log; the default for 0.
+fn operation_at(log: &Log, index: OperationIndex) -> OperationPosition {
     let entry = log.log_index_of(index).and_then(|at| log.entry(at));
     entry.map_or(OperationPosition::default(), |entry| OperationPosition {
         index,
@@ -68,8 +68,8 @@ fn place(log: &Log, index: OperationIndex) -> OperationPosition {
     })
 }
 
-/// A place with an operation that is in no other log.
-fn other_place(index: OperationIndex) -> OperationPosition {
+/// A position with an operation that is in no other log.
+fn other_operation(index: OperationIndex) -> OperationPosition {
     OperationPosition {
         index,
         term: Term(1),

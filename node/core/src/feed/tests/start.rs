@@ -1,12 +1,13 @@
 //! The operation after which a replicator continues.
 
 use bytes::Bytes;
+use raftlog_application::consensus::Log;
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
-use raftlog_raft::log::Log;
-use raftlog_raft::replicated_state::ReplicatedState;
 
 use super::{
-    cluster, connected, empty_position, log, operation, other_place, place, position, push, started, view,
+    cluster, connected, empty_position, log, operation, operation_at, other_operation, position, push,
+    started, view,
 };
 use crate::api::{OperationPosition, Position, StartAction, StateSnapshot, StreamEnd, ToReplicator};
 use crate::feed::{Step, View};
@@ -15,7 +16,7 @@ use crate::snapshot::{Contents, Origin};
 /// The contents of a snapshot up to this operation.
 fn contents(log: &Log, index: u64) -> Contents {
     Contents {
-        place: place(log, OperationIndex(index)),
+        place: operation_at(log, OperationIndex(index)),
         state_bytes: 4,
         origin: Origin {
             cluster: cluster(1),
@@ -53,34 +54,52 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
         ),
         (
             "shorter log",
-            position(place(&log, OperationIndex(3)), place(&log, OperationIndex(2))),
+            position(
+                operation_at(&log, OperationIndex(3)),
+                operation_at(&log, OperationIndex(2)),
+            ),
             StartAction::ResumeFrom(OperationIndex(4)),
         ),
         (
             "equal log",
-            position(place(&log, OperationIndex(5)), place(&log, OperationIndex(5))),
+            position(
+                operation_at(&log, OperationIndex(5)),
+                operation_at(&log, OperationIndex(5)),
+            ),
             StartAction::ResumeFrom(OperationIndex(6)),
         ),
         (
             "other uncommitted operations",
-            position(other_place(OperationIndex(4)), place(&log, OperationIndex(2))),
+            position(
+                other_operation(OperationIndex(4)),
+                operation_at(&log, OperationIndex(2)),
+            ),
             StartAction::CutTo(OperationIndex(2)),
         ),
         (
             "more uncommitted operations",
-            position(other_place(OperationIndex(9)), place(&log, OperationIndex(2))),
+            position(
+                other_operation(OperationIndex(9)),
+                operation_at(&log, OperationIndex(2)),
+            ),
             StartAction::CutTo(OperationIndex(2)),
         ),
         (
             "more committed operations",
-            position(other_place(OperationIndex(9)), other_place(OperationIndex(8))),
+            position(
+                other_operation(OperationIndex(9)),
+                other_operation(OperationIndex(8)),
+            ),
             StartAction::WaitUntil(OperationIndex(8)),
         ),
         (
             "needs a state that the leader has not sent to this new member",
             Position {
                 needs_state: true,
-                ..position(other_place(OperationIndex(9)), other_place(OperationIndex(8)))
+                ..position(
+                    other_operation(OperationIndex(9)),
+                    other_operation(OperationIndex(8)),
+                )
             },
             StartAction::WaitUntil(OperationIndex(8)),
         ),
@@ -101,12 +120,15 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     let log = log(5);
     let lost = Position {
         needs_state: true,
-        ..position(place(&log, OperationIndex(5)), place(&log, OperationIndex(5)))
+        ..position(
+            operation_at(&log, OperationIndex(5)),
+            operation_at(&log, OperationIndex(5)),
+        )
     };
     let view_with_snapshot = view_with_snapshot(&log, 3);
     let mut feed = connected(lost);
     let restore = StartAction::Restore(StateSnapshot {
-        place: place(&log, OperationIndex(3)),
+        place: operation_at(&log, OperationIndex(3)),
         size: 4,
     });
     assert_eq!(start_action(&feed.poll(view_with_snapshot)), Some(restore));
@@ -114,8 +136,8 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     feed.poll(view_with_snapshot);
     feed.restore_taken();
     feed.position(position(
-        place(&log, OperationIndex(5)),
-        place(&log, OperationIndex(5)),
+        operation_at(&log, OperationIndex(5)),
+        operation_at(&log, OperationIndex(5)),
     ));
     let action = start_action(&feed.poll(view_with_snapshot));
     assert_eq!(
@@ -144,7 +166,10 @@ fn snapshot_that_ends_before_the_replicators_log_is_not_restored() {
         let mut feed = connected(Position {
             needs_state: true,
             first_index: OperationIndex(first_index),
-            ..position(place(&log, OperationIndex(5)), place(&log, OperationIndex(5)))
+            ..position(
+                operation_at(&log, OperationIndex(5)),
+                operation_at(&log, OperationIndex(5)),
+            )
         });
         let action = start_action(&feed.poll(view_with_snapshot(&log, snapshot)));
         assert_eq!(
@@ -158,7 +183,7 @@ fn snapshot_that_ends_before_the_replicators_log_is_not_restored() {
     }
 }
 
-/// The first place that is compared is the operation with which feeding begins.
+/// The first position that is compared is the operation with which feeding begins.
 #[test]
 fn entries_read_for_comparison_are_not_fed() {
     let whole = log(5);
@@ -170,10 +195,10 @@ fn entries_read_for_comparison_are_not_fed() {
     evicted.evict(evicted.last().index);
     let other = OperationPosition {
         running_hash: 7,
-        ..place(&whole, OperationIndex(4))
+        ..operation_at(&whole, OperationIndex(4))
     };
     let (mut feed, mut steps) = started(
-        position(other, place(&whole, OperationIndex(3))),
+        position(other, operation_at(&whole, OperationIndex(3))),
         &evicted,
         OperationIndex(5),
     );
@@ -205,12 +230,15 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
         cluster_id: Some(cluster(2)),
         ..empty_position()
     };
-    let own_hash = format!("{:016x}", place(&log, OperationIndex(3)).running_hash);
+    let own_hash = format!("{:016x}", operation_at(&log, OperationIndex(3)).running_hash);
     for (name, position, parts) in [
         ("another cluster", foreign, ["cluster 0000000000000002", "folder"]),
         (
             "other committed operations",
-            position(other_place(OperationIndex(3)), other_place(OperationIndex(3))),
+            position(
+                other_operation(OperationIndex(3)),
+                other_operation(OperationIndex(3)),
+            ),
             ["0000000000000007", &own_hash],
         ),
     ] {
@@ -228,7 +256,10 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
 fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
     let log = log(5);
     let (feed, steps) = started(
-        position(other_place(OperationIndex(3)), other_place(OperationIndex(3))),
+        position(
+            other_operation(OperationIndex(3)),
+            other_operation(OperationIndex(3)),
+        ),
         &log,
         OperationIndex(2),
     );
@@ -245,9 +276,9 @@ fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
 }
 
 #[test]
-fn last_and_commit_place_are_compared_after_both_have_left_memory() {
+fn last_and_commit_position_are_compared_after_both_have_left_memory() {
     let mut log = log(5);
-    let commit = place(&log, OperationIndex(2));
+    let commit = operation_at(&log, OperationIndex(2));
     let entries = log.entries(LogIndex(1), LogIndex(6), usize::MAX).unwrap();
     log.commit_to(LogIndex(6));
     while log.entry(LogIndex(6)).is_some() {
@@ -256,7 +287,7 @@ fn last_and_commit_place_are_compared_after_both_have_left_memory() {
         log.evict(log.last().index);
     }
     let (mut feed, mut steps) = started(
-        position(other_place(OperationIndex(4)), commit),
+        position(other_operation(OperationIndex(4)), commit),
         &log,
         OperationIndex(5),
     );

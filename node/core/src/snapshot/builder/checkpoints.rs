@@ -3,10 +3,10 @@
 
 use std::collections::VecDeque;
 
+use raftlog_application::consensus::Log;
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::log::Log;
 use raftlog_raft::message::LogPosition;
-use raftlog_raft::replicated_state::ReplicatedState;
 
 use super::Progress;
 use crate::log_budget::SnapshotInterval;
@@ -80,7 +80,7 @@ impl Checkpoints {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::entry::{Operation, Payload};
+    use raftlog_application::entry::{Operation, Payload};
     use raftlog_raft::ids::{OperationIndex, Term};
 
     use super::*;

@@ -3,7 +3,7 @@
 //!
 //! The builder keeps its own replicated state at the newest snapshot, so that it need not read that snapshot back to build the next
 //! snapshot. Each call does a bounded amount of work: a batch of entries, or as much of the replicated state as the disk's queue has
-//! room for.
+//! space for.
 
 mod checkpoints;
 mod failures;
@@ -13,14 +13,14 @@ mod writer;
 
 use std::time::Duration;
 
-use raftlog_raft::effect::RequestId;
-use raftlog_raft::entry::Entry;
-use raftlog_raft::ids::{LogIndex, OperationIndex};
-use raftlog_raft::keys::Keys;
-use raftlog_raft::log::Log;
+use anyhow::bail;
+use raftlog_application::consensus::Log;
+use raftlog_application::entry::Entry;
+use raftlog_application::keys::Keys;
+use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_planted::{Bug, Planted};
+use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
-use raftlog_raft::planted::{Bug, Planted};
-use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_storage::snapshots::{Manifest, Snapshots, Whole};
 use raftlog_time::Time;
 
@@ -195,7 +195,7 @@ impl SnapshotBuilder {
                 steps.push(Step::Read(self.applied_through + 1, target, APPLY_BYTES));
             }
         } else if let Err(why) = self.write_replicated_state(snapshots, now) {
-            steps.push(Step::Refuse(why));
+            steps.push(Step::Refuse(why.to_string()));
         }
         steps
     }
@@ -254,11 +254,11 @@ impl SnapshotBuilder {
         progress: Progress<'_>,
         snapshots: &mut Snapshots,
         now: Time,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let taken = self.take_chunk(chunk, progress, snapshots, now);
         if let Err(why) = &taken {
             self.give_up(snapshots);
-            self.failures.failed(why);
+            self.failures.failed(&why.to_string());
         }
         taken
     }
@@ -269,7 +269,7 @@ impl SnapshotBuilder {
         progress: Progress<'_>,
         snapshots: &mut Snapshots,
         now: Time,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let order = match &self.state {
             State::Idle => None,
             State::Ordered(order) => Some(*order),
@@ -289,10 +289,10 @@ impl SnapshotBuilder {
             (State::Ordered(_), Some(state)) => self.begin(id, state, progress, snapshots, now)?,
             (State::Writing(_), None) => {}
             (_, None) => {
-                return Err("the first chunk of its snapshot does not describe the snapshot".to_owned());
+                bail!("the first chunk of its snapshot does not describe the snapshot");
             }
             (_, Some(_)) => {
-                return Err("a snapshot begins before the previous snapshot is complete".to_owned());
+                bail!("a snapshot begins before the previous snapshot is complete");
             }
         }
         let State::Writing(writer) = &mut self.state else {
@@ -329,14 +329,14 @@ impl SnapshotBuilder {
         progress: Progress<'_>,
         snapshots: &mut Snapshots,
         now: Time,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let (log, place) = (progress.log, state.place);
         let held = log.replicated_state().operation_index;
         if place.index > held {
-            return Err(format!(
+            bail!(
                 "its snapshot holds operation {}, but this node's log ends with operation {held}",
                 place.index
-            ));
+            );
         }
         let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
         let last = progress.last_covered(place.index);
@@ -349,16 +349,17 @@ impl SnapshotBuilder {
             return Ok(());
         };
         if term != place.term {
-            return Err(format!(
+            bail!(
                 "its snapshot is at operation {} of term {}, which has term {term} in this node's log",
-                place.index, place.term
-            ));
+                place.index,
+                place.term
+            );
         }
         if !log.ends_entry(place.index) {
-            return Err(format!(
+            bail!(
                 "its snapshot ends with operation {}, inside a submission",
                 place.index
-            ));
+            );
         }
         let last = LogPosition {
             index: last,
@@ -376,17 +377,14 @@ impl SnapshotBuilder {
             whole: Whole::default(),
         };
         if let Err(refused) = snapshots.begin(manifest, false) {
-            return Err(format!(
-                "its snapshot of {} bytes is refused: {refused}",
-                state.size
-            ));
+            bail!("its snapshot of {} bytes is refused: {refused}", state.size);
         }
         self.state = State::Writing(Box::new(SnapshotWriter::new(order, last, contents, now)));
         Ok(())
     }
 
     /// Writes the replicated state once the replicator's state is written. An error ends the stream.
-    fn write_replicated_state(&mut self, snapshots: &mut Snapshots, now: Time) -> Result<(), String> {
+    fn write_replicated_state(&mut self, snapshots: &mut Snapshots, now: Time) -> anyhow::Result<()> {
         let State::Writing(writer) = &mut self.state else {
             return Ok(());
         };
@@ -394,7 +392,7 @@ impl SnapshotBuilder {
             return Ok(());
         }
         if let Err(why) = writer.check(&self.replicated_state, self.applied_through) {
-            self.failures.failed(&why);
+            self.failures.failed(&why.to_string());
             self.retry_later(
                 snapshots,
                 now,

@@ -1,7 +1,7 @@
 //! The progress of the log and the replicator, which decides about snapshots.
 
+use raftlog_application::consensus::Log;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
-use raftlog_raft::log::Log;
 
 use crate::api::OperationPosition;
 use crate::log_size::LogSize;

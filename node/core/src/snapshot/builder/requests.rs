@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::effect::RequestId;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_time::Time;
 
 use crate::api::{SnapshotRefusal, TakenSnapshot};

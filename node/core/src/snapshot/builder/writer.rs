@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use bytes::Bytes;
+use raftlog_application::replicated_state::{EncodeProgress, ReplicatedState};
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::message::LogPosition;
-use raftlog_raft::replicated_state::{EncodeProgress, ReplicatedState};
 use raftlog_storage::snapshots::{Refused, Snapshots};
 use raftlog_time::Time;
 
@@ -23,7 +24,7 @@ pub(super) struct SnapshotWriter {
     contents: Contents,
     /// Bytes of the replicator's state received so far.
     state_received: u64,
-    /// The last chunk and its offset, while the disk's queue has no room for it. The replicator waits meanwhile.
+    /// The last chunk and its offset, while the disk's queue has no space for it. The replicator waits meanwhile.
     held: Option<(u64, Bytes)>,
     encoded: EncodeProgress,
     /// An encoded piece of the replicated state that is not in the disk's queue yet.
@@ -69,21 +70,21 @@ impl SnapshotWriter {
 
     /// Takes a chunk of the replicator's state; whether the replicator had waited for the previous chunk. An error ends the
     /// stream.
-    pub(super) fn receive(&mut self, offset: u64, data: Bytes) -> Result<bool, String> {
+    pub(super) fn receive(&mut self, offset: u64, data: Bytes) -> anyhow::Result<bool> {
         let whole = self.contents.state_bytes;
         let end = offset.saturating_add(data.len() as u64);
         if offset != self.state_received || end > whole || data.is_empty() && whole > 0 {
-            return Err(format!(
+            bail!(
                 "a chunk of its snapshot has {} bytes at offset {offset}, after {} of {whole} bytes were received",
                 data.len(),
                 self.state_received
-            ));
+            );
         }
         self.state_received = end;
         Ok(self.held.replace((offset, data)).is_none())
     }
 
-    /// Hands the held chunk to the disk, if its queue has room.
+    /// Hands the held chunk to the disk, if its queue has space.
     pub(super) fn write_held(&mut self, snapshots: &mut Snapshots) -> Result<(), Refused> {
         let Some((offset, data)) = &self.held else {
             return Ok(());
@@ -106,7 +107,7 @@ impl SnapshotWriter {
         &self,
         replicated_state: &ReplicatedState,
         applied_through: LogIndex,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let place = self.contents.place;
         assert_eq!(
             (applied_through, replicated_state.operation_index),
@@ -123,14 +124,14 @@ impl SnapshotWriter {
         ];
         match hashes.into_iter().find(|(_, theirs, own)| theirs != own) {
             None => Ok(()),
-            Some((name, theirs, own)) => Err(format!(
+            Some((name, theirs, own)) => Err(anyhow!(
                 "it has executed other operations up to index {} than are committed here ({name} hash {theirs:016x}, here {own:016x})",
                 place.index
             )),
         }
     }
 
-    /// Writes as much of the replicated state as the disk's queue has room for, and finishes the snapshot after the last piece.
+    /// Writes as much of the replicated state as the disk's queue has space for, and finishes the snapshot after the last piece.
     pub(super) fn write_replicated_state(
         &mut self,
         replicated_state: &ReplicatedState,

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raftlog_raft::attributes::Attributes;
+use raftlog_application::attributes::Attributes;
 use replicate_log::Operation;
 use serde::Serialize;
 
@@ -173,7 +173,7 @@ fn whole_lines(file: &mut File, before: Option<u64>) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::attributes::{Envelope, Submitter};
+    use raftlog_application::attributes::{Envelope, Submitter};
     use raftlog_raft::ids::{OperationIndex, Term};
     use raftlog_time::UnixMicros;
     use serde_json::Value;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
+use raftlog_application::attributes::Attributes;
 use raftlog_delivery::{Answer, BATCH_BYTES_MAX, Endpoint};
-use raftlog_raft::attributes::Attributes;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_time::Time;
 use replicate_log::{Operation, WhyRefused};

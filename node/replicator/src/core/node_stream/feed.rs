@@ -1,9 +1,9 @@
 //! Checks the node's start message and operations against the log, and applies them to it.
 
 use anyhow::anyhow;
-use raftlog_raft::entry::OPERATION_BYTES_MAX;
+use raftlog_application::entry::OPERATION_BYTES_MAX;
+use raftlog_planted::Bug;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_raft::planted::Bug;
 use raftlog_replicator_log::Log;
 use replicate_log::{Operation, StartAction, StateSnapshot};
 

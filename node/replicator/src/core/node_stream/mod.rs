@@ -6,8 +6,8 @@ mod incoming;
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use raftlog_application::replicated_state::Parent;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex};
-use raftlog_raft::replicated_state::Parent;
 use raftlog_replicator_executors::{Order, SnapshotState};
 use raftlog_replicator_log::Log;
 use replicate_log::{Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId};

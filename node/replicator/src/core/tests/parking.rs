@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftlog_application::parked::{OperationState, ParkedSet};
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::parked::{Fate, ParkedSet};
 use raftlog_replicator_executors::scheduler::{
     Change, Command, CommandId, ParkedState, ParkedStatus, Report, Selection,
 };
@@ -82,7 +82,7 @@ fn mark(rig: &mut Rig, stream: StreamId, leading: (Option<u64>, u64), parked: Op
     let set = parked.map(|indexes| {
         let mut set = ParkedSet::default();
         for &index in indexes {
-            set.set(OperationIndex(index), Some(Fate::GivenUp));
+            set.set(OperationIndex(index), Some(OperationState::GivenUp));
         }
         Arc::new(set)
     });

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raftlog_raft::attributes::{Attributes, Envelope, Submitter};
+use raftlog_application::attributes::{Attributes, Envelope, Submitter};
+use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
-use raftlog_raft::replicated_state::running_hash;
 use raftlog_replicator_executors::{ExecutorEvent, Order};
 use raftlog_replicator_log::LogConfig;
 use raftlog_storage::simulated::MemoryDisk;

@@ -12,7 +12,7 @@ fn execution_and_progress_do_not_wait_for_the_disk() {
     let mut rig = Rig::new();
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.settle();
-    let before = rig.disk.syncs();
+    let before = rig.disk.fsyncs();
     rig.feed(stream, &log(&[1, 1, 1]), 3);
     while rig.execute_step() {}
     assert_eq!(
@@ -24,13 +24,13 @@ fn execution_and_progress_do_not_wait_for_the_disk() {
         (OperationIndex(3), OperationIndex(3), OperationIndex(3))
     );
     assert_eq!(
-        (rig.progress.durable_executed_index, rig.disk.syncs()),
+        (rig.progress.durable_executed_index, rig.disk.fsyncs()),
         (OperationIndex(0), before)
     );
     // After the delay, everything is written at once.
     rig.settle();
     assert_eq!(
-        (rig.progress.durable_executed_index, rig.disk.syncs()),
+        (rig.progress.durable_executed_index, rig.disk.fsyncs()),
         (OperationIndex(3), before + 1)
     );
     assert!(!rig.wake, "nothing is left to do: idle costs nothing");

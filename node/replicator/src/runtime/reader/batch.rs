@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use prometheus_client::metrics::counter::Counter;
+use raftlog_application::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
 use raftlog_net::budget::Share;
 use raftlog_net::streams::TailBatch;
 use raftlog_proto::{OPERATION_BYTES_MAX, v1};
-use raftlog_raft::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::{Operation, OperationPosition};
 use tokio::time::Instant;

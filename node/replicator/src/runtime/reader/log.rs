@@ -2,8 +2,8 @@
 
 use std::fmt::Debug;
 
+use raftlog_application::replicated_state::Parent;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_raft::replicated_state::Parent;
 use replicate_log::{Operation, OperationPosition};
 use tokio::sync::watch;
 

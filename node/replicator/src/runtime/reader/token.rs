@@ -167,9 +167,9 @@ async fn hash_at(log: &dyn Log, index: OperationIndex) -> Result<u64, ReadError>
 
 #[cfg(test)]
 mod tests {
+    use raftlog_application::replicated_state::Parent;
     use raftlog_proto::error::reason_of;
     use raftlog_proto::reason;
-    use raftlog_raft::replicated_state::Parent;
     use tonic::{Code, Status};
 
     use super::*;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use raftlog_application::attributes::{InvalidEnvelope, check_subject};
 use raftlog_proto::FILTERS_MAX;
-use raftlog_raft::attributes::{InvalidEnvelope, check_subject};
 use thiserror::Error;
 
 /// Why a filter is refused. The texts leave out what the client sent.

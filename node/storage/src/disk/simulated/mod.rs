@@ -23,7 +23,7 @@ pub struct MemoryDisk {
     /// Maximum number of bytes in all files.
     files_bytes_max: u64,
     fail_next: Option<DiskErrorKind>,
-    syncs: u64,
+    fsyncs: u64,
     /// Writes are reported as complete before they are fsynced.
     skips_fsync: bool,
 }
@@ -36,13 +36,13 @@ impl MemoryDisk {
             volume_bytes,
             files_bytes_max: volume_bytes,
             fail_next: None,
-            syncs: 0,
+            fsyncs: 0,
             skips_fsync: false,
         }
     }
 
     /// From now on [`Op::Write`] does not fsync, as in code that forgets the fsync.
-    pub fn skip_sync(&mut self) {
+    pub fn skip_fsync(&mut self) {
         self.skips_fsync = true;
     }
 
@@ -148,8 +148,8 @@ impl MemoryDisk {
     }
 
     /// The number of fsyncs so far.
-    pub fn syncs(&self) -> u64 {
-        self.syncs
+    pub fn fsyncs(&self) -> u64 {
+        self.fsyncs
     }
 
     /// Executes a part of the operation without an fsync. An operation that is a single step takes effect completely or
@@ -250,7 +250,7 @@ impl MemoryDisk {
             }
             Op::Read { .. } | Op::List | Op::Volume => {}
         }
-        self.syncs += 1;
+        self.fsyncs += 1;
         Ok(Outcome::Done)
     }
 

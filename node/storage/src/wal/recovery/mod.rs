@@ -8,7 +8,7 @@ mod tail;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raftlog_raft::planted::Bug;
+use raftlog_planted::Bug;
 
 use super::api::{Recovery, Visit};
 use super::checkpoint::{self, Checkpoint, Checkpoints, Verification};

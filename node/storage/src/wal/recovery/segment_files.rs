@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use raftlog_raft::planted::{Bug, Planted};
+use raftlog_planted::{Bug, Planted};
 
 use super::SUSPECT_TAIL_FILE;
 use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome, SECTOR, SECTOR_BYTES};

@@ -51,9 +51,9 @@ fn appends_during_a_write_share_a_batch() {
         wal.complete(id, disk.execute(&op)).unwrap(),
         vec![WalEvent::Persisted(1)]
     );
-    let syncs = disk.syncs();
+    let syncs = disk.fsyncs();
     assert_eq!(drive(&mut wal, &mut disk), vec![WalEvent::Persisted(65)]);
-    assert_eq!(disk.syncs(), syncs + 1);
+    assert_eq!(disk.fsyncs(), syncs + 1);
 }
 
 /// A start keeps the prepared segment, and changes its size to the current size of segments.

@@ -198,7 +198,7 @@ impl Run {
 
     fn handle(&mut self, event: SnapshotEvent) {
         match event {
-            SnapshotEvent::Synced(bytes) => {
+            SnapshotEvent::Fsynced(bytes) => {
                 assert!(bytes > self.fsynced);
                 self.fsynced = bytes;
             }

@@ -139,7 +139,7 @@ fn snapshots_are_stored_in_real_files() {
         let (mut snapshots, _) = open(&mut disk).unwrap();
         snapshots.begin(made.manifest.clone(), true).unwrap();
         snapshots.receive(0, &made.data[..part]).unwrap();
-        let fsynced = [1, 2].map(|chunks| SnapshotEvent::Synced(chunks * CHUNK_BYTES as u64));
+        let fsynced = [1, 2].map(|chunks| SnapshotEvent::Fsynced(chunks * CHUNK_BYTES as u64));
         assert_eq!(drive(&mut snapshots, &mut disk), fsynced);
     }
     let mut disk = FileDisk::open(directory.path()).unwrap();

@@ -18,8 +18,8 @@ use processes::cluster::{Cluster, Options};
 use processes::process::{self, Finished, Process};
 use processes::s3::S3;
 use processes::volume::Volume;
+use raftlog_application::entry::running_hash;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::replicated_state::running_hash;
 use rustix::process::Signal;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use prost::encoding::{decode_varint, encode_varint};
-use raftlog_raft::attributes::SUBJECT_BYTES_MAX;
+use raftlog_application::attributes::SUBJECT_BYTES_MAX;
 use raftlog_raft::ids::OperationIndex;
 
 use super::{Damaged, Extent};

@@ -4,7 +4,7 @@ mod calls;
 mod format;
 mod lifetimes;
 
-use raftlog_raft::attributes::{Attributes, Envelope};
+use raftlog_application::attributes::{Attributes, Envelope};
 use raftlog_raft::ids::{OperationIndex, Term};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;

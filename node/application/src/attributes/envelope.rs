@@ -1,0 +1,254 @@
+//! The subject and the headers of an operation.
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use crate::codec::{DecodeError, put_bytes};
+
+/// The longest subject, in bytes.
+pub const SUBJECT_BYTES_MAX: usize = 256;
+/// Maximum number of headers of an operation.
+pub const HEADERS_MAX: usize = 16;
+/// Maximum size of the names and values of an operation's headers, in bytes.
+pub const HEADERS_BYTES_MAX: usize = 4 << 10;
+/// The longest encoding of an [`Envelope`].
+pub const ENVELOPE_BYTES_MAX: usize = 2 + SUBJECT_BYTES_MAX + 4 * HEADERS_MAX + HEADERS_BYTES_MAX;
+
+/// Why a subject or headers are refused. The texts leave out what the client sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum InvalidEnvelope {
+    /// The subject is too long, or has a control character.
+    #[error("a subject has at most 256 bytes, and no control characters")]
+    Subject,
+    /// There are too many headers, or they are too long.
+    #[error("an operation has at most 16 headers, with at most 4 KiB of names and values")]
+    HeadersSize,
+    /// A name is empty, or has another character.
+    #[error("the name of a header consists of a-z, 0-9 and '-'")]
+    HeaderName,
+    /// A value has a control character.
+    #[error("the value of a header has no control characters")]
+    HeaderValue,
+    /// The names do not ascend.
+    #[error("each header is given once, in the order of the names")]
+    HeaderOrder,
+}
+
+/// Checks the length and the characters of a subject, or of a prefix of subjects.
+pub fn check_subject(subject: &str) -> Result<(), InvalidEnvelope> {
+    if subject.len() > SUBJECT_BYTES_MAX || subject.contains(char::is_control) {
+        return Err(InvalidEnvelope::Subject);
+    }
+    Ok(())
+}
+
+/// A valid subject and valid headers in their only encoding, so that equal envelopes have equal bytes and hashes. Without either, it is
+/// empty. Otherwise it has the subject, and then name and value of each header in ascending order of the names. Each text follows its
+/// length (u16, little-endian).
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Envelope(Option<Bytes>);
+
+impl Envelope {
+    /// Checks and encodes a subject, which may be empty, and headers in ascending order of their names.
+    pub fn new<'a>(
+        subject: &str,
+        headers: impl IntoIterator<Item = (&'a str, &'a str), IntoIter: Clone>,
+    ) -> Result<Self, InvalidEnvelope> {
+        let headers = headers.into_iter();
+        check_subject(subject)?;
+        let (count, bytes) = check_headers(headers.clone())?;
+        if subject.is_empty() && count == 0 {
+            return Ok(Self(None));
+        }
+        let mut out = Vec::with_capacity(2 + subject.len() + 4 * count + bytes);
+        put_bytes(subject.as_bytes(), &mut out);
+        for (name, value) in headers {
+            put_bytes(name.as_bytes(), &mut out);
+            put_bytes(value.as_bytes(), &mut out);
+        }
+        Ok(Self(Some(out.into())))
+    }
+
+    /// Checks an encoding.
+    pub fn decode(from: Bytes) -> Result<Self, DecodeError> {
+        Self::check(&from)?;
+        Ok(Self::checked(from))
+    }
+
+    pub(crate) fn check(mut from: &[u8]) -> Result<(), DecodeError> {
+        const INVALID: DecodeError = DecodeError::Field("subject or headers");
+        if from.is_empty() {
+            return Ok(());
+        }
+        let subject = next_text(&mut from).ok_or(INVALID)?;
+        if subject.is_empty() && from.is_empty() {
+            return Err(INVALID);
+        }
+        check_subject(subject).map_err(|_| INVALID)?;
+        check_headers(std::iter::from_fn(|| next_header(&mut from))).map_err(|_| INVALID)?;
+        if from.is_empty() { Ok(()) } else { Err(INVALID) }
+    }
+
+    /// Takes an encoding that has passed [`Envelope::check`].
+    pub(crate) fn checked(from: Bytes) -> Self {
+        Self(Some(from).filter(|from| !from.is_empty()))
+    }
+
+    /// The subject; empty if there is none.
+    pub fn subject(&self) -> &str {
+        next_text(&mut self.as_bytes()).unwrap_or_default()
+    }
+
+    /// The bytes of the subject in an encoding.
+    pub(crate) fn subject_of(mut encoded: &[u8]) -> &[u8] {
+        next_bytes(&mut encoded).unwrap_or_default()
+    }
+
+    /// Names and values of the headers, in ascending order of the names.
+    pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
+        let mut from = self.as_bytes();
+        next_bytes(&mut from);
+        std::iter::from_fn(move || next_header(&mut from))
+    }
+
+    /// Bytes of the subject and of the names and values, which count towards the limits of submissions and requests.
+    pub fn text_bytes(&self) -> usize {
+        Self::text_bytes_of(self.as_bytes())
+    }
+
+    pub(crate) fn text_bytes_of(mut encoded: &[u8]) -> usize {
+        std::iter::from_fn(|| next_bytes(&mut encoded))
+            .map(<[u8]>::len)
+            .sum()
+    }
+
+    /// Whether there is neither a subject nor a header.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// The encoding.
+    pub fn as_bytes(&self) -> &[u8] {
+        self.0.as_deref().unwrap_or_default()
+    }
+
+    /// The encoding, without a copy.
+    pub fn into_bytes(self) -> Bytes {
+        self.0.unwrap_or_default()
+    }
+}
+
+/// Returns their number, and the bytes of names and values.
+fn check_headers<'a>(
+    headers: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Result<(usize, usize), InvalidEnvelope> {
+    let (mut count, mut bytes, mut previous) = (0, 0, "");
+    for (name, value) in headers {
+        count += 1;
+        bytes += name.len() + value.len();
+        if count > HEADERS_MAX || bytes > HEADERS_BYTES_MAX {
+            return Err(InvalidEnvelope::HeadersSize);
+        }
+        if name.is_empty()
+            || !name
+                .bytes()
+                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        {
+            return Err(InvalidEnvelope::HeaderName);
+        }
+        if value.contains(char::is_control) {
+            return Err(InvalidEnvelope::HeaderValue);
+        }
+        if name <= previous {
+            return Err(InvalidEnvelope::HeaderOrder);
+        }
+        previous = name;
+    }
+    Ok((count, bytes))
+}
+
+fn next_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = from.split_first_chunk()?;
+    let (bytes, rest) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
+    *from = rest;
+    Some(bytes)
+}
+
+fn next_text<'a>(from: &mut &'a [u8]) -> Option<&'a str> {
+    str::from_utf8(next_bytes(from)?).ok()
+}
+
+/// Leaves `from` as it is unless it begins with a whole header.
+fn next_header<'a>(from: &mut &'a [u8]) -> Option<(&'a str, &'a str)> {
+    let mut rest = *from;
+    let header = (next_text(&mut rest)?, next_text(&mut rest)?);
+    *from = rest;
+    Some(header)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subject_and_headers_are_read_as_they_were_given() {
+        let cases: [(&str, &[(&str, &str)]); 4] = [
+            ("", &[]),
+            ("orders/42", &[]),
+            ("", &[("type", "")]),
+            ("bestellung/ä", &[("a-1", "ü"), ("b", "two words")]),
+        ];
+        for (subject, headers) in cases {
+            let envelope = Envelope::new(subject, headers.iter().copied()).unwrap();
+            let decoded = Envelope::decode(envelope.clone().into_bytes()).unwrap();
+            assert_eq!(decoded, envelope);
+            assert_eq!(
+                (decoded.subject(), &decoded.headers().collect::<Vec<_>>()[..]),
+                (subject, headers)
+            );
+            let texts = headers.iter().map(|(name, value)| name.len() + value.len());
+            assert_eq!(decoded.text_bytes(), subject.len() + texts.sum::<usize>());
+        }
+    }
+
+    #[test]
+    fn each_limit_is_kept_to_the_byte() {
+        let new =
+            |subject: &str, headers: &[(&str, &str)]| Envelope::new(subject, headers.iter().copied()).err();
+        let names: Vec<String> = (10..27).map(|number| number.to_string()).collect();
+        let many: Vec<(&str, &str)> = names.iter().map(|name| (&**name, "")).collect();
+        for (refusal, expected) in [
+            (new(&"s".repeat(256), &many[..16]), None),
+            (new(&"s".repeat(257), &[]), Some(InvalidEnvelope::Subject)),
+            (new("a\u{85}", &[]), Some(InvalidEnvelope::Subject)),
+            (new("", &many), Some(InvalidEnvelope::HeadersSize)),
+            (new("", &[("a", &"v".repeat(4095))]), None),
+            (
+                new("", &[("a", &"v".repeat(4096))]),
+                Some(InvalidEnvelope::HeadersSize),
+            ),
+            (new("", &[("", "v")]), Some(InvalidEnvelope::HeaderName)),
+            (new("", &[("Type", "v")]), Some(InvalidEnvelope::HeaderName)),
+            (new("", &[("a", "\n")]), Some(InvalidEnvelope::HeaderValue)),
+            (
+                new("", &[("a", ""), ("a", "")]),
+                Some(InvalidEnvelope::HeaderOrder),
+            ),
+        ] {
+            assert_eq!(refusal, expected);
+        }
+    }
+
+    #[test]
+    fn other_encodings_are_refused() {
+        for bytes in [
+            &b"\0\0"[..],
+            b"\x02\0a",
+            b"\x01\0\xff",
+            b"\x01\0a\x01\0b",
+            b"\x01\0a\0",
+        ] {
+            assert!(Envelope::decode(Bytes::from_static(bytes)).is_err(), "{bytes:?}");
+        }
+    }
+}

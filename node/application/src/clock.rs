@@ -1,0 +1,280 @@
+//! The time of operations. It never goes back, so a wrong clock must not take it into the future, and timers must not wait for one.
+//!
+//! - **One wrong clock** is outvoted. Every message carries its sender's wall clock, so the votes that elect a leader already bring those
+//!   of a quorum. The leader takes their lower median.
+//! - **A jump** is a step of that median against the monotonic clock. The leader keeps a trusted clock, which follows a jump only once that
+//!   has lasted. Messages carry it too, so it survives as long as a member of the next quorum keeps running. After downtime there is
+//!   none, and the wall clocks count.
+//! - **The time never stands still.** While the log is ahead of the clocks, it advances a little slower than the monotonic clock.
+//!
+//! None of this is replicated state: other members only check that the time does not go back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog_planted::Bug;
+use raftlog_raft::ids::{MemberId, Term};
+use raftlog_time::{Time, UnixMicros};
+
+use crate::consensus::{Body, Log, Message, WallClock};
+
+/// The medians are computed again after this long. Meanwhile the monotonic clock advances them.
+const ESTIMATE_INTERVAL: Duration = Duration::from_millis(100);
+/// Messages take time, so equal clocks seem to be behind the own clock. If that is ahead of a median by less than this, it counts.
+const DELAY_MAX_MICROS: i128 = 100_000;
+/// A step up to this size is followed at once.
+const STEP_MAX: Duration = Duration::from_secs(1);
+/// A jump is followed once it has lasted as long as it is large, or this long. By default, chrony and ntpd ask their servers again within
+/// 1,024 seconds.
+const JUMP_WAIT_MAX: Duration = Duration::from_mins(20);
+/// No clock is trusted while the medians differ by more. Either may be the wrong one, and its correction must not count as a jump.
+const DISAGREEMENT_MAX: Duration = Duration::from_mins(1);
+/// A log that is ahead of the clocks loses one part in this many of the time that passes.
+const SLOWDOWN: i128 = 10;
+
+/// A wall clock, as its distance from the monotonic clock of this member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Offset(i128);
+
+impl Offset {
+    fn of(wall_clock: UnixMicros, now: Time) -> Self {
+        Self(i128::from(wall_clock.0) - i128::from(now.0))
+    }
+
+    fn at(self, now: Time) -> UnixMicros {
+        UnixMicros((self.0 + i128::from(now.0)).max(0).try_into().unwrap_or(u64::MAX))
+    }
+
+    fn distance(self, other: Self) -> Duration {
+        Duration::from_micros(self.0.abs_diff(other.0).try_into().unwrap_or(u64::MAX))
+    }
+
+    fn micros_ahead_of(self, other: Self) -> i64 {
+        let ahead = self.0 - other.0;
+        ahead
+            .try_into()
+            .unwrap_or(if ahead < 0 { i64::MIN } else { i64::MAX })
+    }
+}
+
+/// The middle of the wall clocks of a quorum. `lower <= upper`, and they are equal for an odd number of clocks. With at most one wrong
+/// clock among several, the true time is between them.
+#[derive(Debug, Clone, Copy)]
+struct Medians {
+    lower: Offset,
+    upper: Offset,
+}
+
+impl Medians {
+    fn nearest_to(self, clock: Offset) -> Offset {
+        clock.clamp(self.lower, self.upper)
+    }
+}
+
+/// A jump that the trusted clock has not followed.
+#[derive(Debug, Clone, Copy)]
+struct Jump {
+    to: Offset,
+    since: Time,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Clocks {
+    own: Option<Offset>,
+    /// The clock of the cluster without the jumps that have not lasted. The leader sets it, and the others copy it.
+    trusted: Option<Offset>,
+    /// At most every clock that this member has read or heard since its start.
+    slowest: Option<Offset>,
+    /// The time of the last operation in the log, and when this member first saw it there. The operation is at least that old.
+    last_operation: (UnixMicros, Time),
+    in_term: InTerm,
+}
+
+/// What a candidate and leader knows about clocks in one term.
+#[derive(Debug, Default)]
+struct InTerm {
+    term: Term,
+    others: BTreeMap<MemberId, Offset>,
+    medians: Option<Medians>,
+    /// When to compute `medians` again.
+    due: Time,
+    jump: Option<Jump>,
+}
+
+impl Clocks {
+    /// What messages carry.
+    pub(crate) fn report(&self, now: Time) -> Option<WallClock> {
+        Some(WallClock {
+            own: self.own?.at(now),
+            trusted: self.trusted.map(|trusted| trusted.at(now)),
+        })
+    }
+
+    /// The time now, had no clock ever jumped ahead since this member's start.
+    pub(crate) fn slowest(&self, now: Time) -> Option<UnixMicros> {
+        self.slowest.map(|slowest| slowest.at(now))
+    }
+
+    /// Notes the time of the last operation in the log.
+    pub(crate) fn observe_log(&mut self, now: Time, time: UnixMicros) {
+        if self.last_operation.0 != time {
+            self.last_operation = (time, now);
+        }
+    }
+
+    fn read(&mut self, now: Time, wall_clock: UnixMicros) -> Offset {
+        let offset = Offset::of(wall_clock, now);
+        self.slowest = Some(self.slowest.map_or(offset, |slowest| slowest.min(offset)));
+        offset
+    }
+
+    fn enter(&mut self, term: Term) {
+        if self.in_term.term != term {
+            self.in_term = InTerm {
+                term,
+                ..InTerm::default()
+            };
+        }
+    }
+
+    /// Moves the trusted clock to the medians, unless that is a jump that has not lasted.
+    fn follow(&mut self, now: Time, medians: Medians) {
+        let earlier = self.in_term.jump.take();
+        let Some(trusted) = self.trusted else {
+            let agree = medians.lower.distance(medians.upper) <= DISAGREEMENT_MAX;
+            self.trusted = agree.then_some(medians.lower);
+            return;
+        };
+        let to = if trusted.distance(medians.lower) <= STEP_MAX {
+            medians.lower
+        } else {
+            medians.nearest_to(trusted)
+        };
+        let size = trusted.distance(to);
+        let since = earlier
+            .filter(|jump| jump.to.distance(to) <= STEP_MAX)
+            .map_or(now, |jump| jump.since);
+        if size <= STEP_MAX || now - since >= size.min(JUMP_WAIT_MAX) {
+            self.trusted = Some(to);
+        } else {
+            self.in_term.jump = Some(Jump { to, since });
+        }
+    }
+
+    /// The clock of the log, which is not before its last operation.
+    fn of_log(&self, now: Time, medians: Medians) -> Offset {
+        let trusted = self.trusted.unwrap_or(medians.lower);
+        // A trusted clock that is ahead of the medians may have been wrong from the start. It counts only as far as the log has used it.
+        let (earliest, latest) = (trusted.min(medians.upper), trusted.max(medians.upper));
+        let (time, seen_at) = self.last_operation;
+        if time == UnixMicros(0) {
+            return earliest;
+        }
+        let seen_at = seen_at.min(now);
+        let continued = Offset::of(time, seen_at);
+        let slowed = Offset(continued.0 - i128::from(now.0 - seen_at.0) / SLOWDOWN);
+        continued.clamp(earliest, latest).max(slowed)
+    }
+
+    /// Takes this member's wall clock.
+    pub(crate) fn set_own(&mut self, now: Time, wall_clock: UnixMicros) {
+        self.own = Some(self.read(now, wall_clock));
+    }
+
+    /// How far a member's wall clock was ahead of the own clock in that term, in microseconds.
+    pub(crate) fn offset_of(&self, member: MemberId, term: Term) -> Option<i64> {
+        let theirs = self
+            .in_term
+            .others
+            .get(&member)
+            .filter(|_| self.in_term.term == term)?;
+        Some(theirs.micros_ahead_of(self.own?))
+    }
+
+    /// How far the time of the next operation is ahead of the wall clocks of the quorum of that term, in microseconds.
+    pub(crate) fn offset_of_log(&self, now: Time, term: Term) -> Option<i64> {
+        let medians = self.in_term.medians.filter(|_| self.in_term.term == term)?;
+        let of_log = self.of_log(now, medians);
+        Some(of_log.micros_ahead_of(medians.nearest_to(of_log)))
+    }
+
+    /// Takes the clocks in a message. `term` and `leader` are those of the receiver.
+    pub(crate) fn heard(&mut self, now: Time, message: &Message, term: Term, leader: Option<MemberId>) {
+        let Some(heard) = message.attachment.filter(|_| message.term >= term) else {
+            return;
+        };
+        let theirs = self.read(now, heard.own);
+        if message.term == term && leader.is_none_or(|leader| leader == message.to) {
+            self.enter(term);
+            self.in_term.others.insert(message.from, theirs);
+        }
+        let Some(trusted) = heard.trusted else { return };
+        match message.body {
+            Body::AppendEntries(_) => self.trusted = Some(self.read(now, trusted)),
+            // A copy is behind by the delay of its message, so the latest is the best.
+            Body::Vote { .. } => {
+                let trusted = self.read(now, trusted);
+                self.trusted = self.trusted.max(Some(trusted));
+            }
+            _ => {}
+        }
+    }
+
+    /// The time for the next submission of `leader`, which is this member.
+    pub(crate) fn next_time(&mut self, now: Time, leader: MemberId, term: Term, log: &Log) -> UnixMicros {
+        let (last, state) = (log.replicated_state().time, log.state());
+        self.observe_log(now, last);
+        self.estimate(now, leader, term, log);
+        match self.in_term.medians {
+            None => last,
+            Some(medians) if state.has(Bug::TimeGoesBack) => medians.lower.at(now),
+            Some(medians) if state.has(Bug::JumpFollowed) || state.has(Bug::OwnClockTrusted) => {
+                medians.lower.at(now).max(last)
+            }
+            Some(medians) => self.of_log(now, medians).at(now),
+        }
+    }
+
+    /// Computes the medians if that is due. `leader` is this member.
+    pub(crate) fn estimate(&mut self, now: Time, leader: MemberId, term: Term, log: &Log) {
+        self.enter(term);
+        if now < self.in_term.due {
+            return;
+        }
+        // New voters may not have been heard yet.
+        if let Some(medians) = self.medians(leader, log).or(self.in_term.medians) {
+            self.in_term.medians = Some(medians);
+            self.in_term.due = now + ESTIMATE_INTERVAL;
+            self.follow(now, medians);
+        }
+    }
+
+    /// `None` until a quorum was heard.
+    fn medians(&self, leader: MemberId, log: &Log) -> Option<Medians> {
+        let own = self.own;
+        let clock_of = |id| {
+            if id == leader || log.state().has(Bug::OwnClockTrusted) {
+                own
+            } else {
+                self.in_term.others.get(&id).copied()
+            }
+        };
+        if !log.configuration().is_quorum(|id| clock_of(id).is_some()) {
+            return None;
+        }
+        let mut heard: Vec<Offset> = log
+            .configuration()
+            .voters()
+            .filter_map(|voter| clock_of(voter.id))
+            .collect();
+        heard.sort_unstable();
+        let without_delay = |median: Offset| {
+            own.filter(|own| (0..DELAY_MAX_MICROS).contains(&(own.0 - median.0)))
+                .unwrap_or(median)
+        };
+        Some(Medians {
+            lower: without_delay(*heard.get(heard.len().checked_sub(1)? / 2)?),
+            upper: without_delay(*heard.get(heard.len() / 2)?),
+        })
+    }
+}

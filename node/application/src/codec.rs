@@ -1,0 +1,70 @@
+//! The fields of stored formats: little-endian numbers, and texts after their length. Reading never goes beyond the end.
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use raftlog_raft::feature::FeatureLevel;
+use thiserror::Error;
+
+/// The bytes are not an entry or a replicated state of this format.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum DecodeError {
+    /// The bytes end too early.
+    #[error("cut short")]
+    Short,
+    /// Bytes are left after the end.
+    #[error("{0} bytes too long")]
+    Long(usize),
+    /// The entry kind is unknown to this version.
+    #[error("unknown entry kind {0}")]
+    Kind(u8),
+    /// A field has an invalid value.
+    #[error("bad {0}")]
+    Field(&'static str),
+    /// The encoding is that of a feature level that this version does not know.
+    #[error("of feature level {0}, which this version does not know")]
+    FeatureLevel(FeatureLevel),
+}
+
+pub(crate) fn put_text(text: &str, out: &mut Vec<u8>) {
+    put_bytes(text.as_bytes(), out);
+}
+
+pub(crate) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    out.put_u16_le(u16::try_from(bytes.len()).expect("texts are bounded where they come in"));
+    out.put_slice(bytes);
+}
+
+pub(crate) fn get_text(from: &mut Bytes) -> Result<String, DecodeError> {
+    String::from_utf8(get_bytes(from)?.to_vec()).map_err(|_| DecodeError::Field("text"))
+}
+
+pub(crate) fn get_bytes(from: &mut Bytes) -> Result<Bytes, DecodeError> {
+    let length = usize::from(get_u16(from)?);
+    if from.len() < length {
+        return Err(DecodeError::Short);
+    }
+    Ok(from.split_to(length))
+}
+
+pub(crate) fn get_flag(from: &mut Bytes, what: &'static str) -> Result<bool, DecodeError> {
+    match get_u8(from)? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(DecodeError::Field(what)),
+    }
+}
+
+pub(crate) fn get_u8(from: &mut Bytes) -> Result<u8, DecodeError> {
+    from.try_get_u8().map_err(|_| DecodeError::Short)
+}
+
+pub(crate) fn get_u16(from: &mut Bytes) -> Result<u16, DecodeError> {
+    from.try_get_u16_le().map_err(|_| DecodeError::Short)
+}
+
+pub(crate) fn get_u32(from: &mut Bytes) -> Result<u32, DecodeError> {
+    from.try_get_u32_le().map_err(|_| DecodeError::Short)
+}
+
+pub(crate) fn get_u64(from: &mut Bytes) -> Result<u64, DecodeError> {
+    from.try_get_u64_le().map_err(|_| DecodeError::Short)
+}

@@ -1,0 +1,235 @@
+//! The entries of the log.
+
+pub(crate) mod encoding;
+mod operations;
+mod submission;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
+use raftlog_raft::log::{self, Base, Control};
+use raftlog_raft::membership::Configuration;
+use raftlog_raft::message::LogPosition;
+
+use crate::keys::KeyStamp;
+use crate::parked::Changes;
+
+pub use operations::{ContentHash, InvalidOperations, OPERATIONS_MAX, Operations};
+pub use submission::{Hashes, Submission, running_hash};
+
+/// The longest operation, in bytes.
+pub const OPERATION_BYTES_MAX: usize = 1 << 20;
+/// The longest `client_id`, in bytes.
+pub const CLIENT_ID_BYTES_MAX: usize = 256;
+
+/// One entry of the Raft log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// Its index in the log.
+    pub log_index: LogIndex,
+    /// Term of the leader that appended it.
+    pub term: Term,
+    /// The index of its last operation; for kinds without operations, that of the last operation before the entry.
+    pub operation_index: OperationIndex,
+    /// [`running_hash`] over all operations through this entry.
+    pub running_hash: u64,
+    /// Its kind and content.
+    pub payload: Payload,
+}
+
+/// The kinds of entries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Payload {
+    /// Begins a leader's term (Raft 8).
+    Noop,
+    /// A client's operation, below feature level 3.
+    Operation(Operation),
+    /// A client's operations, from feature level 3 on.
+    Submission(Submission),
+    /// A configuration, which takes effect when it is appended (Raft 6).
+    Configuration(Configuration),
+    /// Opens the session whose ID is [`crate::session::opened_id`] of this entry's term and log index.
+    SessionOpened,
+    /// The leader's replicator has executed all operations through this index (`executeOn: leader`). Every version with
+    /// feature levels supports this kind, so it needs no separate level.
+    ExecutionProgress {
+        /// Operation index.
+        executed_through: OperationIndex,
+    },
+    /// A progress mark together with changes of the parked set, from feature level 3 on. The mark need not advance.
+    Parking {
+        /// Operation index.
+        executed_through: OperationIndex,
+        /// They may concern operations after the mark.
+        changes: Arc<Changes>,
+    },
+    /// After a quorum was lost permanently, one member has started a new cluster from the entries that it held. The new
+    /// cluster begins here, with this configuration and without sessions.
+    Recovered {
+        /// The cluster whose log ends with the previous entry.
+        parent: ClusterId,
+        /// The remaining member; never a joint configuration.
+        configuration: Configuration,
+    },
+    /// Every member supports that level, which is higher than the previous level: its rules apply to the entries
+    /// after this entry.
+    FeatureLevel(FeatureLevel),
+}
+
+/// Opaque bytes from a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Operation {
+    /// 1 byte to [`OPERATION_BYTES_MAX`].
+    pub data: Bytes,
+    /// `None` if the client uses no session.
+    pub session: Option<SessionStamp>,
+}
+
+/// An operation's position in its session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionStamp {
+    /// 1 to [`CLIENT_ID_BYTES_MAX`] bytes.
+    pub client_id: Arc<str>,
+    /// The client's number for the operation.
+    pub sequence: u64,
+    /// The client no longer needs the responses through this sequence.
+    pub acknowledged_through: u64,
+}
+
+impl Payload {
+    /// The last operation and the hashes there, if this follows the operation `after` with the hashes `before`.
+    pub(crate) fn continued(
+        &self,
+        term: Term,
+        after: OperationIndex,
+        before: Hashes,
+    ) -> (OperationIndex, Hashes) {
+        match self {
+            Self::Operation(operation) => {
+                let running = running_hash(before.running, after + 1, term, &operation.data);
+                (after + 1, Hashes { running, ..before })
+            }
+            Self::Submission(submission) => {
+                let hashes = submission.hashes(after, term, before).last();
+                (after + submission.operations.count(), hashes.unwrap_or(before))
+            }
+            _ => (after, before),
+        }
+    }
+}
+
+impl Entry {
+    /// Approximate size in memory, in bytes. Limits on entries count this.
+    pub fn weight(&self) -> usize {
+        const FIXED: usize = 96;
+        FIXED
+            + match &self.payload {
+                Payload::Operation(operation) => {
+                    operation.data.len() + operation.session.as_ref().map_or(0, |s| s.client_id.len() + 16)
+                }
+                Payload::Submission(submission) => {
+                    // Each further operation takes memory once it is fed to the replicator.
+                    const PER_OPERATION: usize = 64;
+                    let further = usize::from(submission.operations.packed.saturating_sub(1));
+                    let submitter = submission.submitter.as_bytes().len();
+                    submission.operations.body.len()
+                        + submission.session.as_ref().map_or(0, |s| s.client_id.len() + 16)
+                        + submission.key.as_ref().map_or(0, |_| size_of::<KeyStamp>())
+                        + submitter
+                        + further * (PER_OPERATION + submitter)
+                }
+                Payload::Parking { changes, .. } => changes.weight(),
+                Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } => {
+                    c.members().len() * 128
+                }
+                _ => 0,
+            }
+    }
+
+    /// The number of its operations.
+    pub fn operation_count(&self) -> u64 {
+        match &self.payload {
+            Payload::Operation(_) => 1,
+            Payload::Submission(submission) => submission.operations.count(),
+            _ => 0,
+        }
+    }
+
+    /// The position of its operations in their session.
+    pub fn session(&self) -> Option<&SessionStamp> {
+        match &self.payload {
+            Payload::Operation(Operation { session, .. })
+            | Payload::Submission(Submission { session, .. }) => session.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Whether it carries exactly these operations.
+    pub(crate) fn has_operations(&self, operations: &Operations) -> bool {
+        match &self.payload {
+            Payload::Operation(operation) => operations.is_plain() && operation.data == operations.body,
+            Payload::Submission(submission) => submission.operations == *operations,
+            _ => false,
+        }
+    }
+}
+
+impl From<Control> for Payload {
+    fn from(control: Control) -> Self {
+        match control {
+            Control::Noop => Self::Noop,
+            Control::Configuration(configuration) => Self::Configuration(configuration),
+            Control::FeatureLevel(level) => Self::FeatureLevel(level),
+        }
+    }
+}
+
+impl log::Entry for Entry {
+    type Payload = Payload;
+
+    fn end(&self) -> Base {
+        Base {
+            position: LogPosition {
+                index: self.log_index,
+                term: self.term,
+            },
+            operation_index: self.operation_index,
+            running_hash: self.running_hash,
+        }
+    }
+
+    fn operation_count(&self) -> u64 {
+        self.operation_count()
+    }
+
+    fn weight(&self) -> usize {
+        self.weight()
+    }
+
+    fn raised_level(&self) -> Option<FeatureLevel> {
+        match self.payload {
+            Payload::FeatureLevel(level) => Some(level),
+            _ => None,
+        }
+    }
+
+    fn is_intact(&self, before: &Base, previous: Option<&Self>) -> bool {
+        // The attributes hash before the entry is known only from a submission.
+        let attributes = previous.and_then(|previous| match &previous.payload {
+            Payload::Submission(previous) => Some(previous.attributes_hash),
+            _ => None,
+        });
+        let hashes = Hashes {
+            running: before.running_hash,
+            attributes: attributes.unwrap_or(0),
+        };
+        let (index, hashes) = self.payload.continued(self.term, before.operation_index, hashes);
+        (self.operation_index, self.running_hash) == (index, hashes.running)
+            && match &self.payload {
+                Payload::Submission(own) => attributes.is_none() || own.attributes_hash == hashes.attributes,
+                _ => true,
+            }
+    }
+}

@@ -1,0 +1,290 @@
+//! Idempotency keys: the index and time of the submission that used each key.
+//!
+//! Like sessions, keys are part of the replicated state: they depend on the log alone, and every change can be undone. Their age is
+//! measured in the times of submissions, so that all members forget a key at the same entry.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
+
+use crate::codec::{DecodeError, get_u64};
+
+/// Keys that are kept for each session that is kept, so 500,000 in binaries. Tests lower both limits together.
+pub const KEYS_PER_SESSION: usize = 5;
+/// A key is forgotten at this age.
+pub const KEY_AGE_MAX: Duration = Duration::from_hours(24);
+/// No key is evicted before this age: a leader refuses new keys instead.
+pub const KEY_AGE_MIN: Duration = Duration::from_mins(1);
+
+/// 128 bits of a cryptographic hash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Digest(pub [u64; 2]);
+
+/// The idempotency key of a submission.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyStamp {
+    /// Hash of the key and of the client's identity.
+    pub key: Digest,
+    /// Hash of the data, subjects and headers.
+    pub content: Digest,
+}
+
+impl KeyStamp {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        for half in [self.key.0, self.content.0].as_flattened() {
+            out.put_u64_le(*half);
+        }
+    }
+
+    pub(crate) fn decode(from: &mut Bytes) -> Result<Self, DecodeError> {
+        Ok(Self {
+            key: Digest([get_u64(from)?, get_u64(from)?]),
+            content: Digest([get_u64(from)?, get_u64(from)?]),
+        })
+    }
+}
+
+/// The submission that used a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyUse {
+    /// Its key and content.
+    pub stamp: KeyStamp,
+    /// The index of its first operation.
+    pub first: OperationIndex,
+    /// Its time.
+    pub time: UnixMicros,
+}
+
+impl KeyUse {
+    /// Whether a submission at `time` keeps the key.
+    pub fn is_alive(&self, time: UnixMicros) -> bool {
+        time - self.time < KEY_AGE_MAX
+    }
+}
+
+/// All keys of a cluster.
+#[derive(Debug, Clone, Default)]
+pub struct Keys {
+    /// In the order of the log, so that indexes ascend and times never go back.
+    uses: VecDeque<KeyUse>,
+    /// The number of each use, which counts from `first_number` and wraps. It has exactly the keys of `uses`.
+    numbers: BTreeMap<Digest, u32>,
+    first_number: u32,
+}
+
+/// The rest follows from them.
+impl PartialEq for Keys {
+    fn eq(&self, other: &Self) -> bool {
+        self.uses == other.uses
+    }
+}
+
+impl Eq for Keys {}
+
+/// The undo record of one [`Keys::apply`].
+#[derive(Debug)]
+pub(crate) struct Undo {
+    /// Oldest first.
+    forgotten: Vec<KeyUse>,
+    has_inserted: bool,
+}
+
+impl Undo {
+    /// The keys that the change has removed, oldest first.
+    pub(crate) fn forgotten(&self) -> &[KeyUse] {
+        &self.forgotten
+    }
+}
+
+impl Keys {
+    /// Number of keys.
+    pub fn len(&self) -> usize {
+        self.uses.len()
+    }
+
+    /// Whether there is no key.
+    pub fn is_empty(&self) -> bool {
+        self.uses.is_empty()
+    }
+
+    /// The time of the oldest key.
+    pub fn oldest(&self) -> Option<UnixMicros> {
+        self.uses.front().map(|oldest| oldest.time)
+    }
+
+    /// The first operation of the oldest key.
+    pub(crate) fn first_index(&self) -> Option<OperationIndex> {
+        self.uses.front().map(|oldest| oldest.first)
+    }
+
+    /// The use of a key. Only a submission forgets keys, so it may no longer be [alive](KeyUse::is_alive).
+    pub fn get(&self, key: Digest) -> Option<&KeyUse> {
+        let at = self.numbers.get(&key)?.wrapping_sub(self.first_number);
+        self.uses.get(at as usize)
+    }
+
+    /// Whether a new key at `time` would evict no key that is younger than [`KEY_AGE_MIN`].
+    pub(crate) fn has_space(&self, time: UnixMicros, limit: usize) -> bool {
+        self.len() < limit || self.oldest().is_some_and(|oldest| time - oldest >= KEY_AGE_MIN)
+    }
+
+    /// Applies a submission at `time`, with the use of its key if it has a key. Returns `None` if nothing has changed.
+    pub(crate) fn apply(
+        &mut self,
+        time: UnixMicros,
+        used: Option<KeyUse>,
+        limit: usize,
+    ) -> Option<Box<Undo>> {
+        let mut forgotten = Vec::new();
+        while self.uses.front().is_some_and(|oldest| !oldest.is_alive(time)) {
+            forgotten.extend(self.pop_oldest());
+        }
+        // No leader appends a key twice. If an entry repeats a key nevertheless, the first use stays.
+        let used = used.filter(|used| !self.numbers.contains_key(&used.stamp.key));
+        if let Some(used) = used {
+            if self.len() >= limit {
+                forgotten.extend(self.pop_oldest());
+            }
+            self.push(used);
+        }
+        let has_inserted = used.is_some();
+        (has_inserted || !forgotten.is_empty()).then(|| {
+            Box::new(Undo {
+                forgotten,
+                has_inserted,
+            })
+        })
+    }
+
+    /// Undoes the latest change that has not been undone.
+    pub(crate) fn revert(&mut self, undo: &Undo) {
+        if let Some(used) = self.uses.pop_back_if(|_| undo.has_inserted) {
+            self.numbers.remove(&used.stamp.key);
+        }
+        for &used in undo.forgotten.iter().rev() {
+            self.first_number = self.first_number.wrapping_sub(1);
+            self.numbers.insert(used.stamp.key, self.first_number);
+            self.uses.push_front(used);
+        }
+    }
+
+    fn push(&mut self, used: KeyUse) {
+        let at = u32::try_from(self.len()).expect("keys are bounded");
+        self.numbers
+            .insert(used.stamp.key, self.first_number.wrapping_add(at));
+        self.uses.push_back(used);
+    }
+
+    fn pop_oldest(&mut self) -> Option<KeyUse> {
+        let oldest = self.uses.pop_front()?;
+        self.numbers.remove(&oldest.stamp.key);
+        self.first_number = self.first_number.wrapping_add(1);
+        Some(oldest)
+    }
+
+    /// Appends the keys after the first `done` until they take `bytes`, and returns how many are done then. Each is encoded as the hashes of
+    /// key and content, `first u64, time u64`.
+    pub(crate) fn encode_after(&self, mut done: usize, bytes: usize, out: &mut Vec<u8>) -> usize {
+        let most = out.len().saturating_add(bytes);
+        for used in self.uses.range(done..) {
+            used.stamp.encode(out);
+            out.put_u64_le(used.first.0);
+            out.put_u64_le(used.time.0);
+            done += 1;
+            if out.len() >= most {
+                break;
+            }
+        }
+        done
+    }
+
+    /// Decodes the next key of a log that ends with that operation and time.
+    pub(crate) fn decode_next(
+        &mut self,
+        from: &mut Bytes,
+        last: (OperationIndex, UnixMicros),
+    ) -> Result<(), DecodeError> {
+        let used = KeyUse {
+            stamp: KeyStamp::decode(from)?,
+            first: OperationIndex(get_u64(from)?),
+            time: UnixMicros(get_u64(from)?),
+        };
+        let (index, time) = self
+            .uses
+            .back()
+            .map(|previous| (previous.first, previous.time))
+            .unwrap_or_default();
+        let is_in_order = index < used.first && used.first <= last.0 && (time..=last.1).contains(&used.time);
+        if !is_in_order || self.numbers.contains_key(&used.stamp.key) {
+            return Err(DecodeError::Field("idempotency key"));
+        }
+        self.push(used);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const LIMIT: usize = 3;
+    const MINUTE: u64 = 60_000_000;
+
+    fn used(key: u64, first: u64, minute: u64) -> KeyUse {
+        KeyUse {
+            stamp: KeyStamp {
+                key: Digest([key, 0]),
+                content: Digest([0, 0]),
+            },
+            first: OperationIndex(first),
+            time: UnixMicros(minute * MINUTE),
+        }
+    }
+
+    #[test]
+    fn a_key_stays_for_a_minute_and_at_most_for_a_day() {
+        let mut keys = Keys::default();
+        for key in 1..=3 {
+            keys.apply(UnixMicros(MINUTE), Some(used(key, key, 1)), LIMIT);
+        }
+        let has_space = [2 * MINUTE - 1, 2 * MINUTE].map(|time| keys.has_space(UnixMicros(time), LIMIT));
+        assert_eq!(has_space, [false, true]);
+        let end = (24 * 60 + 1) * MINUTE;
+        let is_known =
+            [end - 1, end].map(|time| keys.get(Digest([1, 0])).unwrap().is_alive(UnixMicros(time)));
+        assert_eq!(is_known, [true, false]);
+        keys.apply(UnixMicros(end), None, LIMIT);
+        assert!(keys.is_empty());
+    }
+
+    proptest! {
+        #[test]
+        fn every_change_is_undone_and_every_state_is_decoded(steps in prop::collection::vec((0..6u64, 0..900u64), 1..30)) {
+            let (mut keys, mut minute, mut history) = (Keys::default(), 0, Vec::new());
+            for ((key, later), first) in steps.into_iter().zip(1..) {
+                minute += later;
+                let (before, used) = (keys.clone(), used(key, first, minute));
+                history.push((before, keys.apply(used.time, Some(used), LIMIT)));
+                prop_assert!(keys.len() <= LIMIT && keys.get(used.stamp.key).is_some_and(|found| found.is_alive(used.time)));
+                let (mut bytes, mut decoded) = (Vec::new(), Keys::default());
+                keys.encode_after(0, usize::MAX, &mut bytes);
+                let mut from = Bytes::from(bytes);
+                while !from.is_empty() {
+                    decoded.decode_next(&mut from, (used.first, used.time)).unwrap();
+                }
+                prop_assert_eq!(&decoded, &keys);
+            }
+            for (before, undo) in history.into_iter().rev() {
+                if let Some(undo) = undo {
+                    keys.revert(&undo);
+                }
+                prop_assert_eq!((&keys, &keys.numbers), (&before, &before.numbers));
+            }
+        }
+    }
+}

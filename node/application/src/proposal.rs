@@ -1,0 +1,218 @@
+//! What clients want in the log, and what becomes of it. Every call of the API that appends is a [`Request`].
+
+use raftlog_raft::Shortage;
+use raftlog_raft::feature::Holdback;
+use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
+use raftlog_raft::membership::Leader;
+use raftlog_time::UnixMicros;
+use smallvec::SmallVec;
+
+use crate::attributes::Submitter;
+use crate::entry::{Operation, Operations, SessionStamp};
+use crate::keys::KeyStamp;
+use crate::session::opened_id;
+
+/// Maximum number of conditions of a submission.
+pub const CONDITIONS_MAX: usize = 64;
+
+/// Number of a lookup of subjects.
+pub type LookupId = u64;
+/// Number of a stream of requests that must be appended in order.
+pub type StreamId = u64;
+
+/// Proposals that are decided in order. Each gets a [`ClientEffect::Answer`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Request {
+    /// A single proposal needs no allocation.
+    pub proposals: SmallVec<[Proposal; 1]>,
+    /// The stream, if any. Once a proposal of a stream is rejected, so are all its later proposals.
+    pub stream: Option<StreamId>,
+    /// Below feature level 3, even plain operations are refused, as the client expects their time.
+    pub needs_attributes: bool,
+}
+
+impl Request {
+    /// A request outside of streams.
+    pub fn of(proposals: impl IntoIterator<Item = Proposal>) -> Self {
+        Self {
+            proposals: proposals.into_iter().collect(),
+            ..Self::default()
+        }
+    }
+}
+
+/// One entry that a client wants in the log, which is appended as a whole or not at all.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Proposal {
+    /// The number of its answer.
+    pub id: RequestId,
+    /// A proposal without operations opens a session.
+    pub operations: Option<Operations>,
+    /// At most [`CONDITIONS_MAX`]. All have to hold.
+    pub conditions: Vec<Condition>,
+    /// Its position in a session, if any.
+    pub session: Option<SessionStamp>,
+    /// Its idempotency key, if any.
+    pub key: Option<KeyStamp>,
+    /// The client, which operations record from feature level 3 on.
+    pub submitter: Submitter,
+}
+
+impl Proposal {
+    /// A single operation without attributes, from an anonymous client.
+    pub fn plain(id: RequestId, Operation { data, session }: Operation) -> Self {
+        Self {
+            id,
+            operations: Some(Operations::plain(data)),
+            session,
+            ..Self::default()
+        }
+    }
+
+    /// Opens a session.
+    pub fn open_session(id: RequestId) -> Self {
+        Self {
+            id,
+            ..Self::default()
+        }
+    }
+
+    /// Whether every feature level has an entry for it.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.operations.as_ref().is_none_or(Operations::is_plain)
+            && self.conditions.is_empty()
+            && self.key.is_none()
+    }
+}
+
+/// Holds if no operation with the subject has an index above `unchanged_since`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Condition {
+    /// Not empty.
+    pub subject: String,
+    /// 0: the subject was never used.
+    pub unchanged_since: OperationIndex,
+}
+
+/// A replicator's answer to [`ClientEffect::LookUpSubjects`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Found {
+    /// For each condition, the last operation with its subject if that is above `unchanged_since`; otherwise 0.
+    pub last_indexes: Vec<OperationIndex>,
+    /// The first operation that was searched. Earlier operations were dropped.
+    pub first_index: OperationIndex,
+    /// The last operation that was searched.
+    pub searched_through: OperationIndex,
+}
+
+/// A proposal was committed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Committed {
+    /// Index of the first operation; for a new session, that of the last operation before it.
+    pub operation_index: OperationIndex,
+    /// Log index of the entry, or the beginning of the log if only a snapshot still holds the entry.
+    pub log_index: LogIndex,
+    /// Term of the entry at that log index.
+    pub term: Term,
+    /// The proposal repeats the sequence of that operation, and their data were not compared.
+    pub not_compared: bool,
+    /// Time of the operations; 0 below feature level 3, and for a duplicate in a session whose entry has left memory.
+    pub time: UnixMicros,
+}
+
+impl Committed {
+    /// The ID of the session that the entry opened. Only for a proposal that opens a session.
+    pub fn session_id(&self) -> String {
+        opened_id(self.term, self.log_index)
+    }
+}
+
+/// The reason why a proposal was not committed. Only with `LeadershipLost` may it have been appended; with
+/// `SequenceForgotten`, an earlier copy may have been committed long ago.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refusal {
+    /// This member does not lead.
+    NotLeader {
+        /// The leader, if known.
+        leader: Option<Leader>,
+    },
+    /// The proposal was not appended, for that reason.
+    NotAppended(&'static str),
+    /// Too many bytes are uncommitted or unwritten.
+    Backpressure,
+    /// The disk is full.
+    DiskFull,
+    /// The log has reached its limit and cannot be compacted yet.
+    LogFull,
+    /// The length of the operation or of the client ID is out of bounds.
+    InvalidOperation(&'static str),
+    /// The session was evicted or never opened.
+    SessionExpired,
+    /// The sequence is below those that the session remembers.
+    SequenceForgotten,
+    /// The session has appended another operation under this sequence, at that index.
+    SequenceReused(OperationIndex),
+    /// The session belongs to another client.
+    ForeignSession,
+    /// The feature level is too low, for that reason.
+    FeatureUnavailable(Holdback),
+    /// An operation with the subject of a condition has a higher index than the condition allows.
+    ConditionFailed {
+        /// The subject.
+        subject: String,
+        /// Its last operation.
+        index: OperationIndex,
+    },
+    /// The history does not reach back as far as a condition needs.
+    ConditionTooOld {
+        /// The first operation that is kept.
+        first_index: OperationIndex,
+    },
+    /// The idempotency key was used for other operations, which begin at that index.
+    KeyReused(OperationIndex),
+    /// The limit on idempotency keys is reached, and none is old enough to be evicted.
+    KeysFull,
+    /// The proposal was appended, and this member lost leadership before it was committed.
+    LeadershipLost,
+}
+
+impl From<Shortage> for Refusal {
+    fn from(shortage: Shortage) -> Self {
+        match shortage {
+            Shortage::Disk => Self::DiskFull,
+            Shortage::Log => Self::LogFull,
+        }
+    }
+}
+
+/// An action for the runtime on behalf of a proposal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClientEffect {
+    /// Respond to a proposal.
+    Answer(RequestId, Result<Committed, Refusal>),
+    /// Read the entry at that log index from disk; then pass it to [`crate::Replica::first_copy_read`].
+    ReadFirstCopy {
+        /// The proposal that repeats the entry's sequence.
+        id: RequestId,
+        /// Log index of the entry.
+        at: LogIndex,
+    },
+    /// Ask the replicator for the [`crate::entry::ContentHash`] of a submission that the log no longer has; then pass it to
+    /// [`crate::Replica::first_copy_hashed`].
+    HashFirstCopy {
+        /// The proposal that repeats the operation's sequence.
+        id: RequestId,
+        /// Index of the operation.
+        first: OperationIndex,
+    },
+    /// Ask the replicator for the last operations of subjects; then pass its answer, or that there is none in time, to
+    /// [`crate::Replica::subjects_found`].
+    LookUpSubjects {
+        /// Number of the lookup.
+        id: LookupId,
+        /// The search has to reach this operation, which is committed.
+        through: OperationIndex,
+        /// One for each subject. Operations that are not above `unchanged_since` do not matter.
+        conditions: Vec<Condition>,
+    },
+}

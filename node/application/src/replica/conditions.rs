@@ -1,0 +1,258 @@
+//! Conditions, on the leader. Its [table of subjects](crate::subjects) decides those that reach back no further than its floor. For the
+//! others it asks its replicator, and the whole request waits meanwhile, because its submissions are decided in order.
+
+use std::collections::BTreeMap;
+
+use raftlog_planted::Bug;
+use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
+use raftlog_time::Time;
+
+use super::Replica;
+use super::waiting::FinalRefusal;
+use crate::proposal::{ClientEffect, Condition, Found, LookupId, Refusal, Request};
+use crate::subjects::SubjectTable;
+
+/// Maximum number of requests that wait for a lookup. Clients retry further requests.
+const LOOKUPS_MAX: usize = 4_096;
+/// Lookups for one request. Another is needed if the floor has passed the end of the search.
+const ATTEMPTS_MAX: u8 = 3;
+
+/// The part of a leader's state that decides conditions.
+#[derive(Debug, Default)]
+pub(super) struct Conditions {
+    /// Built for the first condition of the term, so that clusters without conditions have none.
+    table: Option<SubjectTable>,
+    lookups: BTreeMap<LookupId, Lookup>,
+}
+
+#[derive(Debug)]
+struct Lookup {
+    request: Request,
+    /// The subjects that were asked for, in the order of the answer.
+    subjects: Vec<String>,
+    attempts: u8,
+}
+
+/// The result of a lookup.
+#[derive(Debug)]
+pub(super) struct Searched {
+    /// In ascending order. Each was searched back to the lowest `unchanged_since` that the request has for it.
+    subjects: Vec<String>,
+    found: Found,
+}
+
+/// What is known about the operations of a subject above an index.
+enum Change {
+    None,
+    /// The last of them.
+    At(OperationIndex),
+    /// There is none from this operation on, and earlier operations were dropped.
+    Dropped(OperationIndex),
+    Unknown,
+}
+
+impl Conditions {
+    /// The submissions that wait for a lookup.
+    pub(super) fn into_waiting(self) -> impl Iterator<Item = RequestId> {
+        let proposals = self
+            .lookups
+            .into_values()
+            .flat_map(|lookup| lookup.request.proposals);
+        proposals.map(|proposal| proposal.id)
+    }
+}
+
+impl Replica {
+    /// Approximate number of subjects in this leader's table, and the number of requests that wait for a lookup.
+    pub fn condition_counts(&self) -> (usize, usize) {
+        let lookups = self.application().conditions.lookups.len();
+        (self.subject_table().map_or(0, SubjectTable::len), lookups)
+    }
+
+    /// The number of the lookup that was begun last.
+    pub fn last_lookup(&self) -> LookupId {
+        self.last_lookup
+    }
+
+    /// Takes a request on a leader. Subjects are evicted only here, so that the floor stands still while a request is decided.
+    pub(super) fn look_up_and_decide(&mut self, now: Time, request: Request) {
+        let (hooks, log) = self.raft.application_mut();
+        let table = &mut hooks.conditions.table;
+        if table.is_none()
+            && request
+                .proposals
+                .iter()
+                .any(|proposal| !proposal.conditions.is_empty())
+        {
+            *table = Some(SubjectTable::of(log));
+        }
+        if let Some(table) = table {
+            table.evict(log, self.subjects_max);
+        }
+        self.continue_request(now, request, None, 0);
+    }
+
+    /// Takes the answer to [`ClientEffect::LookUpSubjects`]; `None` if the replicator has not answered in time. An answer from an earlier term
+    /// finds no request.
+    pub fn subjects_found(&mut self, now: Time, id: LookupId, found: Option<Found>) {
+        self.expire(now);
+        let Some(Lookup {
+            request,
+            subjects,
+            attempts,
+        }) = self.lookups().remove(&id)
+        else {
+            return;
+        };
+        let last = self.state().operation_index;
+        let is_valid = |found: &Found| {
+            found.last_indexes.len() == subjects.len()
+                && found.last_indexes.iter().all(|&index| index <= last)
+        };
+        match found.filter(is_valid) {
+            Some(found) => self.continue_request(now, request, Some(&Searched { subjects, found }), attempts),
+            None => self.decide(now, request, None),
+        }
+    }
+
+    fn continue_request(&mut self, now: Time, request: Request, searched: Option<&Searched>, attempts: u8) {
+        let conditions = || request.proposals.iter().flat_map(|proposal| &proposal.conditions);
+        let is_open =
+            |condition: &Condition, searched| matches!(self.change(condition, searched), Change::Unknown);
+        if attempts >= ATTEMPTS_MAX || !conditions().any(|condition| is_open(condition, searched)) {
+            return self.decide(now, request, searched);
+        }
+        // An answer has to serve every condition of the request with that subject.
+        let mut asked: BTreeMap<&str, OperationIndex> = BTreeMap::new();
+        for condition in conditions().filter(|condition| is_open(condition, None)) {
+            let since = asked.entry(&condition.subject).or_insert(OperationIndex::MAX);
+            *since = condition.unchanged_since.min(*since);
+        }
+        let conditions: Vec<Condition> = asked
+            .into_iter()
+            .map(|(subject, unchanged_since)| Condition {
+                subject: subject.to_owned(),
+                unchanged_since,
+            })
+            .collect();
+        let through = self.subject_table().map(SubjectTable::floor).unwrap_or_default();
+        if self.lookups().len() >= LOOKUPS_MAX {
+            return self.decide(now, request, None);
+        }
+        self.last_lookup += 1;
+        let id = self.last_lookup;
+        let subjects = conditions.iter().map(|asked| asked.subject.clone()).collect();
+        let lookup = Lookup {
+            request,
+            subjects,
+            attempts: attempts + 1,
+        };
+        self.lookups().insert(id, lookup);
+        self.emit(ClientEffect::LookUpSubjects {
+            id,
+            through,
+            conditions,
+        });
+    }
+
+    /// Adds the subjects of a new entry to the table.
+    pub(super) fn record_subjects(&mut self, at: LogIndex) {
+        let (hooks, log) = self.raft.application_mut();
+        if let Some(table) = &mut hooks.conditions.table {
+            table.record(log.entry(at).expect("a new entry is in memory"));
+        }
+    }
+
+    /// `None` if all conditions hold. A condition that fails takes precedence over those that cannot be decided.
+    pub(super) fn check_conditions(
+        &self,
+        conditions: &[Condition],
+        searched: Option<&Searched>,
+    ) -> Result<Option<FinalRefusal>, Refusal> {
+        let refused = |refusal| {
+            Some(FinalRefusal {
+                refusal,
+                rests_on: OperationIndex(0),
+            })
+        };
+        let last = self.state().operation_index;
+        if conditions
+            .iter()
+            .any(|condition| condition.unchanged_since > last)
+        {
+            return Ok(refused(Refusal::InvalidOperation(
+                "unchanged_since is above the last index of the log: give an index that a read of this cluster has returned",
+            )));
+        }
+        let mut verdict = Ok(None);
+        for condition in conditions {
+            match self.change(condition, searched) {
+                Change::None => {}
+                Change::At(index) => {
+                    let refusal = Refusal::ConditionFailed {
+                        subject: condition.subject.clone(),
+                        index,
+                    };
+                    return Ok(Some(FinalRefusal {
+                        refusal,
+                        rests_on: index,
+                    }));
+                }
+                Change::Dropped(first_index) => {
+                    verdict = verdict.map(|_| refused(Refusal::ConditionTooOld { first_index }));
+                }
+                Change::Unknown => {
+                    verdict = Err(Refusal::NotAppended(
+                        "the leader's replicator has not looked up the subject of a condition in time",
+                    ));
+                }
+            }
+        }
+        verdict
+    }
+
+    fn change(&self, condition: &Condition, searched: Option<&Searched>) -> Change {
+        let table = self
+            .subject_table()
+            .expect("a request with conditions has built the table");
+        // Operations without attributes have no subject.
+        let since = condition
+            .unchanged_since
+            .max(self.state().attributes_from.saturating_sub(1));
+        if let Some(last) = table.last(&condition.subject) {
+            let is_unseen = self.has(Bug::ConditionOnCommitted) && last > self.log().committed_operations();
+            return if last > since && !is_unseen {
+                Change::At(last)
+            } else {
+                Change::None
+            };
+        }
+        if since >= table.floor() {
+            return Change::None;
+        }
+        let is_current = |searched: &&Searched| {
+            searched.found.searched_through >= table.floor() || self.has(Bug::StaleLookup)
+        };
+        let Some(Searched { subjects, found }) = searched.filter(is_current) else {
+            return Change::Unknown;
+        };
+        match subjects
+            .binary_search(&condition.subject)
+            .ok()
+            .and_then(|at| found.last_indexes.get(at))
+        {
+            None => Change::Unknown,
+            Some(&last) if last > since => Change::At(last),
+            Some(_) if found.first_index <= since + 1 || self.has(Bug::ConditionGuessed) => Change::None,
+            Some(_) => Change::Dropped(found.first_index),
+        }
+    }
+
+    fn subject_table(&self) -> Option<&SubjectTable> {
+        self.application().conditions.table.as_ref()
+    }
+
+    fn lookups(&mut self) -> &mut BTreeMap<LookupId, Lookup> {
+        &mut self.raft.application_mut().0.conditions.lookups
+    }
+}

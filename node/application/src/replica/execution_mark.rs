@@ -1,0 +1,70 @@
+//! Execution progress marks (`executeOn: leader`). The leader appends how far its replicator has executed, and the next
+//! leader's replicator continues after that.
+
+use std::sync::Arc;
+
+use raftlog_planted::Bug;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_time::Time;
+
+use super::Replica;
+use crate::entry::Payload;
+use crate::parked::ParkedSet;
+
+impl Replica {
+    /// The term in which this leader's replicator may execute. `None` until the leader has committed an entry of its
+    /// term, and with it all marks of earlier leaders, and while leadership is being transferred.
+    pub fn executes_in(&self) -> Option<Term> {
+        let leads = self.is_leader() && self.term_has_commit() && !self.is_transferring();
+        leads.then(|| self.term())
+    }
+
+    /// The committed progress mark: later leaders' replicators do not execute these operations again.
+    pub fn execution_mark(&self) -> OperationIndex {
+        self.log().state().committed_executed_through()
+    }
+
+    /// Whether an uncommitted mark is in the log.
+    pub fn is_marking_execution(&self) -> bool {
+        self.log().state().has_uncommitted_mark()
+    }
+
+    /// Appends a mark after the leader's replicator has executed through that committed operation. Only one mark is
+    /// uncommitted at a time. Returns whether a mark was appended; without progress, none is.
+    pub fn mark_execution(&mut self, now: Time, through: OperationIndex) -> bool {
+        self.expire(now);
+        let committed = self.log().committed_operations();
+        let is_new = self.execution_mark() < through && through <= committed;
+        if !is_new || self.is_marking_execution() || self.executes_in().is_none() {
+            return false;
+        }
+        self.append(Payload::ExecutionProgress {
+            executed_through: through,
+        });
+        true
+    }
+
+    /// Like [`Replica::mark_execution`], with the set that the replicator has parked, dropped or skipped by then. If that differs from the
+    /// replicated set, a mark is appended even without progress. Returns whether the log has the set now.
+    pub fn mark_parking(&mut self, now: Time, through: OperationIndex, set: &ParkedSet) -> bool {
+        self.expire(now);
+        let (state, committed) = (self.state(), self.log().committed_operations());
+        let is_valid = state.has_attributes() && through.max(set.last()) <= committed;
+        if !is_valid || self.is_marking_execution() || self.executes_in().is_none() {
+            return false;
+        }
+        let executed_through = through.max(self.execution_mark());
+        let is_left_out = self.has(Bug::ParkedLostInFailover) && through <= self.execution_mark();
+        match state.parked.changes_to(set).filter(|_| !is_left_out) {
+            Some(changes) => {
+                let changes = Arc::new(changes);
+                self.append(Payload::Parking {
+                    executed_through,
+                    changes,
+                });
+            }
+            None => _ = self.mark_execution(now, through),
+        }
+        true
+    }
+}

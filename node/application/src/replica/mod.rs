@@ -1,0 +1,198 @@
+//! One member: consensus, and the rules by which its leader appends.
+//!
+//! `admission` decides every request of a client, with `conditions` and `repeats`. Answers then wait in `waiting`. `ticks` and
+//! `execution_mark` append the leader's own entries.
+
+mod admission;
+mod conditions;
+mod execution_mark;
+mod repeats;
+mod ticks;
+mod waiting;
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use raftlog_planted::Bug;
+use raftlog_raft::durability::{HardState, Ticket};
+use raftlog_raft::ids::{MemberId, Term};
+use raftlog_raft::log::State as _;
+use raftlog_raft::{Application, Config, Raft};
+use raftlog_time::{Time, UnixMicros};
+use rand_chacha::ChaCha8Rng;
+
+use crate::clock::Clocks;
+use crate::consensus::{Effect, Log, Message, WallClock};
+use crate::entry::Entry;
+use crate::log_state::LogState;
+use crate::proposal::{ClientEffect, LookupId, StreamId};
+use crate::replicated_state::ReplicatedState;
+use conditions::Conditions;
+use repeats::Repeats;
+use ticks::Ticks;
+pub use ticks::{TICK_SUBJECT, Wake};
+use waiting::Waiting;
+
+/// The default of [`Replica::set_subjects_max`].
+pub const SUBJECTS_MAX: usize = 200_000;
+
+/// A member. The events and getters of consensus are those of [`Raft`], to which it dereferences.
+#[derive(Debug)]
+pub struct Replica {
+    raft: Raft<Hooks>,
+    /// Streams of proposals: the term in which each began, or `None` once one of its proposals was rejected.
+    pub(crate) streams: BTreeMap<StreamId, Option<Term>>,
+    repeats: Repeats,
+    ticks: Ticks,
+    /// The last lookup of subjects, in any term.
+    last_lookup: LookupId,
+    subjects_max: usize,
+}
+
+/// The part of a [`Replica`] that consensus calls back.
+#[derive(Debug, Default)]
+pub struct Hooks {
+    clocks: Clocks,
+    /// Empty unless this member leads, like `conditions`.
+    waiting: Waiting,
+    conditions: Conditions,
+}
+
+impl Application for Hooks {
+    type Entry = Entry;
+    type State = LogState;
+    type Attachment = WallClock;
+    type Effect = ClientEffect;
+
+    fn committed(&mut self, log: &Log, effects: &mut Vec<Effect>) {
+        self.waiting.answer_committed(log, effects);
+    }
+
+    fn confirmed(&mut self, log: &Log, round: impl FnOnce() -> Option<u64>, effects: &mut Vec<Effect>) {
+        self.waiting.answer_confirmed(log, round, effects);
+    }
+
+    fn stepped_down(&mut self, why: &'static str, log: &Log, effects: &mut Vec<Effect>) {
+        let undecided = std::mem::take(&mut self.conditions).into_waiting();
+        std::mem::take(&mut self.waiting).abandon(undecided, why, log, effects);
+    }
+
+    fn received(
+        &mut self,
+        now: Time,
+        message: &Message,
+        term: Term,
+        leader: Option<MemberId>,
+        state: &mut LogState,
+    ) {
+        // Only members count, which bounds the clocks of a term.
+        if state.configuration().member(message.from).is_some() {
+            self.clocks.heard(now, message, term, leader);
+        }
+        if state.has(Bug::LevelAtOnce) {
+            state.force_feature_level(message.level);
+        }
+    }
+
+    fn attachment(&mut self, now: Time, state: &LogState) -> Option<WallClock> {
+        self.clocks.observe_log(now, state.replicated().time);
+        self.clocks.report(now)
+    }
+}
+
+impl Replica {
+    /// Starts a member from its disk, which holds everything in `log` and `hard_state`.
+    pub fn new(config: Config, hard_state: HardState, log: Log, random: ChaCha8Rng, now: Time) -> Self {
+        Self {
+            raft: Raft::new(config, Hooks::default(), hard_state, log, random, now),
+            streams: BTreeMap::new(),
+            repeats: Repeats::default(),
+            ticks: Ticks::default(),
+            last_lookup: 0,
+            subjects_max: SUBJECTS_MAX,
+        }
+    }
+
+    /// Sets the approximate limit on the subjects whose last operation a leader keeps in memory. It asks its replicator for others.
+    pub fn set_subjects_max(&mut self, subjects_max: usize) {
+        self.subjects_max = subjects_max;
+    }
+
+    /// [`Raft::flush`], after a check of the proposals that wait.
+    pub fn flush(&mut self, now: Time) -> Vec<Effect> {
+        self.application().waiting.assert_invariants(self.log());
+        self.raft.flush(now)
+    }
+
+    /// [`Raft::message`]. Generic code is compiled where it is called, and debug builds optimize this crate but not its users.
+    pub fn message(&mut self, now: Time, message: Message) {
+        self.raft.message(now, message);
+    }
+
+    /// [`Raft::persisted`], for the same reason.
+    pub fn persisted(&mut self, now: Time, ticket: Ticket) {
+        self.raft.persisted(now, ticket);
+    }
+
+    /// Reports this member's wall clock. The runtime repeats that often, as the clock may be set.
+    pub fn set_wall_clock(&mut self, now: Time, wall_clock: UnixMicros) {
+        let (id, term, is_leader) = (self.id(), self.term(), self.is_leader());
+        let commit = self.log().committed_operations();
+        self.raft.state_mut().age_keys(now, commit);
+        let (hooks, log) = self.raft.application_mut();
+        hooks.clocks.set_own(now, wall_clock);
+        // An idle leader has to notice jumps too.
+        if is_leader {
+            hooks.clocks.estimate(now, id, term, log);
+        }
+    }
+
+    /// How far a member's wall clock was ahead of the own clock in this term, in microseconds.
+    pub fn clock_offset(&self, member: MemberId) -> Option<i64> {
+        self.application().clocks.offset_of(member, self.term())
+    }
+
+    /// How far the time of this leader's next operation is ahead of the wall clocks of its quorum, in microseconds. `None` on other
+    /// members, and while operations have no time.
+    pub fn log_time_offset(&self, now: Time) -> Option<i64> {
+        self.gives_time()
+            .then(|| self.application().clocks.offset_of_log(now, self.term()))?
+    }
+
+    fn gives_time(&self) -> bool {
+        self.is_leader() && self.state().has_attributes()
+    }
+
+    /// The time for the next submission; 0 unless this member leads and operations have a time.
+    fn next_time(&mut self, now: Time) -> UnixMicros {
+        if !self.gives_time() {
+            return UnixMicros::default();
+        }
+        let (id, term) = (self.id(), self.term());
+        let (hooks, log) = self.raft.application_mut();
+        hooks.clocks.next_time(now, id, term, log)
+    }
+
+    fn state(&self) -> &ReplicatedState {
+        self.log().replicated_state()
+    }
+
+    /// Whether that bug is planted.
+    fn has(&self, bug: Bug) -> bool {
+        self.config().planted.has(bug)
+    }
+}
+
+impl Deref for Replica {
+    type Target = Raft<Hooks>;
+
+    fn deref(&self) -> &Raft<Hooks> {
+        &self.raft
+    }
+}
+
+impl DerefMut for Replica {
+    fn deref_mut(&mut self) -> &mut Raft<Hooks> {
+        &mut self.raft
+    }
+}

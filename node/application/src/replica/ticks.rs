@@ -1,0 +1,81 @@
+//! Ticks. A state machine learns the time only from operations, so the leader appends one when a deadline of its own state machine is due
+//! and no other operation has come. Followers need no rule: a tick is an ordinary submission.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_planted::Bug;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::{Time, UnixMicros};
+
+use super::Replica;
+use crate::attributes::{Envelope, Submitter};
+use crate::entry::{Operations, Payload, Submission};
+
+/// The subject of a tick. Clients cannot submit it.
+pub const TICK_SUBJECT: &str = "$tick";
+/// Minimum time between two ticks of a member.
+const TICK_INTERVAL: Duration = Duration::from_millis(10);
+/// A deadline that is further away is looked at again after this long, as the clocks may have been set.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Ticks {
+    /// No tick is appended before this time.
+    not_before: Time,
+    /// Ticks that this member has appended since its start.
+    appended: u64,
+}
+
+/// The result of [`Replica::wake_state_machine`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wake {
+    /// A tick was appended.
+    Appended,
+    /// Ask again at this time, or when anything has changed.
+    Later(Time),
+}
+
+impl Replica {
+    /// Appends a tick if this member leads and `wake_at` is due: the earliest deadline of its state machine after the operation `applied`.
+    ///
+    /// A tick gives the log a time at or after the deadline. So the next tick needs a later deadline, or a state machine that has applied
+    /// the whole log, and one that is stuck or behind causes no further ticks.
+    pub fn wake_state_machine(&mut self, now: Time, wake_at: UnixMicros, applied: OperationIndex) -> Wake {
+        self.expire(now);
+        let state = self.state();
+        let is_on_its_way = state.time >= wake_at
+            && (applied < state.operation_index && !self.has(Bug::TickWhileBehind)
+                || self.has(Bug::OverdueDeadlineIgnored));
+        // Ticks get no more space than operations of clients, or they could fill a log without bound.
+        let may_append = self.gives_time() && self.pause().is_none() && self.check_space(now).is_ok();
+        if is_on_its_way || !may_append {
+            return Wake::Later(Time::NEVER);
+        }
+        let time = self.next_time(now);
+        let due = (now + (wake_at - time).min(WAIT_MAX)).max(self.ticks.not_before);
+        if now < due {
+            return Wake::Later(due);
+        }
+        let at = self.append(Payload::Submission(tick(time)));
+        self.record_subjects(at);
+        self.ticks.appended += 1;
+        if !self.has(Bug::TicksUnlimited) {
+            self.ticks.not_before = now + TICK_INTERVAL;
+        }
+        Wake::Appended
+    }
+
+    /// The number of ticks that this member has appended since its start.
+    pub fn ticks_appended(&self) -> u64 {
+        self.ticks.appended
+    }
+}
+
+fn tick(time: UnixMicros) -> Submission {
+    let envelope = Envelope::new(TICK_SUBJECT, []).expect("the subject is valid");
+    let operations =
+        Operations::new(&[(envelope, Bytes::from_static(b"tick"))]).expect("the operation is valid");
+    let submitter = Submitter::new(Bytes::from_static(b"member")).expect("the identity is valid");
+    Submission::new(operations, submitter, time)
+}

@@ -1,0 +1,326 @@
+//! The encoding of the replicated state in snapshots.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
+use raftlog_time::UnixMicros;
+
+use super::{Parent, ReplicatedState};
+use crate::codec::{DecodeError, get_flag, get_u8, get_u32, get_u64};
+use crate::entry::OPERATIONS_MAX;
+use crate::entry::encoding::{
+    decode_configuration, decode_joint_configuration, encode_configuration, encode_old_voters,
+};
+use crate::keys::Keys;
+use crate::parked::ParkedSet;
+use crate::session::{AnswerFormat, Sessions};
+
+/// Progress of an encoding in pieces. The replicated state must not change meanwhile.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct EncodeProgress {
+    begun: bool,
+    /// Number of idempotency keys that are encoded.
+    keys: usize,
+    /// Sessions last used up to here are encoded.
+    sessions_through: LogIndex,
+    ended: bool,
+}
+
+impl EncodeProgress {
+    /// Whether the encoding is complete.
+    pub fn is_complete(&self) -> bool {
+        self.ended
+    }
+}
+
+impl ReplicatedState {
+    /// Appends the next piece of the encoding that [`ReplicatedState::encode`] describes: about `bytes` of keys or sessions, or
+    /// all that remain.
+    pub fn encode_piece(&self, encoded: &mut EncodeProgress, bytes: usize, out: &mut Vec<u8>) {
+        if !encoded.begun {
+            encoded.begun = true;
+            self.encode_beginning(out);
+        }
+        if encoded.keys < self.keys.len() {
+            encoded.keys = self.keys.encode_after(encoded.keys, bytes, out);
+            if encoded.keys < self.keys.len() {
+                return;
+            }
+        }
+        match self
+            .sessions
+            .encode_after(encoded.sessions_through, self.answer_format(), bytes, out)
+        {
+            Some(through) => encoded.sessions_through = through,
+            None => encoded.ended = true,
+        }
+    }
+
+    /// Appends the snapshot encoding: little-endian, `feature_level u8, operation_index u64, running_hash u64,
+    /// executed_through u64`, a joint flag (u8: 0 or 1), the configuration as in its entry, the parent (`cluster u64`,
+    /// 0: none; else `operation_index u64, running_hash u64`), and the sessions. Each feature level has a separate
+    /// encoding, which begins with the level: a level that needs more fields adds them here, and a member that does
+    /// not support the level never decodes them. Level 3 adds `attributes_from u64, attributes_hash u64, time u64,
+    /// number of keys u32, parked_revision u64` and the [parked set](ParkedSet::encode) after the parent, and the idempotency keys between
+    /// the number of sessions and the sessions, whose answers it stores as runs. The rehearsed level adds `rehearsed u64` after the parked set.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_piece(&mut EncodeProgress::default(), usize::MAX, out);
+    }
+
+    fn answer_format(&self) -> AnswerFormat {
+        if self.has_attributes() {
+            AnswerFormat::Runs
+        } else {
+            AnswerFormat::Single
+        }
+    }
+
+    fn encode_beginning(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.feature_level.get());
+        out.put_u64_le(self.operation_index.0);
+        out.put_u64_le(self.running_hash);
+        out.put_u64_le(self.executed_through.0);
+        let joint = self.configuration.is_joint();
+        out.put_u8(u8::from(joint));
+        encode_configuration(&self.configuration, out);
+        if joint {
+            encode_old_voters(self.configuration.old_voters(), out);
+        }
+        match self.parent {
+            None => out.put_u64_le(0),
+            Some(parent) => {
+                out.put_u64_le(parent.cluster.get());
+                out.put_u64_le(parent.operation_index.0);
+                out.put_u64_le(parent.running_hash);
+            }
+        }
+        if self.has_attributes() {
+            out.put_u64_le(self.attributes_from.0);
+            out.put_u64_le(self.attributes_hash);
+            out.put_u64_le(self.time.0);
+            out.put_u32_le(u32::try_from(self.keys.len()).expect("keys are bounded"));
+            out.put_u64_le(self.parked_revision);
+            self.parked.encode(out);
+        }
+        if self.feature_level >= FeatureLevel::REHEARSED {
+            out.put_u64_le(self.rehearsed);
+        }
+        self.sessions.encode_beginning(out);
+    }
+
+    /// Decodes the state of a log that ends at `at`. The bytes may come from another member, so every field is checked.
+    pub fn decode(from: Bytes, at: LogIndex) -> Result<Self, DecodeError> {
+        let mut decoder = Decoder::new(at);
+        decoder.push(from);
+        decoder.finish()
+    }
+
+    /// Decodes everything before the keys and sessions, and their numbers.
+    fn decode_beginning(from: &mut Bytes, at: LogIndex) -> Result<(Self, Missing), DecodeError> {
+        let feature_level = FeatureLevel::new(get_u8(from)?).ok_or(DecodeError::Field("feature level"))?;
+        if feature_level > FeatureLevel::REHEARSED {
+            return Err(DecodeError::FeatureLevel(feature_level));
+        }
+        if !feature_level.is_used() {
+            return Err(DecodeError::Field("feature level"));
+        }
+        let has_attributes = feature_level >= FeatureLevel::ATTRIBUTES;
+        let operation_index = OperationIndex(get_u64(from)?);
+        let running_hash = get_u64(from)?;
+        let executed_through = OperationIndex(get_u64(from)?);
+        let per_entry = if has_attributes { OPERATIONS_MAX as u64 } else { 1 };
+        if operation_index.0 > at.0.saturating_mul(per_entry).min(u64::MAX / 2) {
+            return Err(DecodeError::Field("operation index"));
+        }
+        if executed_through > operation_index {
+            return Err(DecodeError::Field("execution progress"));
+        }
+        let configuration = if get_flag(from, "joint flag")? {
+            decode_joint_configuration(from)?
+        } else {
+            decode_configuration(from)?
+        };
+        if configuration.version > at {
+            return Err(DecodeError::Field("configuration version"));
+        }
+        let parent = match ClusterId::new(get_u64(from)?) {
+            None => None,
+            Some(cluster) => Some(Parent {
+                cluster,
+                operation_index: OperationIndex(get_u64(from)?),
+                running_hash: get_u64(from)?,
+            }),
+        };
+        if parent.is_some_and(|parent| parent.operation_index > operation_index) {
+            return Err(DecodeError::Field("parent"));
+        }
+        let (attributes_from, attributes_hash, time, keys) = if has_attributes {
+            (
+                OperationIndex(get_u64(from)?),
+                get_u64(from)?,
+                UnixMicros(get_u64(from)?),
+                get_u32(from)? as usize,
+            )
+        } else {
+            Default::default()
+        };
+        let has_none = attributes_from > operation_index;
+        if has_attributes
+            && (!(1..=operation_index.0 + 1).contains(&attributes_from.0)
+                || has_none != (attributes_hash == 0))
+        {
+            return Err(DecodeError::Field("first operation with attributes"));
+        }
+        let (parked_revision, parked) = if has_attributes {
+            decode_parked(from, operation_index)?
+        } else {
+            Default::default()
+        };
+        let rehearsed = if feature_level >= FeatureLevel::REHEARSED {
+            get_u64(from)?
+        } else {
+            0
+        };
+        let (sessions, count) = Sessions::decode_beginning(from)?;
+        let replicated_state = Self {
+            operation_index,
+            running_hash,
+            attributes_hash,
+            attributes_from,
+            time,
+            keys: Keys::default(),
+            configuration,
+            sessions,
+            executed_through,
+            parked,
+            parked_revision,
+            parent,
+            feature_level,
+            rehearsed,
+        };
+        if keys > replicated_state.keys_max() {
+            return Err(DecodeError::Field("number of idempotency keys"));
+        }
+        Ok((
+            replicated_state,
+            Missing {
+                keys,
+                sessions: count,
+            },
+        ))
+    }
+}
+
+/// Decodes the parked set of a log that ends with the operation `last`, and its revision.
+fn decode_parked(from: &mut Bytes, last: OperationIndex) -> Result<(u64, Arc<ParkedSet>), DecodeError> {
+    let (revision, parked) = (get_u64(from)?, ParkedSet::decode(from)?);
+    if parked.last() > last {
+        return Err(DecodeError::Field("parked set"));
+    }
+    Ok((revision, Arc::new(parked)))
+}
+
+/// The numbers of keys and sessions that are still to be decoded.
+#[derive(Debug)]
+struct Missing {
+    keys: usize,
+    sessions: usize,
+}
+
+/// Decodes a replicated state from pieces, in the order of [`ReplicatedState::encode`]. The encoding of sessions is much
+/// larger than the memory that they take, so it is never held as a whole.
+#[derive(Debug)]
+pub struct Decoder {
+    at: LogIndex,
+    /// The end of the last piece, which is incomplete without the next.
+    rest: Bytes,
+    /// The state so far; `None` until everything before the keys and sessions is there.
+    decoded: Result<Option<(ReplicatedState, Missing)>, DecodeError>,
+}
+
+impl Decoder {
+    /// Begins with the state of a log that ends at `at`.
+    pub fn new(at: LogIndex) -> Self {
+        Self {
+            at,
+            rest: Bytes::new(),
+            decoded: Ok(None),
+        }
+    }
+
+    /// Takes the next piece.
+    pub fn push(&mut self, piece: Bytes) {
+        if self.decoded.is_err() {
+            return;
+        }
+        let mut from = if self.rest.is_empty() {
+            piece
+        } else {
+            [&self.rest[..], &piece[..]].concat().into()
+        };
+        loop {
+            let before = from.clone();
+            match self.decode_next(&mut from) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(DecodeError::Short) => {
+                    from = before;
+                    break;
+                }
+                Err(error) => {
+                    self.decoded = Err(error);
+                    from.clear();
+                    break;
+                }
+            }
+        }
+        // A copy, as the piece is much longer.
+        self.rest = Bytes::copy_from_slice(&from);
+    }
+
+    /// Decodes the beginning, a key or a session. Returns false if nothing is missing.
+    fn decode_next(&mut self, from: &mut Bytes) -> Result<bool, DecodeError> {
+        match &mut self.decoded {
+            Ok(None) => self.decoded = Ok(Some(ReplicatedState::decode_beginning(from, self.at)?)),
+            Ok(Some((
+                replicated_state,
+                Missing {
+                    keys: missing @ 1.., ..
+                },
+            ))) => {
+                let last = (replicated_state.operation_index, replicated_state.time);
+                replicated_state.keys.decode_next(from, last)?;
+                *missing -= 1;
+            }
+            Ok(Some((
+                replicated_state,
+                Missing {
+                    sessions: missing @ 1..,
+                    ..
+                },
+            ))) => {
+                let (format, operations) =
+                    (replicated_state.answer_format(), replicated_state.operation_index);
+                replicated_state
+                    .sessions
+                    .decode_next(from, format, self.at, operations)?;
+                *missing -= 1;
+            }
+            Ok(Some(_)) | Err(_) => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// The replicated state, after the last piece.
+    pub fn finish(self) -> Result<ReplicatedState, DecodeError> {
+        match self.decoded? {
+            Some((replicated_state, Missing { keys: 0, sessions: 0 })) if self.rest.is_empty() => {
+                Ok(replicated_state)
+            }
+            Some((_, Missing { keys: 0, sessions: 0 })) => Err(DecodeError::Long(self.rest.len())),
+            _ => Err(DecodeError::Short),
+        }
+    }
+}

@@ -1,0 +1,408 @@
+//! The replicated state: sessions, keys, configuration, feature level, parked set, time and hashes after a prefix of the log. It is a
+//! pure function of that prefix, except that members may forget answers of idle sessions. [`LogState`](crate::log_state::LogState) keeps it
+//! for the end of the log and rewinds it when entries are truncated.
+
+mod encoding;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use raftlog_raft::log::Base;
+use raftlog_raft::message::LogPosition;
+use thiserror::Error;
+
+use crate::entry::{Entry, Hashes, Payload, Submission};
+use crate::keys::{self, KEYS_PER_SESSION, KeyUse, Keys};
+use crate::parked::{Changes, ParkedSet};
+use crate::session::{self, Sessions};
+pub use encoding::{Decoder, EncodeProgress};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
+use raftlog_raft::membership::Configuration;
+use raftlog_time::UnixMicros;
+
+/// The cluster from which this cluster was recovered, and the last operation that both share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Parent {
+    /// Its ID.
+    pub cluster: ClusterId,
+    /// Index of the last shared operation.
+    pub operation_index: OperationIndex,
+    /// [`crate::entry::running_hash`] over those operations.
+    pub running_hash: u64,
+}
+
+/// The replicated state after a prefix of the log.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ReplicatedState {
+    /// Index of the last operation.
+    pub operation_index: OperationIndex,
+    /// [`crate::entry::running_hash`] over those operations.
+    pub running_hash: u64,
+    /// [`crate::attributes::attributes_hash`] over those operations.
+    pub attributes_hash: u64,
+    /// The first operation with attributes, which may be the next operation; 0 below [`FeatureLevel::ATTRIBUTES`].
+    pub attributes_from: OperationIndex,
+    /// The time of the last operation.
+    pub time: UnixMicros,
+    /// Idempotency keys, at most [`ReplicatedState::keys_max`].
+    pub keys: Keys,
+    /// The latest configuration.
+    pub configuration: Configuration,
+    /// Client sessions.
+    pub sessions: Sessions,
+    /// The execution progress mark: operations that leaders' replicators have executed (`executeOn: leader`).
+    pub executed_through: OperationIndex,
+    /// The operations that leaders' replicators have parked, dropped or skipped; empty below [`FeatureLevel::ATTRIBUTES`].
+    pub parked: Arc<ParkedSet>,
+    /// The number of entries that have changed `parked`.
+    pub parked_revision: u64,
+    /// The cluster from which this cluster was recovered, if any.
+    pub parent: Option<Parent>,
+    /// The feature level for the entries after the prefix. Every rule that is newer than the first level checks it.
+    pub feature_level: FeatureLevel,
+    /// The only rule of [`FeatureLevel::REHEARSED`], which no binary supports: it counts the entries at that level.
+    /// The count differs if a member changes its rules at a different entry than others.
+    pub rehearsed: u64,
+}
+
+/// The undo record of one [`ReplicatedState::apply`]: the values before the entry, or `None` for what it has not changed.
+#[derive(Debug)]
+pub struct Undo {
+    operation_index: OperationIndex,
+    hashes: Hashes,
+    time: UnixMicros,
+    pub(crate) keys: Option<Box<keys::Undo>>,
+    pub(crate) executed_through: OperationIndex,
+    /// The changes that restore the parked set.
+    pub(crate) parked: Option<Box<Changes>>,
+    pub(crate) parked_revision: u64,
+    pub(crate) feature_level: FeatureLevel,
+    rehearsed: u64,
+    pub(crate) configuration: Option<Configuration>,
+    pub(crate) session: Option<session::Undo>,
+    /// The sessions and the parent that a recovery replaced.
+    pub(crate) recovered: Option<Box<(Sessions, Option<Parent>)>>,
+}
+
+/// An entry does not continue the log before it.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum Mismatch {
+    /// Operation indexes have no gaps.
+    #[error("entry {at} has operation index {found} where {expected} comes next")]
+    OperationIndex {
+        /// Log index of the entry.
+        at: LogIndex,
+        /// The value in the entry.
+        found: OperationIndex,
+        /// The expected value.
+        expected: OperationIndex,
+    },
+    /// All members compute the same hash.
+    #[error("entry {at} has running hash {found:016x} where this member computes {expected:016x}")]
+    RunningHash {
+        /// Log index of the entry.
+        at: LogIndex,
+        /// The value in the entry.
+        found: u64,
+        /// The expected value.
+        expected: u64,
+    },
+    /// All members compute the same hash.
+    #[error("entry {at} has attributes hash {found:016x} where this member computes {expected:016x}")]
+    AttributesHash {
+        /// Log index of the entry.
+        at: LogIndex,
+        /// The value in the entry.
+        found: u64,
+        /// The expected value.
+        expected: u64,
+    },
+    /// A submission of several operations repeats the hashes before it.
+    #[error("entry {0} continues other hashes than this member has")]
+    HashesBefore(LogIndex),
+    /// Time never goes back.
+    #[error("entry {0} has an earlier time than the operation before it")]
+    Time(LogIndex),
+    /// Operations have attributes exactly from their feature level on.
+    #[error("entry {0} has operations in a form that feature level {1} does not use")]
+    Form(LogIndex, FeatureLevel),
+    /// A configuration's version is the log index of its entry.
+    #[error("entry {at} carries a configuration of version {found}")]
+    ConfigurationVersion {
+        /// Log index of the entry.
+        at: LogIndex,
+        /// The value in the entry.
+        found: LogIndex,
+    },
+    /// The feature level only increases.
+    #[error("entry {at} changes the feature level from {from} to {to}")]
+    FeatureLevel {
+        /// Log index of the entry.
+        at: LogIndex,
+        /// The level before the entry.
+        from: FeatureLevel,
+        /// The value in the entry.
+        to: FeatureLevel,
+    },
+    /// The parked set is bounded, and has only operations before the entry.
+    #[error("entry {0} parks too many operations, or operations that the log does not have")]
+    Parking(LogIndex),
+    /// Only operations before the entry can have been executed.
+    #[error("entry {at} says that operations through {found} are executed, and the log has {last}")]
+    ExecutionProgress {
+        /// Log index of the entry.
+        at: LogIndex,
+        /// The value in the entry.
+        found: OperationIndex,
+        /// The last operation before the entry.
+        last: OperationIndex,
+    },
+}
+
+impl ReplicatedState {
+    /// The state of a new cluster with that configuration and an empty log.
+    pub fn new(bootstrap: Configuration) -> Self {
+        Self {
+            configuration: bootstrap,
+            ..Self::default()
+        }
+    }
+
+    /// Whether operations have attributes from here on.
+    pub fn has_attributes(&self) -> bool {
+        self.feature_level >= FeatureLevel::ATTRIBUTES
+    }
+
+    /// The limit on idempotency keys.
+    pub fn keys_max(&self) -> usize {
+        self.sessions.limit().saturating_mul(KEYS_PER_SESSION)
+    }
+
+    /// Both hashes at the last operation.
+    pub fn hashes(&self) -> Hashes {
+        Hashes {
+            running: self.running_hash,
+            attributes: self.attributes_hash,
+        }
+    }
+
+    /// The base of a log that begins at `position`, with this state.
+    pub fn base(&self, position: LogPosition) -> Base {
+        Base {
+            position,
+            operation_index: self.operation_index,
+            running_hash: self.running_hash,
+        }
+    }
+
+    /// Creates the next entry, with that payload. A submission gets its hashes here.
+    pub fn next_entry(&self, log_index: LogIndex, term: Term, mut payload: Payload) -> Entry {
+        let (operation_index, hashes) = payload.continued(term, self.operation_index, self.hashes());
+        if let Payload::Submission(submission) = &mut payload {
+            submission.attributes_hash = hashes.attributes;
+            if submission.operations.count() > 1 {
+                submission.before = self.hashes();
+            }
+        }
+        Entry {
+            log_index,
+            term,
+            operation_index,
+            running_hash: hashes.running,
+            payload,
+        }
+    }
+
+    /// Checks that an entry continues this prefix.
+    pub fn check(&self, entry: &Entry) -> Result<(), Mismatch> {
+        let at = entry.log_index;
+        let (operation_index, hashes) =
+            entry
+                .payload
+                .continued(entry.term, self.operation_index, self.hashes());
+        let running_hash = hashes.running;
+        if entry.operation_index != operation_index {
+            return Err(Mismatch::OperationIndex {
+                at,
+                found: entry.operation_index,
+                expected: operation_index,
+            });
+        }
+        if entry.running_hash != running_hash {
+            return Err(Mismatch::RunningHash {
+                at,
+                found: entry.running_hash,
+                expected: running_hash,
+            });
+        }
+        match &entry.payload {
+            Payload::Operation(_) if self.has_attributes() => Err(Mismatch::Form(at, self.feature_level)),
+            Payload::Submission(submission) => self.check_submission(at, submission, hashes.attributes),
+            Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } if c.version != at => {
+                Err(Mismatch::ConfigurationVersion { at, found: c.version })
+            }
+            &Payload::FeatureLevel(to) if to <= self.feature_level || !to.is_used() => {
+                let from = self.feature_level;
+                Err(Mismatch::FeatureLevel { at, from, to })
+            }
+            Payload::Parking { .. } if !self.has_attributes() => Err(Mismatch::Form(at, self.feature_level)),
+            Payload::Parking { changes, .. } if !self.parked.accepts(changes, operation_index) => {
+                Err(Mismatch::Parking(at))
+            }
+            &(Payload::ExecutionProgress {
+                executed_through: found,
+            }
+            | Payload::Parking {
+                executed_through: found,
+                ..
+            }) if found > operation_index => {
+                let last = operation_index;
+                Err(Mismatch::ExecutionProgress { at, found, last })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_submission(&self, at: LogIndex, submission: &Submission, expected: u64) -> Result<(), Mismatch> {
+        let found = submission.attributes_hash;
+        if !self.has_attributes() {
+            Err(Mismatch::Form(at, self.feature_level))
+        } else if found != expected {
+            Err(Mismatch::AttributesHash { at, found, expected })
+        } else if submission.operations.count() > 1 && submission.before != self.hashes() {
+            Err(Mismatch::HashesBefore(at))
+        } else if submission.time < self.time {
+            Err(Mismatch::Time(at))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Applies an entry that has passed [`ReplicatedState::check`].
+    pub fn apply(&mut self, entry: &Entry) -> Undo {
+        let mut undo = Undo {
+            operation_index: self.operation_index,
+            hashes: self.hashes(),
+            time: self.time,
+            keys: None,
+            executed_through: self.executed_through,
+            parked: None,
+            parked_revision: self.parked_revision,
+            feature_level: self.feature_level,
+            rehearsed: self.rehearsed,
+            configuration: None,
+            session: None,
+            recovered: None,
+        };
+        if self.feature_level >= FeatureLevel::REHEARSED {
+            self.rehearsed += 1;
+        }
+        match &entry.payload {
+            Payload::Noop => {}
+            Payload::Operation(operation) => {
+                undo.session = operation.session.as_ref().map(|stamp| {
+                    self.sessions
+                        .append(stamp, entry.log_index, entry.operation_index)
+                });
+            }
+            Payload::Submission(submission) => {
+                let (first, time) = (self.operation_index + 1, submission.time);
+                let stamp = submission.session.as_ref();
+                undo.session = stamp.map(|stamp| self.sessions.append(stamp, entry.log_index, first));
+                if submission.key.is_some() || !self.keys.is_empty() {
+                    let used = submission
+                        .key
+                        .as_deref()
+                        .map(|&stamp| KeyUse { stamp, first, time });
+                    undo.keys = self.keys.apply(time, used, self.keys_max());
+                }
+                (self.time, self.attributes_hash) = (time, submission.attributes_hash);
+            }
+            Payload::Configuration(configuration) => {
+                undo.configuration = Some(std::mem::replace(&mut self.configuration, configuration.clone()));
+            }
+            Payload::SessionOpened => {
+                let id: Arc<str> = session::opened_id(entry.term, entry.log_index).into();
+                undo.session = Some(self.sessions.open(id, entry.log_index));
+            }
+            Payload::ExecutionProgress { executed_through } => {
+                self.executed_through = self.executed_through.max(*executed_through);
+            }
+            Payload::Parking {
+                executed_through,
+                changes,
+            } => {
+                self.executed_through = self.executed_through.max(*executed_through);
+                self.parked_revision = self.parked_revision.wrapping_add(1);
+                undo.parked = Some(Box::new(Arc::make_mut(&mut self.parked).apply(changes)));
+            }
+            Payload::Recovered {
+                parent,
+                configuration,
+            } => {
+                undo.configuration = Some(std::mem::replace(&mut self.configuration, configuration.clone()));
+                let parent = Parent {
+                    cluster: *parent,
+                    operation_index: self.operation_index,
+                    running_hash: self.running_hash,
+                };
+                let none = self.sessions.cleared();
+                let sessions = std::mem::replace(&mut self.sessions, none);
+                undo.recovered = Some(Box::new((sessions, self.parent.replace(parent))));
+            }
+            Payload::FeatureLevel(level) => {
+                if !self.has_attributes() && *level >= FeatureLevel::ATTRIBUTES {
+                    self.attributes_from = self.operation_index + 1;
+                    // Earlier marks have passed skipped operations without a record.
+                    Arc::make_mut(&mut self.parked).forget_through(self.executed_through);
+                }
+                self.feature_level = *level;
+            }
+        }
+        self.operation_index = entry.operation_index;
+        self.running_hash = entry.running_hash;
+        undo
+    }
+
+    /// Applies an entry like [`ReplicatedState::apply`], permanently. `later` is the state of the same log after this or later
+    /// entries. Both then share most of the memory that sessions take.
+    pub fn follow(&mut self, entry: &Entry, later: &Self) {
+        self.apply(entry);
+        if let Some(stamp) = entry.session() {
+            self.sessions.share_answers(&stamp.client_id, &later.sessions);
+        }
+        while self.sessions.forget_answers(entry.log_index).is_some() {}
+    }
+
+    /// Undoes the latest [`ReplicatedState::apply`] that has not been undone.
+    pub fn revert(&mut self, undo: Undo) {
+        self.operation_index = undo.operation_index;
+        (self.running_hash, self.attributes_hash) = (undo.hashes.running, undo.hashes.attributes);
+        self.time = undo.time;
+        self.executed_through = undo.executed_through;
+        self.feature_level = undo.feature_level;
+        self.rehearsed = undo.rehearsed;
+        self.parked_revision = undo.parked_revision;
+        if let Some(changes) = undo.parked {
+            Arc::make_mut(&mut self.parked).apply(&changes);
+        }
+        if !self.has_attributes() {
+            self.attributes_from = OperationIndex(0);
+            Arc::make_mut(&mut self.parked).truncate(OperationIndex(0));
+        }
+        if let Some(keys) = undo.keys {
+            self.keys.revert(&keys);
+        }
+        if let Some(configuration) = undo.configuration {
+            self.configuration = configuration;
+        }
+        if let Some(session) = undo.session {
+            self.sessions.revert(session);
+        }
+        if let Some(before) = undo.recovered {
+            (self.sessions, self.parent) = *before;
+        }
+    }
+}

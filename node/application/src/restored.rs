@@ -1,0 +1,71 @@
+//! Operations that were restored from an archive, and count as executed in the new cluster.
+//!
+//! A new member passes operations to its replicator long before it has the end of the restored log. So the first restored
+//! entry gives the last restored operation, as its sequence in a reserved session. Sessions end where the new cluster
+//! begins; from there on, a progress mark before that entry has the same number.
+
+use raftlog_raft::ids::OperationIndex;
+
+use crate::entry::SessionStamp;
+use crate::replicated_state::ReplicatedState;
+use crate::session::owner;
+
+/// No client can use this ID.
+const SESSION: &str = owner::SEPARATOR;
+
+/// The stamp for the first entry of restored operations that end with `last`.
+pub fn stamp(last: OperationIndex) -> SessionStamp {
+    SessionStamp {
+        client_id: SESSION.into(),
+        sequence: last.0,
+        acknowledged_through: 0,
+    }
+}
+
+impl ReplicatedState {
+    /// The operations up to this index were executed before this cluster began.
+    pub fn executed_by_parent(&self) -> OperationIndex {
+        match self.parent {
+            Some(parent) => self.executed_through.min(parent.operation_index),
+            None => OperationIndex(self.sessions.lowest_sequence(SESSION).unwrap_or(0)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::{ClusterId, LogIndex, Term};
+    use raftlog_raft::membership::Configuration;
+
+    use super::*;
+    use crate::entry::{Operation, Payload};
+
+    #[test]
+    fn last_restored_operation_is_known_from_the_first_entry_on() {
+        let operation = |session| {
+            Payload::Operation(Operation {
+                data: "op".into(),
+                session,
+            })
+        };
+        let mark = |executed_through| Payload::ExecutionProgress { executed_through };
+        let recovered = Payload::Recovered {
+            parent: ClusterId::new(7).unwrap(),
+            configuration: Configuration::default(),
+        };
+        let log = [
+            operation(Some(stamp(OperationIndex(2)))),
+            operation(None),
+            mark(OperationIndex(2)),
+            recovered,
+            operation(None),
+            mark(OperationIndex(3)),
+        ];
+        let mut state = ReplicatedState::default();
+        assert_eq!(state.executed_by_parent(), OperationIndex(0));
+        for (at, payload) in (1..).zip(log) {
+            state.apply(&state.next_entry(LogIndex(at), Term(1), payload));
+            assert_eq!(state.executed_by_parent(), OperationIndex(2), "entry {at}");
+        }
+    }
+}

@@ -1,0 +1,506 @@
+//! Client sessions for exactly-once appends (Raft thesis 6.3): the operation index of each (client, sequence).
+//!
+//! Sessions are part of the replicated state and depend on the log alone, so that every member decides alike. Every
+//! change can be undone, for truncated entries. Only the answers of idle sessions may differ: a member forgets them when
+//! the sessions take too much memory, see `session/memory.rs`.
+//!
+//! A session remembers few sequences. In addition to the replicated state, each member records the outcome of the sequences
+//! below them, as far as its log reaches: see [`LogState::verdict`](crate::log_state::LogState::verdict).
+
+mod answers;
+mod encoding;
+mod memory;
+mod older;
+pub mod owner;
+mod table;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::entry::SessionStamp;
+use answers::Answers;
+pub(crate) use encoding::AnswerFormat;
+pub(crate) use older::OlderAnswers;
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+
+use table::Table;
+
+/// Limit on the responses that one session remembers.
+pub const ANSWERS_PER_SESSION_MAX: usize = 1_024;
+/// Limit on sessions; the least recently used session is evicted first, in log order.
+pub const SESSIONS_MAX: usize = 100_000;
+
+/// Approximate memory of a session apart from its answers and the characters of its ID: its slot in both maps, and the
+/// allocator's overhead.
+const SESSION_BYTES: usize = 256;
+
+/// Prefix of client IDs that [`opened_id`] creates.
+const OPENED_PREFIX: char = '~';
+
+/// The `client_id` of the session that the entry at that term and log index opens.
+pub fn opened_id(term: Term, log_index: LogIndex) -> String {
+    format!("{OPENED_PREFIX}{:x}.{:x}", term.0, log_index.0)
+}
+
+/// The term in which the session was opened; `None` if the client chose the ID itself.
+pub fn opened_in(client_id: &str) -> Option<Term> {
+    let (term, _) = client_id.strip_prefix(OPENED_PREFIX)?.split_once('.')?;
+    u64::from_str_radix(term, 16).ok().map(Term)
+}
+
+/// The result of looking up an operation before it is appended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// The operation is new: append it.
+    New,
+    /// A duplicate: the session has appended an operation under this sequence, at that operation index.
+    Duplicate(OperationIndex),
+    /// The sequence is below those that the session remembers, or acknowledged: never append it, unless it is known that
+    /// it was never appended.
+    Forgotten,
+    /// The session was opened by [`opened_id`] and evicted, or never existed: never append the operation.
+    Expired,
+}
+
+/// All sessions of a cluster.
+#[derive(Debug, Clone)]
+pub struct Sessions {
+    /// At most `limit` sessions. Every member evicts the same session at the same entry, so all give the same verdicts.
+    by_id: Table,
+    /// The same sessions by the log index of their last use. An entry uses at most one session, so that index is unique, and it is at
+    /// most the index of the last entry that was applied.
+    by_use: BTreeMap<LogIndex, Arc<str>>,
+    limit: usize,
+    /// The sum over all sessions, so 0 exactly if there is none.
+    bytes: usize,
+    bytes_max: usize,
+    /// The sessions last used up to here have few answers left, see [`Sessions::forget_answers`].
+    short_through: LogIndex,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct Session {
+    last_use: LogIndex,
+    /// Shared with equal sessions, see [`Sessions::share_answers`].
+    answers: Arc<Answers>,
+    /// Sequences below this sequence are forgotten. All others that have no answer were never appended.
+    remembers_from: u64,
+}
+
+/// The undo record of one change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Undo {
+    client_id: Arc<str>,
+    /// The session's `last_use` and `remembers_from` before the change; `None` if the session was new.
+    before: Option<(LogIndex, u64)>,
+    /// The session's `remembers_from` after the change.
+    remembers_from: u64,
+    /// Sequences below this sequence are acknowledged by the change.
+    unacknowledged_from: u64,
+    inserted: Option<u64>,
+    dropped: Vec<(u64, OperationIndex)>,
+    evicted: Option<(Arc<str>, Session)>,
+}
+
+/// The rest concerns memory only.
+impl PartialEq for Sessions {
+    fn eq(&self, other: &Self) -> bool {
+        (self.limit, &self.by_use, &self.by_id) == (other.limit, &other.by_use, &other.by_id)
+    }
+}
+
+impl Eq for Sessions {}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self::with_limit(SESSIONS_MAX)
+    }
+}
+
+impl Sessions {
+    /// No sessions, with that limit.
+    pub fn with_limit(limit: usize) -> Self {
+        assert!(limit > 0, "at least one session is kept");
+        Self {
+            by_id: Table::default(),
+            by_use: BTreeMap::new(),
+            limit,
+            bytes: 0,
+            bytes_max: limit.saturating_mul(memory::BYTES_PER_SESSION),
+            short_through: LogIndex(0),
+        }
+    }
+
+    /// Checks what the comments of the fields state, for the state after the entry `last`.
+    pub(crate) fn assert_invariants(&self, last: LogIndex) {
+        assert_eq!(
+            self.by_id.len(),
+            self.by_use.len(),
+            "each session has a last use of its own"
+        );
+        assert!(self.len() <= self.limit, "sessions beyond the limit are evicted");
+        assert_eq!(
+            self.bytes == 0,
+            self.is_empty(),
+            "the bytes of a session come and go with it"
+        );
+        let latest = self.by_use.last_key_value();
+        assert!(
+            latest.is_none_or(|(&used, _)| used <= last),
+            "no session was used after the last entry, {last}"
+        );
+    }
+
+    /// The limit on their number.
+    pub(crate) fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// Number of sessions.
+    pub fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Approximate memory that they take, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// An empty set with the same limit.
+    #[must_use]
+    pub fn cleared(&self) -> Self {
+        Self::with_limit(self.limit)
+    }
+
+    /// Whether there is no session.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The lowest sequence that a session remembers.
+    pub(crate) fn lowest_sequence(&self, client_id: &str) -> Option<u64> {
+        self.by_id.get(client_id)?.answers.first()
+    }
+
+    /// Whether to append an operation with that stamp.
+    pub fn verdict(&self, stamp: &SessionStamp) -> Verdict {
+        let Some(session) = self.by_id.get(&stamp.client_id) else {
+            return if stamp.client_id.starts_with(OPENED_PREFIX) {
+                Verdict::Expired
+            } else if acknowledges_own_sequence(stamp) {
+                Verdict::Forgotten
+            } else {
+                Verdict::New
+            };
+        };
+        if let Some(index) = session.answers.get(stamp.sequence) {
+            return Verdict::Duplicate(index);
+        }
+        if session.has_forgotten(stamp.sequence) || acknowledges_own_sequence(stamp) {
+            return Verdict::Forgotten;
+        }
+        Verdict::New
+    }
+
+    /// Applies an entry that opens a session.
+    pub fn open(&mut self, client_id: Arc<str>, at: LogIndex) -> Undo {
+        self.record(client_id, at, None, 0)
+    }
+
+    /// Applies an operation with that stamp, appended at log index `at` as operation `index`.
+    pub fn append(&mut self, stamp: &SessionStamp, at: LogIndex, index: OperationIndex) -> Undo {
+        self.record(
+            Arc::clone(&stamp.client_id),
+            at,
+            Some((stamp.sequence, index)),
+            stamp.acknowledged_through,
+        )
+    }
+
+    fn record(
+        &mut self,
+        client_id: Arc<str>,
+        at: LogIndex,
+        answer: Option<(u64, OperationIndex)>,
+        acknowledged_through: u64,
+    ) -> Undo {
+        let mut undo = Undo {
+            client_id,
+            before: None,
+            remembers_from: 0,
+            unacknowledged_from: match acknowledged_through {
+                0 => 0,
+                through => through.saturating_add(1),
+            },
+            inserted: None,
+            dropped: Vec::new(),
+            evicted: None,
+        };
+        let session = if let Some(session) = self.by_id.get_mut(&undo.client_id) {
+            undo.before = Some((session.last_use, session.remembers_from));
+            // One copy of the ID is enough for both maps.
+            let id = self
+                .by_use
+                .remove(&session.last_use)
+                .expect("every session was used");
+            self.bytes -= session.bytes(&id);
+            self.by_use.insert(at, id);
+            session
+        } else {
+            if self.by_id.len() >= self.limit {
+                undo.evicted = self.evict_oldest();
+            }
+            self.by_use.insert(at, Arc::clone(&undo.client_id));
+            self.by_id.insert(Arc::clone(&undo.client_id), Session::default())
+        };
+        session.last_use = at;
+        if let Some((sequence, index)) = answer
+            && Arc::make_mut(&mut session.answers).insert(sequence, index)
+        {
+            undo.inserted = Some(sequence);
+        }
+        session.forget(undo.unacknowledged_from, &mut undo.dropped);
+        undo.remembers_from = session.remembers_from;
+        self.bytes += session.bytes(&undo.client_id);
+        undo
+    }
+
+    /// Shares the answers of a session with `later`, if that is the state of a longer log which has not used the session
+    /// since. So a member that keeps two states has one copy of the answers of finished clients.
+    pub(crate) fn share_answers(&mut self, client_id: &str, later: &Self) {
+        if let Some(same) = later.by_id.get(client_id)
+            && let Some(session) = self.by_id.get_mut(client_id)
+            && session.last_use == same.last_use
+        {
+            self.bytes -= session.answers.bytes();
+            session.answers = Arc::clone(&same.answers);
+            session.remembers_from = same.remembers_from;
+            self.bytes += session.answers.bytes();
+        }
+    }
+
+    /// Whether the answers of all sessions are shared.
+    #[cfg(test)]
+    pub(crate) fn shares_answers(&self, other: &Self) -> bool {
+        let mut pairs = self.by_id.iter().zip(other.by_id.iter());
+        pairs.all(|((_, session), (_, same))| Arc::ptr_eq(&session.answers, &same.answers))
+    }
+
+    /// [`Sessions::bytes`], counted again.
+    #[cfg(test)]
+    pub(crate) fn counted_bytes(&self) -> usize {
+        self.by_id.iter().map(|(id, session)| session.bytes(id)).sum()
+    }
+
+    fn evict_oldest(&mut self) -> Option<(Arc<str>, Session)> {
+        let (_, id) = self.by_use.pop_first()?;
+        let session = self.by_id.remove(&id)?;
+        self.bytes -= session.bytes(&id);
+        Some((id, session))
+    }
+
+    /// Undoes the latest change that has not been undone.
+    pub fn revert(&mut self, undo: Undo) {
+        let session = self
+            .by_id
+            .get_mut(&undo.client_id)
+            .expect("an undone change has a session");
+        self.by_use.remove(&session.last_use);
+        self.bytes -= session.bytes(&undo.client_id);
+        match undo.before {
+            None => {
+                self.by_id.remove(&undo.client_id);
+            }
+            Some((last_use, remembers_from)) => {
+                let answers = Arc::make_mut(&mut session.answers);
+                if let Some(sequence) = undo.inserted {
+                    answers.remove(sequence);
+                }
+                for (sequence, index) in undo.dropped {
+                    if Some(sequence) != undo.inserted {
+                        answers.insert(sequence, index);
+                    }
+                }
+                session.last_use = last_use;
+                session.remembers_from = remembers_from;
+                self.bytes += session.bytes(&undo.client_id);
+                self.short_through = self.short_through.min(last_use.saturating_sub(1));
+                self.by_use.insert(last_use, undo.client_id);
+            }
+        }
+        if let Some((id, session)) = undo.evicted {
+            self.bytes += session.bytes(&id);
+            self.short_through = self.short_through.min(session.last_use.saturating_sub(1));
+            self.by_use.insert(session.last_use, Arc::clone(&id));
+            self.by_id.insert(id, session);
+        }
+    }
+}
+
+impl Undo {
+    /// Whether the change evicted another session.
+    pub(crate) fn has_evicted(&self) -> bool {
+        self.evicted.is_some()
+    }
+}
+
+impl Session {
+    /// Approximate memory of the session with that ID, in bytes.
+    fn bytes(&self, id: &str) -> usize {
+        SESSION_BYTES + id.len() + self.answers.bytes()
+    }
+
+    fn has_forgotten(&self, sequence: u64) -> bool {
+        sequence < self.remembers_from
+    }
+
+    /// Drops the answers below `unacknowledged_from`, and the lowest answers beyond the limit.
+    fn forget(&mut self, unacknowledged_from: u64, dropped: &mut Vec<(u64, OperationIndex)>) {
+        self.remembers_from = self.remembers_from.max(unacknowledged_from);
+        while let Some(lowest) = self.answers.first() {
+            if lowest >= self.remembers_from && self.answers.len() <= ANSWERS_PER_SESSION_MAX {
+                break;
+            }
+            self.remembers_from = self.remembers_from.max(lowest.saturating_add(1));
+            Arc::make_mut(&mut self.answers).take_below(self.remembers_from, dropped);
+        }
+    }
+}
+
+/// Whether the client acknowledges the operation that it submits: its response could not be remembered.
+pub(crate) fn acknowledges_own_sequence(stamp: &SessionStamp) -> bool {
+    stamp.acknowledged_through > 0 && stamp.sequence <= stamp.acknowledged_through
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stamp(client: &str, sequence: u64, acknowledged_through: u64) -> SessionStamp {
+        SessionStamp {
+            client_id: client.into(),
+            sequence,
+            acknowledged_through,
+        }
+    }
+
+    #[test]
+    fn duplicate_sequence_returns_the_same_index() {
+        let mut sessions = Sessions::default();
+        assert_eq!(sessions.verdict(&stamp("a", 7, 0)), Verdict::New);
+        sessions.append(&stamp("a", 7, 0), LogIndex(10), OperationIndex(3));
+        assert_eq!(
+            sessions.verdict(&stamp("a", 7, 0)),
+            Verdict::Duplicate(OperationIndex(3))
+        );
+        assert_eq!(
+            sessions.verdict(&stamp("a", 5, 0)),
+            Verdict::New,
+            "gaps and any first sequence are allowed"
+        );
+        assert_eq!(sessions.verdict(&stamp("b", 7, 0)), Verdict::New);
+    }
+
+    #[test]
+    fn acknowledged_responses_are_forgotten() {
+        let mut sessions = Sessions::default();
+        for sequence in 1..=5 {
+            sessions.append(
+                &stamp("a", sequence, 0),
+                LogIndex(sequence),
+                OperationIndex(sequence),
+            );
+        }
+        sessions.append(&stamp("a", 6, 4), LogIndex(6), OperationIndex(6));
+        assert_eq!(sessions.verdict(&stamp("a", 4, 0)), Verdict::Forgotten);
+        assert_eq!(
+            sessions.verdict(&stamp("a", 5, 0)),
+            Verdict::Duplicate(OperationIndex(5))
+        );
+        assert_eq!(
+            sessions.verdict(&stamp("a", 8, 8)),
+            Verdict::Forgotten,
+            "it would not be remembered"
+        );
+        assert_eq!(sessions.verdict(&stamp("new", 8, 8)), Verdict::Forgotten);
+    }
+
+    #[test]
+    fn session_remembers_its_highest_sequences() {
+        let mut sessions = Sessions::default();
+        let most = ANSWERS_PER_SESSION_MAX as u64;
+        for sequence in 10..10 + most {
+            sessions.append(
+                &stamp("a", sequence, 0),
+                LogIndex(sequence),
+                OperationIndex(sequence),
+            );
+        }
+        assert_eq!(
+            sessions.verdict(&stamp("a", 9, 0)),
+            Verdict::New,
+            "no sequence was dropped yet"
+        );
+        sessions.append(&stamp("a", 9, 0), LogIndex(10 + most), OperationIndex(10 + most));
+        assert_eq!(
+            sessions.verdict(&stamp("a", 9, 0)),
+            Verdict::Forgotten,
+            "the table is full of higher sequences"
+        );
+        sessions.append(
+            &stamp("a", 10 + most, 0),
+            LogIndex(11 + most),
+            OperationIndex(11 + most),
+        );
+        assert_eq!(sessions.verdict(&stamp("a", 10, 0)), Verdict::Forgotten);
+        assert_eq!(
+            sessions.verdict(&stamp("a", 11, 0)),
+            Verdict::Duplicate(OperationIndex(11))
+        );
+    }
+
+    #[test]
+    fn sequence_zero_is_valid() {
+        let mut sessions = Sessions::default();
+        sessions.append(&stamp("a", 0, 0), LogIndex(1), OperationIndex(1));
+        assert_eq!(
+            sessions.verdict(&stamp("a", 0, 0)),
+            Verdict::Duplicate(OperationIndex(1))
+        );
+        sessions.append(&stamp("a", 1, 0), LogIndex(2), OperationIndex(2));
+        assert_eq!(
+            sessions.verdict(&stamp("a", 0, 0)),
+            Verdict::Duplicate(OperationIndex(1)),
+            "0 acknowledges nothing"
+        );
+    }
+
+    #[test]
+    fn least_recently_used_session_is_evicted() {
+        let mut sessions = Sessions::with_limit(2);
+        let opened: Arc<str> = opened_id(Term(3), LogIndex(1)).into();
+        sessions.open(Arc::clone(&opened), LogIndex(1));
+        sessions.append(&stamp("b", 1, 0), LogIndex(2), OperationIndex(1));
+        sessions.append(&stamp(&opened, 1, 0), LogIndex(3), OperationIndex(2));
+        sessions.append(&stamp("c", 1, 0), LogIndex(4), OperationIndex(3));
+        assert_eq!(
+            sessions.verdict(&stamp("b", 1, 0)),
+            Verdict::New,
+            "a client-chosen ID is new again after its eviction"
+        );
+        assert_eq!(
+            sessions.verdict(&stamp(&opened, 1, 0)),
+            Verdict::Duplicate(OperationIndex(2))
+        );
+        sessions.append(&stamp("d", 1, 0), LogIndex(5), OperationIndex(4));
+        assert_eq!(sessions.verdict(&stamp(&opened, 1, 0)), Verdict::Expired);
+    }
+
+    #[test]
+    fn unknown_opened_id_is_expired() {
+        assert_eq!(
+            Sessions::default().verdict(&stamp("~1.1", 1, 0)),
+            Verdict::Expired
+        );
+    }
+}

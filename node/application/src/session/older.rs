@@ -1,0 +1,323 @@
+//! The fate of sequences that sessions have forgotten.
+//!
+//! Many requests of a session may be in progress at the same time, through several nodes. So a sequence may arrive after
+//! more than [`ANSWERS_PER_SESSION_MAX`](super::ANSWERS_PER_SESSION_MAX) higher sequences were appended. These records
+//! tell whether it was appended too. If it was not, the leader appends it: every member then forgets it at once, by the
+//! same rule as any other, so that members without records still agree.
+//!
+//! The records are no part of the replicated state. Each member keeps its own, from the beginning of its log on, within
+//! a limit. A sequence without a record remains forgotten.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raftlog_raft::ids::LogIndex;
+
+use super::answers::Answers;
+use super::{SESSION_BYTES, Undo, Verdict};
+use crate::entry::SessionStamp;
+
+/// Limit on the approximate memory of all records, in bytes: enough for millions of operations.
+const BYTES_MAX: usize = 8 << 20;
+
+#[derive(Debug)]
+pub(crate) struct OlderAnswers {
+    by_id: BTreeMap<Arc<str>, SessionHistory>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct SessionHistory {
+    last_use: LogIndex,
+    /// Of the forgotten sequences from this sequence on, exactly those in `answers` were appended.
+    complete_from: u64,
+    answers: Answers,
+}
+
+impl Default for OlderAnswers {
+    fn default() -> Self {
+        Self::with_limit(BYTES_MAX)
+    }
+}
+
+impl OlderAnswers {
+    /// No records, with that limit.
+    pub(crate) fn with_limit(bytes_max: usize) -> Self {
+        Self {
+            by_id: BTreeMap::new(),
+            bytes: 0,
+            bytes_max,
+        }
+    }
+
+    /// Approximate memory that the records take, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether to append an operation whose session has forgotten its sequence.
+    pub(crate) fn verdict(&self, stamp: &SessionStamp) -> Verdict {
+        match self.by_id.get(&stamp.client_id) {
+            Some(older) if stamp.sequence >= older.complete_from => {
+                let index = older.answers.get(stamp.sequence);
+                index.map_or(Verdict::New, Verdict::Duplicate)
+            }
+            _ => Verdict::Forgotten,
+        }
+    }
+
+    /// Takes the change of a session by the entry at log index `at`.
+    pub(crate) fn applied(&mut self, at: LogIndex, change: &Undo) {
+        if let Some((evicted, _)) = &change.evicted {
+            self.remove(evicted);
+        }
+        let forgotten_before = change.before.map_or(0, |(_, remembers_from)| remembers_from);
+        let acknowledged = change.unacknowledged_from;
+        if change.remembers_from <= acknowledged {
+            // The client needs none of the forgotten answers.
+            self.remove(&change.client_id);
+            return;
+        }
+        if !self.by_id.contains_key(&change.client_id) {
+            if change.remembers_from == forgotten_before {
+                return;
+            }
+            let older = SessionHistory {
+                last_use: at,
+                complete_from: forgotten_before,
+                answers: Answers::default(),
+            };
+            self.bytes += older.bytes(&change.client_id);
+            self.by_id.insert(Arc::clone(&change.client_id), older);
+        }
+        if let Some(older) = self.by_id.get_mut(&change.client_id) {
+            self.bytes -= older.answers.bytes();
+            older.last_use = at;
+            older.complete_from = older.complete_from.max(acknowledged);
+            older.answers.drop_below(older.complete_from);
+            for &(sequence, index) in &change.dropped {
+                if sequence >= older.complete_from {
+                    older.answers.insert(sequence, index);
+                }
+            }
+            self.bytes += older.answers.bytes();
+        }
+        self.free_space();
+    }
+
+    /// Takes back the latest change that has not been taken back.
+    pub(crate) fn reverted(&mut self, change: &Undo) {
+        if change.before.is_none() {
+            self.remove(&change.client_id);
+        } else if let Some(older) = self.by_id.get_mut(&change.client_id) {
+            self.bytes -= older.answers.bytes();
+            for &(sequence, _) in &change.dropped {
+                older.answers.remove(sequence);
+            }
+            self.bytes += older.answers.bytes();
+        }
+    }
+
+    /// All sessions were dropped.
+    pub(crate) fn clear(&mut self) {
+        *self = Self::with_limit(self.bytes_max);
+    }
+
+    /// Drops the record of a session, which remains forgotten.
+    pub(crate) fn remove(&mut self, client_id: &str) {
+        if let Some(older) = self.by_id.remove(client_id) {
+            self.bytes -= older.bytes(client_id);
+        }
+    }
+
+    /// Drops the records of the sessions that were used least recently, or the lower half of the only record. It drops
+    /// much at once, so that this is rare.
+    fn free_space(&mut self) {
+        while self.bytes > self.bytes_max {
+            let mut uses: Vec<LogIndex> = self.by_id.values().map(|older| older.last_use).collect();
+            let middle = uses.len() / 2;
+            if middle == 0 {
+                for older in self.by_id.values_mut() {
+                    older.complete_from = older.answers.drop_half().unwrap_or(u64::MAX);
+                }
+                self.by_id.retain(|_, older| older.answers.len() > 0);
+            } else {
+                let kept_from = *uses.select_nth_unstable(middle).1;
+                self.by_id.retain(|_, older| older.last_use >= kept_from);
+            }
+            self.bytes = self.by_id.iter().map(|(id, older)| older.bytes(id)).sum();
+        }
+    }
+}
+
+impl SessionHistory {
+    /// Approximate memory of the record for the session with that ID, in bytes.
+    fn bytes(&self, id: &str) -> usize {
+        SESSION_BYTES + id.len() + self.answers.bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_raft::message::LogPosition;
+    use rand::{RngExt, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
+
+    use super::*;
+    use crate::consensus::Log;
+    use crate::entry::{Operation, Payload};
+    use crate::replicated_state::ReplicatedState;
+
+    fn stamp(client: u64, sequence: u64, acknowledged_through: u64) -> SessionStamp {
+        SessionStamp {
+            client_id: format!("client-{client}").into(),
+            sequence,
+            acknowledged_through,
+        }
+    }
+
+    /// Appends an operation, and returns the index of its entry.
+    fn append(log: &mut Log, stamp: SessionStamp) -> LogIndex {
+        let operation = Operation {
+            data: "op".into(),
+            session: Some(stamp),
+        };
+        let at = log.last().index + 1;
+        let entry = log
+            .replicated_state()
+            .next_entry(at, Term(1), Payload::Operation(operation));
+        log.push(entry);
+        at
+    }
+
+    /// The operation index of every sequence that was appended, by client.
+    type Appended = BTreeMap<(u64, u64), (LogIndex, OperationIndex)>;
+
+    /// Clients submit sequences in any order, each many times, while the end of the log is truncated now and then.
+    fn run(seed: u64, log: &mut Log, mut check: impl FnMut(Verdict, Option<OperationIndex>)) -> Appended {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let mut appended = Appended::new();
+        for _ in 0..20_000 {
+            let (client, sequence) = (random.random_range(0..2), random.random_range(0..3_000));
+            let stamp = stamp(client, sequence, 0);
+            let known = appended.get(&(client, sequence)).map(|&(_, index)| index);
+            let verdict = log.state().verdict(&stamp);
+            check(verdict, known);
+            if verdict == Verdict::New {
+                let at = append(log, stamp);
+                let index = log.replicated_state().operation_index;
+                appended.insert((client, sequence), (at, index));
+            }
+            if random.random_ratio(1, 500) {
+                log.commit_to(LogIndex(
+                    random.random_range(log.committed().0..=log.last().index.0),
+                ));
+                if log.committed() < log.last().index {
+                    let from = LogIndex(random.random_range(log.committed().0 + 1..=log.last().index.0));
+                    log.truncate(from);
+                    appended.retain(|_, (at, _)| *at < from);
+                }
+            }
+        }
+        appended
+    }
+
+    #[test]
+    fn late_sequences_are_appended_exactly_once() {
+        for seed in 0..4 {
+            let mut log = Log::new(ReplicatedState::default(), 1 << 20);
+            let appended = run(seed, &mut log, |verdict, known| {
+                assert_eq!(
+                    verdict,
+                    known.map_or(Verdict::New, Verdict::Duplicate),
+                    "seed {seed}"
+                );
+            });
+            assert!(appended.len() > 4_000, "{}", appended.len());
+        }
+    }
+
+    /// A member that has not seen the whole log, or lacks memory, knows less, and then neither appends nor answers.
+    #[test]
+    fn sequences_without_a_record_stay_forgotten() {
+        let mut log = Log::new(ReplicatedState::default(), 1 << 20);
+        log.state_mut().limit_older_answers(2_000);
+        let (mut forgotten, mut answered) = (0, 0);
+        let appended = run(1, &mut log, |verdict, known| match verdict {
+            Verdict::Forgotten => forgotten += 1,
+            verdict => {
+                answered += 1;
+                assert_eq!(verdict, known.map_or(Verdict::New, Verdict::Duplicate));
+            }
+        });
+        assert!(forgotten > 1_000 && answered > 1_000, "{forgotten} {answered}");
+        assert!(log.state().older_answers_bytes() <= 2_000);
+
+        let position = LogPosition {
+            index: log.last().index,
+            term: Term(1),
+        };
+        let restored = Log::after_snapshot(position, log.replicated_state().clone(), 0);
+        for (&(client, sequence), &(_, index)) in &appended {
+            let verdict = restored.state().verdict(&stamp(client, sequence, 0));
+            assert!(
+                [Verdict::Forgotten, Verdict::Duplicate(index)].contains(&verdict),
+                "{verdict:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn acknowledged_sequences_stay_forgotten() {
+        let mut log = Log::new(ReplicatedState::default(), 1 << 20);
+        for sequence in (1..=4_000).filter(|sequence| sequence % 2 == 0) {
+            append(&mut log, stamp(0, sequence, 0));
+        }
+        let verdict = |log: &Log, sequence| log.state().verdict(&stamp(0, sequence, 0));
+        assert_eq!(
+            [100, 101, 901].map(|at| verdict(&log, at)),
+            [Verdict::Duplicate(OperationIndex(50)), Verdict::New, Verdict::New]
+        );
+        // Clients look for their last sequence with operations that acknowledge themselves.
+        assert_eq!(log.state().verdict(&stamp(0, 100, 100)), Verdict::Forgotten);
+        append(&mut log, stamp(0, 4_001, 900));
+        assert_eq!(
+            [100, 101, 900, 901, 902].map(|at| verdict(&log, at)),
+            [
+                Verdict::Forgotten,
+                Verdict::Forgotten,
+                Verdict::Forgotten,
+                Verdict::New,
+                Verdict::Duplicate(OperationIndex(451))
+            ]
+        );
+        append(&mut log, stamp(0, 4_002, 4_001));
+        assert_eq!(verdict(&log, 901), Verdict::Forgotten);
+        assert_eq!(log.state().older_answers_bytes(), 0);
+    }
+
+    /// A client ID of the client's own choice is new again after the eviction of its session.
+    #[test]
+    fn evicted_session_leaves_no_record() {
+        let replicated_state = ReplicatedState {
+            sessions: crate::session::Sessions::with_limit(1),
+            ..ReplicatedState::default()
+        };
+        let mut log = Log::new(replicated_state, 1 << 20);
+        for sequence in 0..2_000 {
+            append(&mut log, stamp(0, sequence, 0));
+        }
+        assert_eq!(
+            log.state().verdict(&stamp(0, 5, 0)),
+            Verdict::Duplicate(OperationIndex(6))
+        );
+        append(&mut log, stamp(1, 0, 0));
+        assert_eq!(
+            (log.state().sessions_evicted(), log.state().older_answers_bytes()),
+            (1, 0)
+        );
+        assert_eq!(log.state().verdict(&stamp(0, 5, 0)), Verdict::New);
+    }
+}

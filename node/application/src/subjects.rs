@@ -1,0 +1,90 @@
+//! The leader's table of subjects: the last operation of each subject among the operations above a floor. It decides conditions without
+//! a read from disk.
+//!
+//! A table belongs to one term of one leader. A leader never truncates its log, so the table cannot refer to a truncated operation.
+
+use std::collections::HashMap;
+
+use raftlog_raft::ids::OperationIndex;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::attributes::Envelope;
+use crate::consensus::Log;
+use crate::entry::{Entry, Payload};
+
+/// Subjects are kept as hashes, so that their length does not matter. A collision would make a condition fail, never hold.
+type Generation = HashMap<[u8; 16], OperationIndex>;
+
+/// Two generations of subjects. The older is dropped as a whole, so that eviction needs no order among subjects.
+#[derive(Debug)]
+pub(crate) struct SubjectTable {
+    /// The table covers every operation above this index. It is committed, so that the replicator can search through it.
+    floor: OperationIndex,
+    /// The subjects of the operations above `floor`, up to `middle`.
+    older: Generation,
+    middle: OperationIndex,
+    /// The subjects of the operations above `middle`.
+    newer: Generation,
+}
+
+impl SubjectTable {
+    /// The table of the entries in memory, which include all uncommitted entries.
+    pub(crate) fn of(log: &Log) -> Self {
+        let mut entries = log.recent().peekable();
+        let first = entries.peek();
+        let floor = first.map_or(log.replicated_state().operation_index, |first| {
+            first.operation_index - first.operation_count()
+        });
+        let mut table = Self {
+            floor,
+            older: Generation::new(),
+            middle: floor,
+            newer: Generation::new(),
+        };
+        entries.for_each(|entry| table.record(entry));
+        table
+    }
+
+    pub(crate) fn floor(&self) -> OperationIndex {
+        self.floor
+    }
+
+    /// Number of subjects, of which some count twice.
+    pub(crate) fn len(&self) -> usize {
+        self.older.len() + self.newer.len()
+    }
+
+    /// Takes the next entry of the log.
+    pub(crate) fn record(&mut self, entry: &Entry) {
+        let Payload::Submission(submission) = &entry.payload else {
+            return;
+        };
+        let before = entry.operation_index - entry.operation_count();
+        for ((envelope, _), number) in submission.operations.parts().zip(1..) {
+            let subject = Envelope::subject_of(envelope);
+            if !subject.is_empty() {
+                self.newer.insert(key(subject), before + number);
+            }
+        }
+    }
+
+    /// The last operation with that subject, if that is above the floor.
+    pub(crate) fn last(&self, subject: &str) -> Option<OperationIndex> {
+        let key = key(subject.as_bytes());
+        self.newer.get(&key).or_else(|| self.older.get(&key)).copied()
+    }
+
+    /// Drops the older generation once the newer has half of `subjects_max`. It waits until the older is committed; the limit on
+    /// uncommitted entries bounds the table meanwhile.
+    pub(crate) fn evict(&mut self, log: &Log, subjects_max: usize) {
+        if self.newer.len() * 2 >= subjects_max && self.middle <= log.committed_operations() {
+            self.floor = std::mem::replace(&mut self.middle, log.replicated_state().operation_index);
+            std::mem::swap(&mut self.older, &mut self.newer);
+            self.newer.clear();
+        }
+    }
+}
+
+fn key(subject: &[u8]) -> [u8; 16] {
+    xxh3_128(subject).to_le_bytes()
+}

@@ -1,0 +1,274 @@
+//! Submissions with conditions and idempotency keys.
+
+use bytes::Bytes;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
+
+use super::*;
+use crate::attributes::{Envelope, Submitter};
+use crate::entry::Operations;
+use crate::keys::{Digest, KeyStamp};
+use crate::proposal::{Condition, Found};
+
+/// A submission with an operation for each subject.
+pub(super) fn submission(id: RequestId, subjects: &[&str], conditions: &[(&str, u64)]) -> Proposal {
+    let operation = |subject: &&str| (Envelope::new(subject, []).unwrap(), Bytes::from_static(b"data"));
+    let condition = |&(subject, since): &(&str, u64)| Condition {
+        subject: subject.to_owned(),
+        unchanged_since: OperationIndex(since),
+    };
+    Proposal {
+        id,
+        operations: Some(Operations::new(&subjects.iter().map(operation).collect::<Vec<_>>()).unwrap()),
+        conditions: conditions.iter().map(condition).collect(),
+        session: None,
+        key: None,
+        submitter: Submitter::new("cn:shop".into()).unwrap(),
+    }
+}
+
+pub(super) fn with_key(append: Proposal, key: u64, content: u64) -> Proposal {
+    Proposal {
+        key: Some(KeyStamp {
+            key: Digest([key, 0]),
+            content: Digest([content, 0]),
+        }),
+        ..append
+    }
+}
+
+fn failed(subject: &str, index: u64) -> Refusal {
+    Refusal::ConditionFailed {
+        subject: subject.to_owned(),
+        index: OperationIndex(index),
+    }
+}
+
+impl Cluster {
+    fn at_level_3(change: impl Fn(&mut Config)) -> (Self, u64) {
+        let mut cluster = Self::with(3, change).with_replicators();
+        for raft in cluster.members.values_mut() {
+            raft.set_wall_clock(Time(0), UnixMicros(1 << 50));
+        }
+        let leader = cluster.elect();
+        (cluster, leader)
+    }
+
+    pub(super) fn append(&mut self, n: u64, request: Vec<Proposal>) {
+        let now = self.now;
+        self.raft(n).submit(
+            now,
+            Request {
+                needs_attributes: true,
+                ..Request::of(request)
+            },
+        );
+        self.flush(n);
+        self.deliver();
+    }
+
+    /// Answers the only lookup.
+    fn find(&mut self, n: u64, found: Option<(u64, u64, u64)>) {
+        let [(id, ..)] = std::mem::take(&mut self.lookups)[..] else {
+            panic!("one lookup waits")
+        };
+        let found = found.map(|(last, first, through)| Found {
+            last_indexes: vec![OperationIndex(last)],
+            first_index: OperationIndex(first),
+            searched_through: OperationIndex(through),
+        });
+        let now = self.now;
+        self.raft(n).subjects_found(now, id, found);
+        self.flush(n);
+        self.deliver();
+    }
+
+    fn outcome(&self, request: RequestId) -> Option<Result<u64, Refusal>> {
+        let answer = self.answers.get(&request)?.clone();
+        Some(answer.map(|committed| committed.operation_index.0))
+    }
+}
+
+#[test]
+fn conditions_see_earlier_submissions_of_the_same_request() {
+    let (mut cluster, leader) = Cluster::at_level_3(|_| {});
+    cluster.append(
+        leader,
+        vec![
+            submission(1, &["a", "b", "a"], &[("a", 0)]),
+            submission(2, &["a"], &[("c", 0), ("a", 2)]),
+            submission(3, &["c", "c"], &[("a", 3), ("b", 2)]),
+            submission(4, &["d"], &[]),
+            submission(5, &["d"], &[("d", 7)]),
+        ],
+    );
+    let outcomes = [1, 2, 3, 4].map(|request| cluster.outcome(request).unwrap());
+    assert_eq!(outcomes, [Ok(1), Err(failed("a", 3)), Ok(4), Ok(6)]);
+    assert!(matches!(
+        cluster.outcome(5),
+        Some(Err(Refusal::InvalidOperation(_)))
+    ));
+    let log = cluster.members[&leader].log();
+    let entries = (1..=6).map(|operation| log.log_index_of(OperationIndex(operation)).unwrap().0);
+    assert_eq!(entries.collect::<Vec<_>>(), [3, 3, 3, 4, 4, 5]);
+    let ends = (1..=6).filter(|&operation| log.ends_entry(OperationIndex(operation)));
+    assert_eq!(ends.collect::<Vec<_>>(), [3, 5, 6]);
+    for entry in &cluster.disks[&leader].entries {
+        let mut bytes = Vec::new();
+        entry.encode(&mut bytes);
+        assert_eq!(Entry::decode(bytes.into()).as_ref(), Ok(entry));
+    }
+}
+
+#[test]
+fn refusal_that_rests_on_an_uncommitted_operation_is_never_final() {
+    let (mut cluster, leader) = Cluster::at_level_3(|_| {});
+    cluster.cut_off.insert(leader);
+    let first = with_key(submission(1, &["a"], &[]), 1, 1);
+    cluster.append(
+        leader,
+        vec![
+            first,
+            submission(2, &["a"], &[("a", 0)]),
+            with_key(submission(3, &["b"], &[]), 1, 2),
+        ],
+    );
+    assert_eq!((cluster.outcome(2), cluster.outcome(3)), (None, None));
+    let next = cluster.elect();
+    cluster.cut_off.clear();
+    cluster.run(Duration::from_secs(5));
+    for request in [2, 3] {
+        assert!(matches!(
+            cluster.outcome(request),
+            Some(Err(Refusal::NotAppended(_)))
+        ));
+    }
+    assert!(
+        cluster.members[&leader].log().replicated_state().keys.is_empty(),
+        "truncation frees the key"
+    );
+    cluster.append(next, vec![with_key(submission(4, &["a"], &[("a", 0)]), 1, 2)]);
+    assert_eq!(cluster.outcome(4), Some(Ok(1)));
+}
+
+#[test]
+fn refusal_waits_until_a_quorum_confirms_the_leader() {
+    let (mut cluster, leader) = Cluster::at_level_3(|config| config.lease_reads = false);
+    cluster.append(leader, vec![submission(1, &["a"], &[])]);
+    cluster.cut_off.insert(leader);
+    cluster.append(leader, vec![submission(2, &["a"], &[("a", 0)])]);
+    assert_eq!(cluster.outcome(2), None);
+    cluster.cut_off.clear();
+    cluster.run(Duration::from_secs(1));
+    assert_eq!(cluster.outcome(2), Some(Err(failed("a", 1))));
+}
+
+#[test]
+fn duplicates_are_found_before_conditions_are_checked() {
+    let (mut cluster, leader) = Cluster::at_level_3(|_| {});
+    let session = Some(SessionStamp {
+        client_id: "shop".into(),
+        sequence: 1,
+        acknowledged_through: 0,
+    });
+    let in_session = |id, subjects: &[&str]| Proposal {
+        session: session.clone(),
+        ..submission(id, subjects, &[("a", 0)])
+    };
+    let keyed = |id, content| with_key(submission(id, &["b", "b"], &[("b", 0)]), 1, content);
+    cluster.append(leader, vec![in_session(1, &["a", "a"]), keyed(2, 1)]);
+    cluster.run(Duration::from_secs(1));
+    cluster.raft(leader).log_mut().evict_committed();
+    cluster.append(
+        leader,
+        vec![
+            in_session(3, &["a", "a"]),
+            in_session(4, &["a", "c"]),
+            keyed(5, 1),
+            keyed(6, 2),
+        ],
+    );
+    let outcomes = [3, 4, 5, 6].map(|request| cluster.outcome(request).unwrap());
+    let reused = [
+        Refusal::SequenceReused(OperationIndex(1)),
+        Refusal::KeyReused(OperationIndex(3)),
+    ]
+    .map(Err);
+    assert_eq!(outcomes, [Ok(1), reused[0].clone(), Ok(3), reused[1].clone()]);
+    assert_eq!(
+        cluster.answers[&5], cluster.answers[&2],
+        "a repeated key has the first time"
+    );
+}
+
+#[test]
+fn replicator_decides_conditions_below_the_floor() {
+    let too_old = Refusal::ConditionTooOld {
+        first_index: OperationIndex(3),
+    };
+    // The last operation of the subject, and the range that was searched.
+    for (found, expected) in [
+        ((0, 1, 6), Ok(7)),
+        ((0, 2, 6), Ok(7)),
+        ((2, 2, 6), Err(failed("x", 2))),
+        ((0, 3, 6), Err(too_old)),
+    ] {
+        let (mut cluster, leader) = evicted();
+        cluster.append(
+            leader,
+            vec![
+                submission(10, &["x"], &[("x", 1)]),
+                submission(11, &["x"], &[("x", 6)]),
+            ],
+        );
+        assert_eq!(
+            (cluster.outcome(10), cluster.outcome(11)),
+            (None, None),
+            "a request is decided in order"
+        );
+        // The answer is stale: the floor is above its end.
+        cluster.find(leader, Some((0, 1, 1)));
+        cluster.find(leader, Some(found));
+        let second = if expected.is_ok() {
+            Err(failed("x", 7))
+        } else {
+            Ok(7)
+        };
+        assert_eq!(
+            (cluster.outcome(10), cluster.outcome(11)),
+            (Some(expected), Some(second))
+        );
+    }
+    let (mut cluster, leader) = evicted();
+    cluster.append(
+        leader,
+        vec![submission(10, &["x"], &[("x", 1)]), submission(11, &["y"], &[])],
+    );
+    cluster.find(leader, None);
+    assert!(matches!(cluster.outcome(10), Some(Err(Refusal::NotAppended(_)))));
+    assert_eq!(cluster.outcome(11), Some(Ok(7)));
+}
+
+/// Six operations, of which the table has evicted most.
+fn evicted() -> (Cluster, u64) {
+    let (mut cluster, leader) = Cluster::at_level_3(|_| {});
+    cluster.raft(leader).set_subjects_max(2);
+    for (subject, id) in ["a", "b", "c", "d", "e", "f"].into_iter().zip(1..) {
+        cluster.append(leader, vec![submission(id, &[subject], &[(subject, id - 1)])]);
+    }
+    assert!(cluster.lookups.is_empty() && cluster.members[&leader].condition_counts().0 <= 2);
+    (cluster, leader)
+}
+
+#[test]
+fn append_needs_level_3() {
+    let mut cluster = Cluster::new(3);
+    let leader = cluster.elect();
+    cluster.append(leader, vec![submission(1, &["a"], &[])]);
+    assert_eq!(
+        cluster.outcome(1),
+        Some(Err(Refusal::FeatureUnavailable(
+            raftlog_raft::feature::Holdback::NoReplicator(1)
+        )))
+    );
+}

@@ -1,0 +1,107 @@
+//! When a leader raises the feature level: at once in a new cluster, and otherwise after a delay.
+
+use raftlog_raft::feature::Holdback;
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_mins(1);
+const FIRST: FeatureLevel = FeatureLevel::FIRST;
+const LATEST: FeatureLevel = FeatureLevel::LATEST;
+
+/// A cluster of level 1 whose members have all been upgraded, and its leader.
+fn upgraded() -> (Cluster, u64) {
+    let mut cluster = Cluster::with(3, |config| config.supports = Supports::UNSTATED);
+    cluster.elect();
+    for n in 1..=3 {
+        cluster.install_version(n, Supports::default());
+    }
+    let leader = cluster.elect();
+    (cluster, leader)
+}
+
+fn holdback(cluster: &Cluster, leader: u64) -> Option<Holdback> {
+    cluster.members[&leader].feature_level_holdback(cluster.now)
+}
+
+#[test]
+fn new_cluster_raises_the_level_as_soon_as_its_replicators_are_connected() {
+    let mut cluster = Cluster::new(3);
+    assert!(cluster.members[&1].founding_until(cluster.now).is_some());
+    let leader = cluster.elect();
+    cluster.run(MINUTE);
+    assert_eq!(
+        cluster.members[&leader].founding_until(cluster.now),
+        None,
+        "clients wait for a bounded time"
+    );
+    assert_eq!(holdback(&cluster, leader), Some(Holdback::NoReplicator(1)));
+    let mut cluster = cluster.with_replicators();
+    cluster.deliver();
+    assert_eq!(
+        (cluster.levels(), holdback(&cluster, leader)),
+        (vec![LATEST; 3], None)
+    );
+}
+
+#[test]
+fn new_cluster_with_an_old_replicator_waits_like_an_upgraded_cluster() {
+    let mut cluster = Cluster::new(3).with_replicators();
+    cluster.connect_replicator(2, Some(FIRST));
+    let leader = cluster.elect();
+    cluster.submit(leader, 1);
+    assert_eq!(
+        (cluster.index_of(1), holdback(&cluster, leader)),
+        (1, Some(Holdback::OldReplicator(2)))
+    );
+    cluster.connect_replicator(2, Some(LATEST));
+    cluster.run(9 * MINUTE);
+    assert_eq!(cluster.levels(), [FIRST; 3]);
+    cluster.run(2 * MINUTE);
+    assert_eq!(cluster.levels(), [LATEST; 3]);
+}
+
+#[test]
+fn delay_begins_again_after_a_member_was_rolled_back() {
+    let (mut cluster, leader) = upgraded();
+    let follower = cluster.followers(leader)[0];
+    cluster.run(9 * MINUTE);
+    assert!(matches!(holdback(&cluster, leader), Some(Holdback::Delay(left)) if left <= MINUTE));
+    cluster.install_version(follower, Supports::UNSTATED);
+    cluster.run(5 * MINUTE);
+    assert_eq!(
+        holdback(&cluster, leader),
+        Some(Holdback::OldNode(listed(follower).node))
+    );
+    cluster.install_version(follower, Supports::default());
+    cluster.run(9 * MINUTE);
+    assert_eq!(cluster.levels(), [FIRST; 3]);
+    cluster.run(2 * MINUTE);
+    assert_eq!(cluster.levels(), [LATEST; 3]);
+}
+
+#[test]
+fn command_ends_the_delay_but_every_member_has_to_confirm() {
+    for is_stopped in [false, true] {
+        let (mut cluster, leader) = upgraded();
+        let follower = cluster.followers(leader)[0];
+        cluster.run(2 * SECOND);
+        cluster.cut_off.extend(is_stopped.then_some(follower));
+        let now = cluster.now;
+        cluster.raft(leader).end_feature_level_delay(now);
+        cluster.flush(leader);
+        cluster.run(5 * SECOND);
+        let expected = if is_stopped {
+            (FIRST, Some(Holdback::NoAnswer(listed(follower).node)))
+        } else {
+            (LATEST, None)
+        };
+        assert_eq!(
+            (
+                cluster.members[&leader].feature_level(),
+                holdback(&cluster, leader)
+            ),
+            expected
+        );
+    }
+}

@@ -1,0 +1,51 @@
+//! What the runtime has reported about a member's disk, log and replicator. Followers pass it on to their leader with each response.
+
+use std::time::Duration;
+
+use raftlog_time::Time;
+
+use crate::feature::FeatureLevel;
+use crate::ids::LogIndex;
+use crate::message::Full;
+
+/// A leader whose replicator has not executed for this long hands over. A restart of the replicator, or a few failed
+/// attempts, take less. Meanwhile the other replicators reach the same operation, and the leader learns whether they fail
+/// at it, too.
+pub(super) const EXECUTION_FAILS_MAX: Duration = Duration::from_secs(10);
+
+/// After leadership was transferred, or an attempt at that, it does not move because of execution for this long.
+pub(super) const EXECUTION_HANDOVER_INTERVAL: Duration = Duration::from_mins(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    pub(super) full: Full,
+    /// A snapshot that ends after this entry would free space in the log.
+    pub(super) wants_snapshot: Option<LogIndex>,
+    /// Since when the disk has completed no write, once that exceeds the minimum election timeout.
+    pub(super) stalled_since: Option<Time>,
+    /// Since when the replicator cannot execute operations.
+    pub(super) execution_fails_since: Option<Time>,
+    /// The highest feature level that the replicator supports, while it is connected.
+    pub(super) replicator_level: Option<FeatureLevel>,
+    /// Clients watch the replicator.
+    pub(super) is_watched: bool,
+}
+
+/// What has no space for further entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    /// A disk is full.
+    Disk,
+    /// A log has reached its limit and cannot be compacted yet.
+    Log,
+}
+
+impl Full {
+    pub(super) fn shortage(self) -> Option<Shortage> {
+        match self {
+            Self { disk: true, .. } => Some(Shortage::Disk),
+            Self { log: true, .. } => Some(Shortage::Log),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Validates a request and its submissions. Messages say where a fault is, and leave out what the client has sent.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftlog_access::Identity;
+use raftlog_application::attributes::{Envelope, check_subject};
+use raftlog_application::entry::{InvalidOperations, OPERATIONS_MAX, Operations, SessionStamp};
+use raftlog_application::proposal::CONDITIONS_MAX;
+use raftlog_core::{Condition, Proposal};
+use raftlog_proto::{APPEND_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SUBMISSIONS_MAX, v1};
+use raftlog_raft::ids::OperationIndex;
+use tonic::Status;
+
+use super::{execution, key};
+use crate::grpc::operation::{self, invalid, unshared};
+
+/// The memory that an operation, a header or a condition takes in addition to its texts, approximately.
+const PART_BYTES: usize = 96;
+/// The first node of an operation's map of headers.
+const MAP_BYTES: usize = 544;
+/// The parts of a request count as at most half of the limit on requests in progress, so that a busy node still admits the largest.
+const PARTS_BYTES_MAX: usize = 32 << 20;
+/// Subjects with this beginning are for operations that the cluster appends itself. Clients may read them, and name them in conditions.
+const RESERVED: char = '$';
+
+/// Checks a request as a whole, and returns the bytes that it counts towards the limit on requests in progress.
+pub(crate) fn request(request: &v1::AppendRequest) -> Result<usize, Status> {
+    let count = request.submissions.len();
+    if !(1..=SUBMISSIONS_MAX).contains(&count) {
+        return Err(invalid(format!(
+            "the request has {count} submissions: 1 to {SUBMISSIONS_MAX} are allowed"
+        )));
+    }
+    operation::check_client_id(&request.client_id)?;
+    operation::wait_for(request.wait_for)?;
+    let (mut bytes, mut further) = (0, 0);
+    for submission in &request.submissions {
+        for operation in &submission.operations {
+            let headers = operation
+                .headers
+                .iter()
+                .map(|(name, value)| name.len() + value.len());
+            bytes += operation.data.len() + operation.subject.len() + headers.sum::<usize>();
+            further += PART_BYTES * (1 + operation.headers.len());
+            further += MAP_BYTES * usize::from(!operation.headers.is_empty());
+        }
+        let conditions = submission
+            .conditions
+            .iter()
+            .map(|condition| PART_BYTES + condition.subject.len());
+        further += submission.idempotency_key.len() + conditions.sum::<usize>();
+    }
+    if bytes > APPEND_BYTES_MAX {
+        return Err(invalid(format!(
+            "the request has {bytes} bytes of data, subjects and headers; the maximum is {APPEND_BYTES_MAX}: send several requests"
+        )));
+    }
+    if request.wait_for() == v1::WaitFor::Executed {
+        execution::space_for_results(request.submissions.iter().map(|it| it.operations.len()).sum())?;
+    }
+    Ok(bytes + further.min(PARTS_BYTES_MAX))
+}
+
+/// What the submissions of a request have in common.
+#[derive(Default)]
+pub(crate) struct Sender<'a> {
+    /// The ID of the session, and the sequence through which it is acknowledged.
+    session: Option<(Arc<str>, u64)>,
+    identity: Option<&'a Identity>,
+    /// Computed for the first idempotency key.
+    scope: Option<String>,
+    /// The operations of the current submission.
+    parts: Vec<(Envelope, Bytes)>,
+}
+
+impl<'a> Sender<'a> {
+    /// The sender of a request that has passed [`request`].
+    pub(crate) fn new(request: &v1::AppendRequest, identity: Option<&'a Identity>) -> Self {
+        let id = Some(&request.client_id).filter(|id| !id.is_empty());
+        Self {
+            session: id.map(|id| (id.as_str().into(), request.acknowledged_through)),
+            identity,
+            ..Self::default()
+        }
+    }
+
+    /// The proposal for the core, without its ID and submitter.
+    pub(crate) fn checked(&mut self, submission: v1::AppendSubmission) -> Result<Proposal, Status> {
+        self.check_repetition(&submission)?;
+        let conditions = conditions(submission.conditions)?;
+        let operations = self.operations(submission.operations)?;
+        let key = Some(&submission.idempotency_key)
+            .filter(|key| !key.is_empty())
+            .map(|key| {
+                let scope = self.scope.get_or_insert_with(|| key::scope(self.identity));
+                key::stamp(scope, key, &operations)
+            });
+        let session = self
+            .session
+            .clone()
+            .map(|(client_id, acknowledged_through)| SessionStamp {
+                client_id,
+                sequence: submission.sequence,
+                acknowledged_through,
+            });
+        Ok(Proposal {
+            operations: Some(operations),
+            conditions,
+            session,
+            key,
+            ..Proposal::default()
+        })
+    }
+
+    /// A key or a sequence that would be ignored must not let a client believe that it can retry.
+    fn check_repetition(&self, submission: &v1::AppendSubmission) -> Result<(), Status> {
+        let key_bytes = submission.idempotency_key.len();
+        let why = if self.session.is_some() && key_bytes > 0 {
+            "the submission has an idempotency key, and the request has a client_id: give only one of them"
+                .to_owned()
+        } else if self.session.is_none() && submission.sequence > 0 {
+            "the submission has a sequence, and the request has no client_id: give both, or an idempotency key".to_owned()
+        } else if key_bytes > IDEMPOTENCY_KEY_BYTES_MAX {
+            format!("the idempotency key has {key_bytes} bytes; the maximum is {IDEMPOTENCY_KEY_BYTES_MAX}")
+        } else {
+            return Ok(());
+        };
+        Err(invalid(why))
+    }
+
+    fn operations(&mut self, operations: Vec<v1::NewOperation>) -> Result<Operations, Status> {
+        let count = operations.len();
+        if !(1..=OPERATIONS_MAX).contains(&count) {
+            return Err(invalid(format!(
+                "{}, and this has {count}",
+                InvalidOperations::Count
+            )));
+        }
+        self.parts.clear();
+        for (operation, number) in operations.into_iter().zip(1..) {
+            let fault = |why: &dyn std::fmt::Display| {
+                invalid(format!("operation {number} of the submission is invalid: {why}"))
+            };
+            if operation.data.is_empty() {
+                return Err(fault(&InvalidOperations::Empty));
+            }
+            if operation.subject.starts_with(RESERVED) {
+                return Err(fault(&format_args!(
+                    "subjects that begin with '{RESERVED}' are reserved"
+                )));
+            }
+            let headers = operation.headers.iter().map(|(name, value)| (&**name, &**value));
+            let envelope = Envelope::new(&operation.subject, headers).map_err(|why| fault(&why))?;
+            // All others are copied into their encoding.
+            let is_plain = count == 1 && envelope.is_empty();
+            let data = if is_plain {
+                unshared(&operation.data)
+            } else {
+                operation.data
+            };
+            self.parts.push((envelope, data));
+        }
+        Operations::new(&self.parts).map_err(|why| invalid(why.to_string()))
+    }
+}
+
+fn conditions(conditions: Vec<v1::Condition>) -> Result<Vec<Condition>, Status> {
+    let count = conditions.len();
+    if count > CONDITIONS_MAX {
+        return Err(invalid(format!(
+            "the submission has {count} conditions; the maximum is {CONDITIONS_MAX}"
+        )));
+    }
+    for (condition, number) in conditions.iter().zip(1..) {
+        if condition.subject.is_empty() {
+            return Err(invalid(format!(
+                "condition {number} of the submission needs a subject"
+            )));
+        }
+        check_subject(&condition.subject)
+            .map_err(|why| invalid(format!("condition {number} of the submission is invalid: {why}")))?;
+    }
+    let conditions = conditions.into_iter().map(|condition| Condition {
+        subject: condition.subject,
+        unchanged_since: OperationIndex(condition.unchanged_since),
+    });
+    Ok(conditions.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_count_with_their_map_up_to_a_bound() {
+        let weight = |submissions| {
+            let operation = v1::NewOperation {
+                headers: [("a".to_owned(), String::new())].into(),
+                ..Default::default()
+            };
+            let submission = v1::AppendSubmission {
+                operations: vec![operation; 1_000],
+                ..Default::default()
+            };
+            request(&v1::AppendRequest {
+                submissions: vec![submission; submissions],
+                ..Default::default()
+            })
+            .unwrap()
+        };
+        assert!(weight(1) > 620_000);
+        assert_eq!(weight(50), 50_000 + PARTS_BYTES_MAX);
+    }
+}

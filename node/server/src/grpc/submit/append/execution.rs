@@ -1,0 +1,152 @@
+//! `WAIT_FOR_EXECUTED`: adds the results of the operations to the outcomes of committed submissions.
+
+use bytes::Bytes;
+use raftlog_proto::v1;
+use raftlog_raft::ids::OperationIndex;
+use tokio::sync::oneshot::Receiver;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::fail;
+use crate::grpc::operation::invalid;
+use crate::grpc::operations::OperationsService;
+use crate::grpc::refusal;
+use crate::replicator::results::Outcome;
+
+/// A request waits for about this many results at a time, so that it leaves slots for other clients.
+const AWAITED_MAX: usize = 4_096;
+/// Maximum bytes of encoded results in a response, which gRPC libraries limit to 4 MiB by default. Further results are not available.
+const RESULT_BYTES_MAX: usize = 3 << 20;
+/// An `ExecutionResult` takes at most this many bytes of a response without a result,
+const EMPTY_BYTES: usize = 6;
+/// and at most this many for the tag and the lengths that a result adds.
+const FRAMING_BYTES: usize = 6;
+
+/// The operations of a submission, each with what [`Results::wait_for`](crate::replicator::results::Results::wait_for) has returned.
+type Awaited = Vec<(OperationIndex, Option<Receiver<Outcome>>)>;
+
+/// The bytes that remain for results in the response to this many operations. Refuses a request whose response cannot fit.
+pub(super) fn space_for_results(operations: usize) -> Result<usize, Status> {
+    RESULT_BYTES_MAX.checked_sub(operations * EMPTY_BYTES).ok_or_else(|| {
+        let max = RESULT_BYTES_MAX / EMPTY_BYTES;
+        invalid(format!(
+            "the request waits for the execution of {operations} operations; the maximum is {max}: send several requests"
+        ))
+    })
+}
+
+/// The result, if there is space for it, which it then takes.
+fn fitting(result: Bytes, space: &mut usize) -> Option<Bytes> {
+    if !result.is_empty() {
+        *space = space.checked_sub(result.len() + FRAMING_BYTES)?;
+    }
+    Some(result)
+}
+
+impl OperationsService {
+    /// Waits until the submissions, which have `counts` operations, are executed. Those that are not get `NOT_EXECUTED`, and keep their
+    /// index.
+    pub(super) async fn add_results(
+        &self,
+        outcomes: &mut [v1::SubmissionOutcome],
+        counts: &[usize],
+        deadline: Option<Instant>,
+    ) {
+        let committed = outcomes
+            .iter_mut()
+            .zip(counts)
+            .filter(|(outcome, _)| outcome.first_index > 0);
+        let mut committed = committed.collect::<Vec<_>>().into_iter().peekable();
+        let mut space = space_for_results(counts.iter().sum()).expect("the request was checked");
+        while committed.peek().is_some() {
+            let (mut batch, mut operations) = (Vec::new(), 0);
+            while let Some((outcome, &count)) = committed.next_if(|_| operations < AWAITED_MAX) {
+                operations += count;
+                batch.push((self.ask_for_results(outcome, count), outcome));
+            }
+            for (awaited, outcome) in batch {
+                if let Err(status) = self.take_results(outcome, awaited, &mut space, deadline).await {
+                    fail(outcome, &status);
+                }
+            }
+        }
+    }
+
+    fn ask_for_results(&self, outcome: &v1::SubmissionOutcome, count: usize) -> Awaited {
+        // A first copy that was not compared may have fewer operations, and the log may end with it.
+        let last = if outcome.not_compared {
+            self.core.published().commit_index.0.max(outcome.first_index)
+        } else {
+            u64::MAX
+        };
+        let indexes = (outcome.first_index..)
+            .take(count)
+            .map(|index| OperationIndex(index.min(last)));
+        indexes
+            .map(|index| (index, self.results.wait_for(index)))
+            .collect()
+    }
+
+    async fn take_results(
+        &self,
+        outcome: &mut v1::SubmissionOutcome,
+        awaited: Awaited,
+        space: &mut usize,
+        deadline: Option<Instant>,
+    ) -> Result<(), Status> {
+        let (mut results, mut first_not_executed) = (Vec::with_capacity(awaited.len()), None);
+        for (index, result) in awaited {
+            let executed = self.awaited(index, result, deadline).await?;
+            // The later operations could be those of another client.
+            let is_own = !outcome.not_compared || results.is_empty();
+            let Outcome {
+                result,
+                skipped,
+                not_executed,
+            } = if is_own { executed } else { Outcome::default() };
+            let result = result.and_then(|result| fitting(result, space));
+            if let Some(cause) = not_executed {
+                first_not_executed.get_or_insert((index, cause));
+            }
+            results.push(v1::ExecutionResult {
+                result_available: result.is_some(),
+                result: result.unwrap_or_default(),
+                skipped,
+            });
+        }
+        outcome.results = results;
+        first_not_executed.map_or(Ok(()), |(index, cause)| Err(refusal::not_executed(index, cause)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn encoded_results_stay_within_the_bound() {
+        for (operations, bytes) in [(200_000, 16), (100, 64 << 10), (524_288, 0)] {
+            let (mut space, data) = (
+                space_for_results(operations).unwrap(),
+                Bytes::from(vec![7; bytes]),
+            );
+            let results = (0..operations).map(|_| {
+                let result = fitting(data.clone(), &mut space);
+                v1::ExecutionResult {
+                    result_available: result.is_some(),
+                    result: result.unwrap_or_default(),
+                    skipped: Some(false),
+                }
+            });
+            let outcome = v1::SubmissionOutcome {
+                results: results.collect(),
+                ..Default::default()
+            };
+            assert!(outcome.results[0].result_available);
+            assert!(outcome.encoded_len() <= RESULT_BYTES_MAX, "{operations}");
+        }
+        assert!(space_for_results(524_289).is_err());
+    }
+}

@@ -1,0 +1,128 @@
+//! The way of every client's call into the log.
+//!
+//! A call is an adapter: it translates its message into [`Proposal`](raftlog_core::Proposal)s, and their answers back. Everything else
+//! is here. [`OperationsService::submit`] applies the limits, and forwards the call unless this node leads. On the leader, the adapter gets
+//! a [`Permit`], which checks what the client may do, and is the only way to the core.
+//!
+//! `single`, `many` and `append` are the adapters of the calls with one message; the HTTP API makes such calls too. A `stream` takes
+//! one permit for all its messages.
+
+pub(crate) mod append;
+mod level;
+mod many;
+mod permit;
+mod single;
+pub(crate) mod stream;
+
+use raftlog_core::Leader;
+use raftlog_proto::MESSAGE_BYTES_MAX;
+use raftlog_proto::v1::operations_client::OperationsClient;
+use raftlog_raft::feature::{FeatureLevel, Holdback};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use crate::grpc::deadline::until;
+use crate::grpc::forward::{Hop, Needed};
+use crate::grpc::limits::Reservation;
+use crate::grpc::operations::{OperationsService, Route};
+use crate::grpc::origin::Origin;
+use crate::grpc::refusal;
+pub(crate) use permit::Permit;
+
+/// The message of a call that appends to the log.
+pub(crate) trait Call: Sized {
+    type Response;
+    /// For log lines.
+    const METHOD: &'static str;
+    /// It is refused below feature level 3.
+    const NEEDS_ATTRIBUTES: bool = false;
+    /// It waits while the queue of the core is full, instead of being refused.
+    const WAITS_FOR_QUEUE: bool = false;
+
+    /// Checks the message as a whole. Returns the number and the bytes of its submissions, for the limit on requests in progress.
+    fn check(&mut self) -> Result<(usize, usize), Status>;
+
+    /// Its session; empty for none.
+    fn client_id(&self) -> &str;
+
+    /// What the leader has to know about the client.
+    fn needed(&self) -> Needed {
+        Needed::to_submit(self.client_id())
+    }
+
+    /// The error once its deadline has passed.
+    fn timed_out() -> Status {
+        refusal::timed_out()
+    }
+
+    /// Passes its proposals to [`Permit::submit`], and makes the response from the answers.
+    async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status>;
+
+    /// Makes the same call to the leader.
+    async fn forward(
+        request: Request<Self>,
+        leader: OperationsClient<Channel>,
+    ) -> Result<Response<Self::Response>, Status>;
+}
+
+impl OperationsService {
+    /// Serves a gRPC call, without the allocation of the service's future.
+    pub(crate) async fn unary<C: Call>(&self, request: Request<C>) -> Result<Response<C::Response>, Status> {
+        self.log(C::METHOD);
+        let origin = self.origin(&request)?;
+        self.answer(self.submit(request.into_inner(), &origin).await)
+    }
+
+    /// Appends what a call submits, or forwards it to the leader.
+    pub(crate) async fn submit<C: Call>(&self, mut call: C, origin: &Origin) -> Result<C::Response, Status> {
+        let (count, bytes) = call.check()?;
+        let reservation = self
+            .limits
+            .try_reserve(count, bytes)
+            .ok_or_else(refusal::backpressure)?;
+        let route = self.route(origin.is_forwarded)?;
+        // The rare cases are boxed, because their futures are many times larger than the rest of the call.
+        if C::NEEDS_ATTRIBUTES && self.core.published().feature_level < Some(FeatureLevel::ATTRIBUTES) {
+            let checked = until(origin.answer_until(), Box::pin(self.check_level(&route))).await;
+            checked.ok_or_else(C::timed_out)??;
+        }
+        match route {
+            Route::Leader(leader) => Box::pin(self.forward(call, &leader, origin)).await,
+            Route::ThisNode => {
+                let permit = Permit::new(self, origin, call.client_id())?;
+                call.propose(permit, reservation).await
+            }
+        }
+    }
+
+    async fn forward<C: Call>(
+        &self,
+        call: C,
+        leader: &Leader,
+        origin: &Origin,
+    ) -> Result<C::Response, Status> {
+        let (needed, timeout) = (call.needed(), origin.time.map(|(_, timeout)| timeout));
+        let (channel, request) = self.to_leader(
+            call,
+            Hop {
+                leader,
+                origin,
+                needed,
+                timeout,
+            },
+        )?;
+        let client = OperationsClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let answer = self.forwarder.answer(leader, C::forward(request, client));
+        match until(origin.answer_until(), answer)
+            .await
+            .ok_or_else(C::timed_out)?
+        {
+            Err(status) if C::NEEDS_ATTRIBUTES && status.code() == Code::Unimplemented => {
+                Err(refusal::feature_unavailable(Holdback::OldNode(leader.node)))
+            }
+            answer => answer.map(Response::into_inner),
+        }
+    }
+}

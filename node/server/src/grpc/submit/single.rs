@@ -1,0 +1,111 @@
+//! `SubmitClientRequest` and `OpenSession`: a single proposal each. If this node has just lost leadership, they follow the new leader.
+
+use raftlog_core::{Committed, Proposal, Refusal};
+use raftlog_proto::v1::{self, operations_client::OperationsClient};
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::{Call, Permit};
+use crate::grpc::forward::Needed;
+use crate::grpc::limits::Reservation;
+use crate::grpc::{operation, refusal};
+use crate::handle::Answers;
+use crate::replicator::results::Outcome;
+
+impl Call for v1::SubmitClientRequestRequest {
+    type Response = v1::SubmitClientRequestResponse;
+    const METHOD: &'static str = "SubmitClientRequest";
+
+    fn check(&mut self) -> Result<(usize, usize), Status> {
+        self.operation = operation::unshared(&self.operation);
+        operation::check(&self.operation, &self.client_id)?;
+        operation::wait_for(self.wait_for)?;
+        Ok((1, self.operation.len()))
+    }
+
+    fn client_id(&self) -> &str {
+        &self.client_id
+    }
+
+    async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status> {
+        let (service, origin) = (permit.service, permit.origin);
+        let (data, client_id) = (self.operation.clone(), self.client_id.as_str().into());
+        let operation = operation::checked(data, &client_id, self.sequence, self.acknowledged_through)?;
+        let answers = permit.submit::<Self>([Proposal::plain(0, operation)].into(), reservation);
+        let committed = match answers.await?.and_then(only) {
+            Ok(committed) => committed,
+            Err(Refusal::NotLeader { leader: Some(leader) }) if !origin.is_forwarded => {
+                return Box::pin(service.forward(self, &leader, origin)).await;
+            }
+            Err(refused) => return Err(permit.refused(refused)),
+        };
+        let Outcome { result, skipped, .. } = match self.wait_for() {
+            v1::WaitFor::Committed => Outcome::default(),
+            v1::WaitFor::Executed => {
+                service
+                    .result(committed.operation_index, origin.execute_until())
+                    .await?
+            }
+        };
+        Ok(v1::SubmitClientRequestResponse {
+            index: committed.operation_index.0,
+            term: committed.term.0,
+            leader_node: service.config.node,
+            leader_address: service.config.client_address.clone(),
+            result_available: result.is_some(),
+            result: result.unwrap_or_default(),
+            not_compared: committed.not_compared,
+            skipped,
+        })
+    }
+
+    async fn forward(
+        request: Request<Self>,
+        mut leader: OperationsClient<Channel>,
+    ) -> Result<Response<Self::Response>, Status> {
+        leader.submit_client_request(request).await
+    }
+}
+
+impl Call for v1::OpenSessionRequest {
+    type Response = v1::OpenSessionResponse;
+    const METHOD: &'static str = "OpenSession";
+
+    fn check(&mut self) -> Result<(usize, usize), Status> {
+        Ok((0, 0))
+    }
+
+    fn client_id(&self) -> &'static str {
+        ""
+    }
+
+    fn needed(&self) -> Needed {
+        Needed::Identity
+    }
+
+    async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status> {
+        let answers = permit.submit::<Self>([Proposal::open_session(0)].into(), reservation);
+        match answers.await?.and_then(only) {
+            Ok(opened) => {
+                let client_id = opened.session_id();
+                permit.reserve_session(&client_id);
+                Ok(v1::OpenSessionResponse { client_id })
+            }
+            Err(Refusal::NotLeader { leader: Some(leader) }) if !permit.origin.is_forwarded => {
+                permit.service.forward(self, &leader, permit.origin).await
+            }
+            Err(refused) => Err(refusal::proposal(refused)),
+        }
+    }
+
+    async fn forward(
+        request: Request<Self>,
+        mut leader: OperationsClient<Channel>,
+    ) -> Result<Response<Self::Response>, Status> {
+        leader.open_session(request).await
+    }
+}
+
+fn only(mut answers: Answers) -> Result<Committed, Refusal> {
+    answers.pop().expect("each proposal has an answer")
+}

@@ -1,0 +1,54 @@
+//! Lets a stream answer operations that are done while an earlier operation of another subject holds the executed index back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use tonic::Status;
+
+use super::runs::Ready;
+use crate::grpc::operations::OperationsService;
+
+/// The executed index usually arrives within this time, and costs nothing for each operation.
+const INDEX_WAIT: Duration = Duration::from_millis(50);
+/// A stream asks for this many outcomes at a time, so that it leaves slots for other clients.
+const AWAITED_MAX: usize = 256;
+
+/// For each operation, whether it was skipped; `None` if that is unknown.
+pub(super) type Skipped = BTreeMap<u64, Option<bool>>;
+
+impl OperationsService {
+    /// Waits until the replicator is done with the operations. Returns their outcomes if the executed index has not reached them by then.
+    pub(super) async fn done(&self, ready: &Ready) -> Result<Option<Skipped>, Status> {
+        tokio::select! {
+            biased;
+            executed = self.executed(ready.highest) => executed.map(|()| None),
+            Some(skipped) = self.done_early(ready) => Ok(Some(skipped)),
+        }
+    }
+
+    /// `None` if too many clients wait.
+    async fn done_early(&self, ready: &Ready) -> Option<Skipped> {
+        loop {
+            tokio::time::sleep(INDEX_WAIT).await;
+            // An executor that works in log order does not count its operations.
+            let executor = &self.core.published().replicator.executor;
+            if executor
+                .as_ref()
+                .is_some_and(|executor| executor.completed_operations > 0)
+            {
+                break;
+            }
+        }
+        let (indexes, mut skipped): (Vec<_>, _) = (ready.indexes().collect(), Skipped::new());
+        for indexes in indexes.chunks(AWAITED_MAX) {
+            let awaited = indexes
+                .iter()
+                .map(|index| self.results.wait_for(OperationIndex(*index)));
+            for (index, outcome) in indexes.iter().zip(awaited.collect::<Option<Vec<_>>>()?) {
+                skipped.insert(*index, outcome.await.ok()?.skipped);
+            }
+        }
+        Some(skipped)
+    }
+}

@@ -1,0 +1,185 @@
+//! Passes a `SubmitStream` on to the leader. A message keeps its credit until it is on its way, and is passed on in pieces, because the
+//! encoder of tonic and the buffer of h2 would each keep a whole message for every stream.
+
+use std::mem::take;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body::Frame;
+use http_body_util::StreamBody;
+use raftlog_proto::MESSAGE_BYTES_MAX;
+use raftlog_proto::v1::SubmitStreamRequest;
+use raftlog_proto::v1::operations_client::OperationsClient;
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::Request;
+use tower::ServiceExt as _;
+
+use super::{Arriving, Responses, not_reading, without_header};
+use crate::grpc::forward::{self, Hop};
+use crate::grpc::intake::{Credit, put_message};
+use crate::grpc::operations::OperationsService;
+use crate::http2::Demand;
+
+/// Short messages are gathered up to this length. A stream has up to three pieces without credit: here, in its queue, and in h2.
+const PIECE_BYTES: usize = 16 << 10;
+/// The time for the leader to take a piece while others wait for its credit. An overloaded leader lets a stream wait for many seconds.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Why no more pieces are sent.
+#[derive(Debug)]
+enum End {
+    /// The client or the leader has ended the stream.
+    Closed,
+    /// The client's stream broke. The operations before that remain submitted, and are answered.
+    Invalid(Status),
+    Evicted,
+}
+
+impl OperationsService {
+    pub(super) async fn forward_stream(
+        &self,
+        hop: Hop<'_>,
+        first: (SubmitStreamRequest, Credit),
+        later: Arriving,
+        demand: Option<Arc<Demand>>,
+        responses: &Responses,
+    ) -> Result<(), Status> {
+        let leader = hop.leader;
+        let (channel, request) = self.to_leader(tokio_stream::empty(), hop)?;
+        let (pieces, queue) = mpsc::channel(1);
+        let frames = ReceiverStream::new(queue).map(|piece| Ok::<_, Status>(Frame::data(piece)));
+        let mut body = Body::new(StreamBody::new(frames));
+        let channel = channel.map_request(move |request: Request<Body>| request.map(|_| take(&mut body)));
+        let mut client = OperationsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let mut answering = pin!(async {
+            let call = client.submit_stream(request);
+            let mut answers = self.forwarder.answer(leader, call).await?.into_inner();
+            while let Some(response) = self.forwarder.answer(leader, answers.message()).await?
+                && responses.send(Ok(Box::new(response))).await.is_ok()
+            {}
+            Ok(())
+        });
+        let end = tokio::select! {
+            answered = &mut answering => return answered,
+            end = send(first, later, demand.as_deref(), pieces) => end,
+        };
+        match end {
+            End::Closed => answering.await,
+            End::Invalid(status) => answering.await.and(Err(status)),
+            End::Evicted => Err(forward::broken(
+                &leader.client_address,
+                "it reads no more of this stream, and other streams need the memory",
+            )),
+        }
+    }
+}
+
+/// Whatever has credit is polled all the time, so that it can be evicted.
+async fn send(
+    first: (SubmitStreamRequest, Credit),
+    mut later: Arriving,
+    demand: Option<&Demand>,
+    pieces: mpsc::Sender<Bytes>,
+) -> End {
+    let (mut next, mut gathered) = (Ok(Some(first)), Vec::new());
+    let end = loop {
+        let (message, credit) = match next {
+            Ok(Some(next)) => next,
+            Ok(None) => break End::Closed,
+            Err(status) => break End::Invalid(status),
+        };
+        put_message(&message, &mut gathered);
+        drop(message);
+        if gathered.len() >= PIECE_BYTES {
+            for piece in take(&mut gathered).chunks(PIECE_BYTES) {
+                match credit
+                    .kept_for(PATIENCE, not_reading(demand, pieces.reserve()))
+                    .await
+                {
+                    Some(Ok(slot)) => slot.send(Bytes::copy_from_slice(piece)),
+                    Some(Err(_)) => return End::Closed,
+                    None => return End::Evicted,
+                }
+            }
+        }
+        drop(credit);
+        let arrived = loop {
+            tokio::select! {
+                biased;
+                arrived = later.next() => break arrived,
+                Ok(slot) = pieces.reserve(), if !gathered.is_empty() => slot.send(take(&mut gathered).into()),
+            }
+        };
+        // A leader of an earlier version would ignore the header.
+        next = arrived
+            .map(|arrived| arrived.and_then(|next| without_header(&next.0).map(|()| next)))
+            .transpose();
+    };
+    if !gathered.is_empty() {
+        // If the call has ended, its answer says why.
+        let _ = pieces.send(gathered.into()).await;
+    }
+    end
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::Full;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::grpc::intake::Messages;
+    use crate::grpc::limits::Limits;
+    use crate::telemetry::metrics::Metrics;
+
+    /// Messages with an operation of each length, as they are encoded.
+    fn encoded(lengths: &[usize]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for &length in lengths {
+            let message = SubmitStreamRequest {
+                operations: vec![vec![7; length].into()],
+                ..Default::default()
+            };
+            put_message(&message, &mut bytes);
+        }
+        bytes
+    }
+
+    async fn forward(bytes: Vec<u8>, limits: &Limits, pieces: mpsc::Sender<Bytes>) -> End {
+        let messages = Messages::of(&mut Request::new(Body::new(Full::new(Bytes::from(bytes)))));
+        let mut later: Arriving = Box::pin(messages.decoded(limits.arriving_streams.clone()));
+        send(later.next().await.unwrap().unwrap(), later, None, pieces).await
+    }
+
+    #[tokio::test]
+    async fn short_messages_share_a_piece_and_those_before_a_broken_one_are_sent() {
+        let whole = encoded(&[1, 2, 2 * PIECE_BYTES, 3, 4]);
+        let (pieces, queue) = mpsc::channel(1);
+        let limits = Limits::new(&Metrics::default());
+        let (end, pieces) = tokio::join!(
+            forward([&whole[..], b"\0\0"].concat(), &limits, pieces),
+            ReceiverStream::new(queue).collect::<Vec<_>>()
+        );
+        assert!(matches!(end, End::Invalid(_)), "{end:?}");
+        assert_eq!((pieces.len(), pieces.concat()), (4, whole));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn message_that_the_leader_does_not_read_keeps_its_credit_until_others_need_it() {
+        let (pieces, _unread) = mpsc::channel(1);
+        let (limits, began) = (Limits::new(&Metrics::default()), Instant::now());
+        let mut other = limits.arriving_streams.long.share();
+        let (end, waited) = tokio::join!(biased; forward(encoded(&[1 << 20]), &limits, pieces), async {
+            other.grow(usize::MAX).await;
+            began.elapsed()
+        });
+        assert!(matches!(end, End::Evicted), "{end:?}");
+        assert_eq!(waited, PATIENCE);
+    }
+}

@@ -1,0 +1,79 @@
+//! Connections for calls to other members that open on first use: at most one for each member, which is replaced when its address or the
+//! TLS settings change.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use raftlog_raft::ids::MemberId;
+use raftlog_tls::Settings;
+use tonic::transport::Channel;
+
+use crate::peers::connect::{self, Dialer};
+
+pub(crate) struct Connections {
+    dialer: Dialer,
+    timeout: Duration,
+    by_member: Mutex<BTreeMap<MemberId, Connection>>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Connection {
+    address: Arc<str>,
+    settings: Arc<Settings>,
+    pub(crate) channel: Channel,
+}
+
+impl Connection {
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.settings.to_members().is_some()
+    }
+}
+
+impl Connections {
+    /// `timeout` limits connection attempts, and the time until a dead member is detected.
+    pub(crate) fn new(dialer: Dialer, timeout: Duration) -> Self {
+        Self {
+            dialer,
+            timeout,
+            by_member: Mutex::default(),
+        }
+    }
+
+    /// The connection to a member at that address. Of the others, only those that are `needed` stay.
+    pub(crate) fn to(
+        &self,
+        member: MemberId,
+        address: &str,
+        needed: impl Fn(MemberId) -> bool,
+    ) -> Result<Connection, String> {
+        let (settings, mut by_member) = (self.dialer.settings(), self.lock());
+        by_member.retain(|&id, known| {
+            let is_current = if id == member {
+                *known.address == *address
+            } else {
+                needed(id)
+            };
+            is_current && Arc::ptr_eq(&known.settings, &settings)
+        });
+        if let Some(known) = by_member.get(&member) {
+            return Ok(known.clone());
+        }
+        let channel = connect::connect_lazy(address, &settings, self.timeout)?;
+        let connection = Connection {
+            address: address.into(),
+            settings,
+            channel,
+        };
+        Ok(by_member.entry(member).or_insert(connection).clone())
+    }
+
+    /// The next call to that member opens a new connection.
+    pub(crate) fn forget(&self, member: MemberId) {
+        self.lock().remove(&member);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Connection>> {
+        self.by_member.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
