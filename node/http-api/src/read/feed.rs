@@ -98,7 +98,8 @@ impl Drop for Group {
 }
 
 impl Group {
-    /// Subscribes a member whose own watch has sent `last`, and takes that watch. A member that is alone keeps it.
+    /// Subscribes a member whose own watch has sent `last`, and takes that watch. A member keeps it while it is alone, or further
+    /// behind than the tail: reading its history would push the latest batches of all groups out of their tails.
     pub(super) fn subscribe(
         self: &Arc<Self>,
         own: &mut Option<Upstream>,
@@ -109,7 +110,10 @@ impl Group {
         let running = shared
             .upgrade()
             .filter(|feed| feed.head.borrow().failure.is_none());
-        let own = own.take_if(|_| running.is_some() || Arc::strong_count(self) > 1)?;
+        let own = own.take_if(|_| match &running {
+            Some(feed) => feed.has_all_after(last.searched_through),
+            None => Arc::strong_count(self) > 1,
+        })?;
         let feed = running.unwrap_or_else(|| {
             let (sender, head) = watch::channel(Arc::new(Head {
                 through: last.searched_through,
@@ -129,6 +133,12 @@ impl Group {
     }
 }
 
+impl Feed {
+    fn has_all_after(&self, index: u64) -> bool {
+        index >= self.head.borrow().through || self.tail.find(index).is_some()
+    }
+}
+
 impl Subscription {
     /// A batch that covers the index after `after`, or a keep-alive message. Batches that are waiting go into the same piece.
     pub(super) async fn next(
@@ -142,9 +152,6 @@ impl Subscription {
             let head = Arc::clone(&self.head.borrow_and_update());
             if let Some(batch) = self.feed.tail.find(after) {
                 return Ok(batch);
-            }
-            if let Some(status) = &head.failure {
-                return Err(status.clone());
             }
             if after < head.through {
                 // Nothing is read for a client that does not read.
@@ -161,6 +168,9 @@ impl Subscription {
                         .ok_or_else(broken)
                 };
                 return self.feed.tail.find_or_read(after, read).await;
+            }
+            if let Some(status) = &head.failure {
+                return Err(status.clone());
             }
             if let Some(batch) = head.keep_alive.as_ref().filter(|_| has_waited) {
                 return Ok(Arc::clone(batch));
@@ -193,8 +203,12 @@ async fn fill(mut upstream: Upstream, tail: Arc<Tail<Batch>>, head: watch::Sende
         failed = filling => failed,
         () = head.closed() => return,
     };
+    // Members that are late still get what the feed has seen.
+    let last = Arc::clone(&head.borrow());
     head.send_replace(Arc::new(Head {
+        through: last.through,
+        token: last.token.clone(),
+        keep_alive: None,
         failure: failed.err(),
-        ..Head::default()
     }));
 }

@@ -106,6 +106,8 @@ impl Follower {
             let is_done = self.limit == 0 || self.after >= self.to;
             let is_idle =
                 batch.last_index().is_none() && self.group.view.format == Format::Events && !is_done;
+            // A read that catches up has the token of the feed. Without a token of its own, the last ID is the better position.
+            let is_idle = is_idle && !id::is_ahead(&batch.token, self.after);
             let idle = is_idle.then(|| position_event(&id::of_idle(&batch.token, self.after)));
             write_held(outlet, idle.as_ref().map_or(text, String::as_bytes), &batch.share).await?;
             if is_done {

@@ -66,6 +66,11 @@ pub(super) fn of_idle(token: &str, after: u64) -> String {
     }
 }
 
+/// Whether the token is that of a later index.
+pub(super) fn is_ahead(token: &str, after: u64) -> bool {
+    index_of(token).is_some_and(|index| index > after)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

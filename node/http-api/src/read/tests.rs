@@ -28,6 +28,8 @@ use crate::shared::Budgets;
 struct Mock {
     data_bytes: usize,
     commit: watch::Sender<u64>,
+    /// Watches break off.
+    fails: watch::Sender<bool>,
     watches: AtomicUsize,
     reads: AtomicUsize,
     slots: Arc<Slots>,
@@ -76,7 +78,7 @@ impl Replicator for Mock {
         self.watches.fetch_add(1, Ordering::Relaxed);
         let (from, data_bytes, mut commits) = (request.from_index, self.data_bytes, self.commit.subscribe());
         let (mut outlet, body) = Outlet::open(None);
-        let closed = outlet.closed();
+        let (closed, mut fails) = (outlet.closed(), self.fails.subscribe());
         let sending = async move {
             // The first message is a keep-alive message.
             for index in from - 1.. {
@@ -93,6 +95,7 @@ impl Replicator for Mock {
         tokio::spawn(async move {
             tokio::select! {
                 () = closed => {}
+                _ = fails.changed() => {}
                 () = sending => {}
             }
         });
@@ -105,6 +108,7 @@ impl Mock {
         Arc::new(Self {
             data_bytes,
             commit: watch::Sender::new(0),
+            fails: watch::Sender::new(false),
             watches: AtomicUsize::new(0),
             reads: AtomicUsize::new(0),
             slots: Slots::new(4_096, 2, &Gauge::default(), &Counter::default()),
@@ -113,7 +117,7 @@ impl Mock {
         })
     }
 
-    /// Opens streams, and reads them until all have subscribed. They go on with operation 2.
+    /// Opens streams, and reads their first operation. In an empty log, they have subscribed then.
     async fn streams(self: &Arc<Self>, count: usize) -> Vec<Stream> {
         let request = Request::get("/").header("accept", "text/event-stream");
         let (request, ()) = request.body(()).unwrap().into_parts();
@@ -131,7 +135,7 @@ impl Mock {
             slot.spawn(async move { drop(follower.run(&mut outlet).await) });
             streams.push(Stream(body, String::new()));
         }
-        self.commit.send_replace(1);
+        self.commit.send_modify(|commit| *commit = (*commit).max(1));
         for stream in &mut streams {
             stream.expect(1).await;
         }
@@ -211,4 +215,33 @@ async fn streams_behind_the_tail_share_their_reads_and_open_no_watch() {
     let [watches, reads] = mock.calls();
     assert_eq!(watches, 3);
     assert!((1..LAST).contains(&(reads as u64)), "{reads} reads");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_begins_behind_the_tail_keeps_its_watch_until_it_is_there() {
+    let mock = Mock::new(64 << 10);
+    let _early = mock.streams(2).await;
+    mock.commit.send_replace(150);
+    sleep(Duration::from_mins(1)).await;
+    let before = mock.calls();
+    let mut late = mock.streams(1).await;
+    for index in 2..=150 {
+        late[0].expect(index).await;
+    }
+    assert_eq!(mock.calls(), [before[0] + 1, before[1]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_stream_gets_what_a_failed_feed_has_seen() {
+    let mock = Mock::new(64 << 10);
+    let mut streams = mock.streams(2).await;
+    mock.commit.send_replace(150);
+    sleep(Duration::from_secs(1)).await;
+    mock.fails.send_replace(true);
+    sleep(Duration::from_secs(1)).await;
+    for stream in &mut streams {
+        for index in 2..=150 {
+            stream.expect(index).await;
+        }
+    }
 }
