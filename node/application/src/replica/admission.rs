@@ -59,6 +59,7 @@ impl Replica {
     /// Decides all proposals of a request, with what the replicator has found about their conditions.
     pub(super) fn decide(&mut self, now: Time, request: Request, searched: Option<&Searched>) {
         let (time, stream) = (self.next_time(now), request.stream);
+        let mut has_final_refusal = false;
         for mut proposal in request.proposals {
             if let Some(held_back) = stream.and_then(|stream| self.repeats.held_back.get_mut(&stream)) {
                 held_back.push_back(proposal);
@@ -81,11 +82,17 @@ impl Replica {
                 Ok(Admission::RepeatsKey(used)) => {
                     self.answer_duplicate(id, used.first, |committed| committed.time = used.time);
                 }
-                Ok(Admission::RefuseForGood(refused)) => self.refuse_for_good(now, id, refused),
+                Ok(Admission::RefuseForGood(refused)) => {
+                    has_final_refusal = true;
+                    self.refuse_for_good(now, id, refused);
+                }
                 Err(refusal) => self.refuse(id, stream, refusal),
             }
         }
-        self.report_confirmation();
+        // This looks at all refusals that wait, which other requests must not pay for.
+        if has_final_refusal {
+            self.report_confirmation();
+        }
     }
 
     fn payload(&self, proposal: Proposal, time: UnixMicros) -> Payload {

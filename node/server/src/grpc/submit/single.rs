@@ -35,6 +35,9 @@ impl Call for v1::SubmitClientRequestRequest {
         let committed = match answers.await?.and_then(only) {
             Ok(committed) => committed,
             Err(Refusal::NotLeader { leader: Some(leader) }) if !origin.is_forwarded => {
+                // The reservation has ended with the core's answer.
+                let reservation = service.limits.try_reserve(1, self.operation.len());
+                let _reservation = reservation.ok_or_else(refusal::backpressure)?;
                 return Box::pin(service.forward(self, &leader, origin)).await;
             }
             Err(refused) => return Err(permit.refused(refused)),
