@@ -130,7 +130,7 @@ pub fn leaves_execution(status: &NodeStatus) -> bool {
 }
 
 /// The number of committed operations that wait for its replicator.
-pub(crate) fn waiting(status: &NodeStatus) -> u64 {
+pub fn waiting(status: &NodeStatus) -> u64 {
     executed_index(status).map_or(0, |executed| status.commit_index.saturating_sub(executed))
 }
 

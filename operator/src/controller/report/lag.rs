@@ -20,15 +20,21 @@ pub struct Lag {
 impl Lag {
     /// The name of a pod whose replicator has lagged for a while.
     pub fn update<'a>(&mut self, pods: &'a BTreeMap<u32, PodView>, now: Instant) -> Option<&'a str> {
-        let behind = pods.iter().filter(|(_, pod)| is_behind(pod));
+        let behind = pods.iter().filter(|(_, pod)| is_behind(pod, pods));
         let node = self.debounce.update(behind.map(|(node, _)| *node), now)?;
         pods.get(node).map(|pod| pod.name.as_str())
     }
 }
 
-fn is_behind(pod: &PodView) -> bool {
-    let status = pod.node.as_ref();
-    status.is_some_and(|status| member::lag(status, LAG_OPERATIONS).is_some())
+/// Replicators that leave execution to the leader's speak for it while it does not report.
+fn is_behind(pod: &PodView, all: &BTreeMap<u32, PodView>) -> bool {
+    let mut statuses = all.values().filter_map(|pod| pod.node.as_ref());
+    let has_leaders_word =
+        statuses.any(|status| member::leads(status) && member::replicator(status).is_some());
+    pod.node.as_ref().is_some_and(|status| {
+        member::lag(status, LAG_OPERATIONS).is_some()
+            || !has_leaders_word && member::waiting(status) > LAG_OPERATIONS
+    })
 }
 
 #[cfg(test)]
@@ -55,7 +61,11 @@ mod tests {
                     ..ReplicatorStatus::default()
                 });
             });
-            assert_eq!(is_behind(&world.observed.pods[&2]), expected, "{pace:?}");
+            assert_eq!(
+                is_behind(&world.observed.pods[&2], &world.observed.pods),
+                expected,
+                "{pace:?}"
+            );
         }
     }
 
@@ -74,8 +84,14 @@ mod tests {
                     ..ReplicatorStatus::default()
                 });
             });
-            assert_eq!(is_behind(&world.observed.pods[&node]), expected, "node {node}");
+            assert_eq!(
+                is_behind(&world.observed.pods[&node], &world.observed.pods),
+                expected,
+                "node {node}"
+            );
         }
+        world.status(1, |status| status.replicator = None);
+        assert!(is_behind(&world.observed.pods[&2], &world.observed.pods));
     }
 
     #[test]

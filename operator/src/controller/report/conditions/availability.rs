@@ -27,7 +27,7 @@ impl Context<'_> {
     pub(super) fn available(&self) -> ConditionState {
         let available = |is, reason, message: &str| ConditionState::new("Available", is, reason, message);
         if self.is_available() {
-            let message = "a leader and a majority of voters are ready";
+            let message = "there is a leader, and a majority of voters is ready";
             return available(true, "LeaderAndMajority", message);
         }
         let refusal_is_the_cause = self.has_majority() || self.situation.majority_needs_disk_space();

@@ -2,6 +2,7 @@
 
 use raftlog_health::Writes;
 use raftlog_health::member::{self, Lack};
+use raftlog_proto::v1::NodeStatus;
 
 use super::{Context, degraded_by};
 use crate::controller::report::condition::ConditionState;
@@ -38,7 +39,8 @@ impl Context<'_> {
                 "the leader reports that the disks or logs of too many members are full: raise spec.storage.size, or see ExecutorFailing".into(),
             ),
             Writes::Stalled if self.is_stalled => {
-                let pods = self.pods_with(|status| status.disk_stalled);
+                let votes = |status: &NodeStatus| self.situation.voters_here().any(|voter| voter.member_id == status.member_id);
+                let pods = self.pods_with(|status| status.disk_stalled && votes(status));
                 let message = format!("submissions wait, as the disk completes no writes in {pods}: check the volumes");
                 return Some((DISK_STALLED, message));
             }
