@@ -20,7 +20,7 @@ suites_for() { # SEED
   # shellcheck disable=SC2154
   for row in "${suites[@]}"; do
     read -r name _ packages paths <<<"$row"
-    if grep -qE "^($paths)" <<<"$files"; then
+    if grep -qE "^(\.ci/(suites|tools)\.sh|$paths)" <<<"$files"; then
       group=1
     elif [[ $packages == - ]]; then
       continue
@@ -48,7 +48,7 @@ step_selection() {
     [ -e "$file" ] || fail "step_selection names $file, which is gone: name another file"
     selected=$(suites_for seed <<<"$file")
     [[ $wanted == - ]] || grep -qx "$wanted" <<<"$selected" || fail "$file does not select $wanted: see .ci/suites.sh"
-    ! grep -qx "${unwanted/\*/.\+}" <<<"$selected" || fail "$file selects ${selected//$'\n'/ }, but should not select $unwanted: see .ci/suites.sh"
+    ! grep -qxE "${unwanted/\*/.+}" <<<"$selected" || fail "$file selects ${selected//$'\n'/ }, but should not select $unwanted: see .ci/suites.sh"
   done <<'END'
 node/raft/src/lib.rs                  kubernetes_operator platform
 node/core/src/lib.rs                  kubernetes_storage  release

@@ -3,7 +3,7 @@
 # A row has a suite; the minutes that it takes at most on two cores with nothing compiled for it; the packages that it tests, together with
 # all crates that they are built from; and its own paths.
 members=raft-operator,raft-node,raft-replicator
-on_kubernetes='operator/|charts/|deploy/(Dockerfile|samples/|[^/]*\.yaml)|tests/kubernetes/|\.ci/(cluster|node-fault)'
+on_kubernetes='operator/|charts/|deploy/(Dockerfile|samples/|[^/]*\.yaml)|tests/(kubernetes|support)/|\.ci/(cluster|node-fault)'
 # shellcheck disable=SC2034
 suites=(
   "kubernetes_operator 21 $members $on_kubernetes"
@@ -13,13 +13,13 @@ suites=(
   'platform             5 - (charts|deploy|tests/platform)/'
   'macos                5 raftctl sdk/rust/'
   'guides               4 state-machine docs/guides/(rust|python)\.md|sdk/python/|tests/documentation/tests/manual/.*_guide'
-  'benchmark            6 raftlog-load tests/benchmark/|tests/processes/(src|tests/memory)/'
+  'benchmark            6 benchmark tests/benchmark/|tests/processes/tests/memory/'
   'planted             12 simulation tests/simulation/'
   'fuzz                18 raft-node,raft-replicator,raftlog-archive tests/fuzz/'
   'docs                 4 raftctl,raft-operator,state-machine sdk/rust/'
   'instructions        12 raft-node node/server/benches/'
-  'optimized           32 raftctl,raft-operator,key-value tests/processes/src/'
-  'throughput          45 raft-node,raft-replicator tests/benchmark/src/'
+  'optimized           32 raftctl,raft-operator,key-value tests/(processes/src|released)/'
+  'throughput          45 raft-node,raft-replicator tests/(benchmark/src|released)/'
   'packages            35 - Cargo\.|deploy/package|cli/raftctl/'
   'release             75 - Cargo\.|charts/|deploy/|tests/release/'
 )

@@ -167,7 +167,7 @@ fn compare() -> Result<()> {
     ensure!(
         regressions.is_empty(),
         "counts are more than {INCREASE_MAX_PERCENT}% above those of {release}: {}; make these paths cheaper, or if the compiler is the \
-         cause ({} then, {} now), copy the file that --write makes with it in a checkout of {release}",
+         cause ({} then, {} now), copy the counts that --write makes with it in a checkout of {release}",
         regressions.join(", "),
         field("compiler"),
         compiler()?
