@@ -2,10 +2,15 @@
 //!
 //! The module `log` is pure: no I/O, no clock, no threads. It returns [`LogEffect`]s, and knows nothing of nodes' streams or of executors.
 //! [`open`] recovers a [`Log`] from a data directory, and a [`Reader`] is the view for those who must not change it.
+//!
+//! The modules [`reader`] and [`subjects`] serve clients. They run on tokio, and see the log only as a [`committed::CommittedLog`].
 
+pub mod committed;
 mod config;
 mod effect;
 mod log;
+pub mod reader;
+pub mod subjects;
 
 pub use config::LogConfig;
 pub use effect::{Busy, Effects, FetchError, LogEffect, LogNotice};

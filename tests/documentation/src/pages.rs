@@ -95,6 +95,7 @@ fn table(name: &str) -> Result<String, String> {
             "raftlog-access",
             "raftlog-net",
             "raftlog-replicator-executors",
+            "raftlog-replicator-log",
             "raftlog-telemetry",
             "raftlog-tls",
         ])?,

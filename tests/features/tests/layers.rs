@@ -35,6 +35,7 @@ fn the_core_has_no_runtime_and_clients_have_no_consensus() {
         ("raftlog-health", "raftlog-proto", "tokio"),
         ("raftlog-raft", "raftlog-time", "raftlog-application"),
         ("raft-operator", "tokio", "raftlog-raft"),
+        ("raftlog-delivery", "tokio", "raftlog-raft"),
         ("raftlog-client", "tokio", "raftlog-raft"),
     ] {
         let all = dependencies(package);

@@ -6,7 +6,6 @@ use prost::Message as _;
 use raftlog_proto::v1::ReplicateLogRequest;
 use replicate_log::{Hello, ToReplicator};
 
-pub use super::subjects::fuzzing::{subject_file, subject_file_seed};
 use crate::core::{Event, StreamId};
 
 /// The first `ReplicateLogRequest` of a stream.

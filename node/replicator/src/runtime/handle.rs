@@ -1,5 +1,6 @@
 //! The interface of the core's task for gRPC and HTTP.
 
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,6 +11,8 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::scheduler::{Command, Selection};
 use raftlog_replicator_executors::{CommandError, ParkedPage, Source, Wanted};
 use raftlog_replicator_log::FetchError;
+use raftlog_replicator_log::committed::{CommittedLog, Origin, ReadError};
+use raftlog_replicator_log::subjects::{IndexSetup, Limits, SubjectIndex};
 use replicate_log::{Hello, Operation, OperationPosition, ParkingReport, Progress, ToReplicator};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -259,40 +262,29 @@ impl Handle {
         answered.await.map_err(|_| Stopping)
     }
 
-    /// The commit index, and its changes.
-    pub(super) fn commit(&self) -> watch::Receiver<OperationIndex> {
-        self.commit.clone()
-    }
-
-    /// The cluster, once the replicator has met a node, and its changes.
-    pub(super) fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
-        self.cluster.clone()
-    }
-
-    /// The last operation that was compacted, and its changes.
-    pub(super) fn dropped(&self) -> watch::Receiver<OperationPosition> {
-        self.dropped.clone()
-    }
-
-    /// The lowest operation with a subject that a node has sent to this process, and its changes.
-    pub(super) fn first_subject(&self) -> watch::Receiver<Option<OperationIndex>> {
-        self.first_subject.clone()
-    }
-
-    /// No operation in the log before this has attributes. It is at most one above the commit index.
-    pub(super) fn first_with_attributes(&self) -> OperationIndex {
-        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
-        match status.commit.attributes_hash {
-            0 => status.commit.index.saturating_add(1),
-            _ => status.attributes_from,
-        }
-    }
-
     /// Time since the replicator lost its node, or since it started without a node; 0 while they are connected.
     pub(super) fn disconnected(&self) -> Duration {
         self.disconnected
             .borrow()
             .map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// The index of subjects, and the work that keeps it up to date. The core must not have run yet.
+    pub(super) fn open_index(
+        &self,
+        directory: &Path,
+        limits: Limits,
+    ) -> (SubjectIndex, impl Future<Output = ()> + use<>) {
+        let status = self.status();
+        let setup = IndexSetup {
+            node: status.node,
+            directory: directory.to_owned(),
+            limits,
+            commit: status.commit,
+            last: status.last.index,
+            stopping: self.stopping.clone(),
+        };
+        SubjectIndex::open(Box::new(self.clone()), setup)
     }
 
     /// The current status of the core.
@@ -311,5 +303,63 @@ impl Source for Handle {
     ) -> Option<Result<Vec<Operation>, FetchError>> {
         let fetched = self.fetch(from, to, bytes_max).await.ok()?;
         Some(fetched.map(|(operations, _)| operations))
+    }
+}
+
+#[tonic::async_trait]
+impl CommittedLog for Handle {
+    async fn fetch(
+        &self,
+        first: OperationIndex,
+        last: OperationIndex,
+        bytes_max: usize,
+    ) -> Result<Vec<Operation>, ReadError> {
+        operations(first, Handle::fetch(self, first, last, bytes_max).await)
+    }
+
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<Operation>, ReadError> {
+        Ok(operations(index, Handle::look_up(self, index).await)?.pop())
+    }
+
+    fn commit(&self) -> watch::Receiver<OperationIndex> {
+        self.commit.clone()
+    }
+
+    fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
+        self.cluster.clone()
+    }
+
+    fn dropped(&self) -> watch::Receiver<OperationPosition> {
+        self.dropped.clone()
+    }
+
+    fn first_subject(&self) -> watch::Receiver<Option<OperationIndex>> {
+        self.first_subject.clone()
+    }
+
+    fn first_with_attributes(&self) -> OperationIndex {
+        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        match status.commit.attributes_hash {
+            0 => status.commit.index.saturating_add(1),
+            _ => status.attributes_from,
+        }
+    }
+
+    fn origin(&self) -> Origin {
+        let status = self.status();
+        Origin {
+            cluster: status.cluster,
+            parent: status.parent,
+            // The replicator is not ready before its node has connected.
+            is_known: status.readiness.ready,
+        }
+    }
+}
+
+fn operations(from: OperationIndex, fetched: Result<Fetched, Stopping>) -> Result<Vec<Operation>, ReadError> {
+    match fetched.map_err(|Stopping| ReadError::Stopping)? {
+        Ok((operations, _)) => Ok(operations),
+        Err(FetchError::Busy(busy)) => Err(ReadError::Busy(busy.into())),
+        Err(FetchError::Compacted { first }) => Err(ReadError::Dropped { from, first }),
     }
 }

@@ -1,6 +1,5 @@
 //! Runs the core: a task that owns it, a thread for the disk, the executor, gRPC and HTTP.
 
-mod committed_log;
 mod config;
 mod driver;
 mod executor_status;
@@ -10,10 +9,8 @@ pub mod fuzzing;
 mod grpc;
 mod handle;
 mod listen;
-mod reader;
 mod run;
 mod security_flags;
-mod subjects;
 mod telemetry;
 
 use std::ffi::OsString;

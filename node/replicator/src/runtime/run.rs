@@ -12,6 +12,9 @@ use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
 use raftlog_replicator_executors::{Executor, Host, Setup};
 use raftlog_replicator_log::LogConfig;
+use raftlog_replicator_log::committed::CommittedLog as _;
+use raftlog_replicator_log::reader::OperationReader;
+use raftlog_replicator_log::subjects::Limits;
 use raftlog_storage::retain_all::RetainAll;
 use raftlog_storage::{FileDisk, IN_USE_MAX, OpenError, quarantine};
 use raftlog_telemetry::logging::Logging;
@@ -31,8 +34,6 @@ use super::grpc::serve::{self, Services};
 use super::grpc::watchers::Watchers;
 use super::handle;
 use super::listen::{self, ListenAddress, Listener};
-use super::reader::Reader;
-use super::subjects::SubjectIndex;
 use super::telemetry::metrics::Metrics;
 use super::telemetry::probe::ReplicatorProbe;
 use crate::core::{self, Replicator};
@@ -80,9 +81,9 @@ pub(super) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()>
 
     let stopping = CancellationToken::new();
     let (handle, inbox, ready) = handle::channels(core.status(), stopping.clone());
-    let (subjects, upkeep) = SubjectIndex::open(&config.data_dir, handle.clone());
+    let (subjects, upkeep) = handle.open_index(&config.data_dir, Limits::default());
     subjects.register(&mut registry);
-    let reader = Reader::new(handle.clone(), subjects.clone());
+    let reader = OperationReader::new(handle.clone(), subjects.clone());
     reader.register(&mut registry);
     let upkeep = tokio::spawn(upkeep);
     listeners

@@ -14,7 +14,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_raft::membership::Configuration;
 use raftlog_replicator::core::Operation;
-use raftlog_replicator::fuzzing::subject_file_seed;
+use raftlog_replicator_log::subjects::fuzzing::subject_file_seed;
 use raftlog_replicator_log::OperationRecord;
 use raftlog_storage::Record;
 use raftlog_time::UnixMicros;
@@ -251,7 +251,7 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
 #[cfg(test)]
 mod tests {
     use raftlog_raft::ids::OperationIndex;
-    use raftlog_replicator::fuzzing::subject_file;
+    use raftlog_replicator_log::subjects::fuzzing::subject_file;
 
     use super::*;
 

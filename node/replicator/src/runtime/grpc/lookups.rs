@@ -4,11 +4,12 @@ use raftlog_proto::error::status;
 use raftlog_proto::v1::{LookUpSubjectsRequest, LookUpSubjectsResponse};
 use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_replicator_log::committed::CommittedLog as _;
+use raftlog_replicator_log::subjects::{NotLookedUp, SubjectIndex};
 use tonic::{Code, Status};
 
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::Handle;
-use crate::runtime::subjects::{NotLookedUp, SubjectIndex};
 
 pub(super) async fn answer(
     request: LookUpSubjectsRequest,

@@ -8,9 +8,9 @@ use std::time::Duration;
 use raftlog_net::budget::Budget;
 use raftlog_net::streams::Outlet;
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
+use raftlog_replicator_log::committed::ReadError;
+use raftlog_replicator_log::reader::{Batch, Cursor, Span};
 use tokio::time::Instant;
-
-use crate::runtime::reader::{Batch, Cursor, ReadError, Span};
 
 /// Every call may have a piece of this size.
 const SMALL_PIECE_BYTES: usize = 8 << 10;

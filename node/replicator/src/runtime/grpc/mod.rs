@@ -1,6 +1,8 @@
 //! The gRPC services and servers.
 
 mod contact;
+#[cfg(test)]
+mod filter_tests;
 mod lookups;
 mod message;
 pub(super) mod operation_log;

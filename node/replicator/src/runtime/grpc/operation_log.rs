@@ -1,7 +1,7 @@
 //! The service `OperationLog`: committed operations for clients.
 //!
 //! `Watch` and `Read` return messages of about 256 KiB, with at least one operation each unless they are keep-alive
-//! messages or the call has a filter or a count. Both turn their request into a cursor of the [`Reader`], which a task then
+//! messages or the call has a filter or a count. Both turn their request into a cursor of the [`OperationReader`], which a task then
 //! [sends](super::sending).
 //!
 //! * `Watch` starts at any index, even if that is not committed yet, and continues with new operations. With
@@ -32,6 +32,10 @@ use raftlog_proto::v1::{
     GetLogStatusRequest, GetLogStatusResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
 };
 use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::committed::CommittedLog as _;
+use raftlog_replicator_log::committed::ReadError;
+use raftlog_replicator_log::reader::{Lane, OperationReader, Token};
+use raftlog_replicator_log::subjects::Filter;
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
@@ -41,8 +45,6 @@ use crate::runtime::grpc::sending::{Call, Sender};
 use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};
-use crate::runtime::reader::{Lane, ReadError, Reader, Token};
-use crate::runtime::subjects::Filter;
 
 /// Maximum time that a read waits for its read index.
 const READ_INDEX_MAX: Duration = Duration::from_secs(5);
@@ -54,7 +56,7 @@ pub(in crate::runtime) struct OperationLogService {
 }
 
 impl OperationLogService {
-    pub(in crate::runtime) fn new(handle: Handle, watchers: Watchers, reader: Arc<Reader>) -> Self {
+    pub(in crate::runtime) fn new(handle: Handle, watchers: Watchers, reader: Arc<OperationReader>) -> Self {
         let sender = Arc::new(Sender {
             reader,
             watchers,

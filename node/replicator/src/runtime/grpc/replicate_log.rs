@@ -17,6 +17,8 @@ use raftlog_proto::v1::{
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::Wanted;
+use raftlog_replicator_log::committed::CommittedLog as _;
+use raftlog_replicator_log::subjects::SubjectIndex;
 use replicate_log::{FromReplicator, Hello, Progress, ToReplicator};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
@@ -29,7 +31,6 @@ use crate::runtime::grpc::reports::Reports;
 use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::grpc::{lookups, parked, wire};
 use crate::runtime::handle::{FromNode, Handle, Request as CoreRequest, ToNode};
-use crate::runtime::subjects::SubjectIndex;
 
 /// Maximum number of open streams: that of the node, and others that are being replaced or refused.
 const STREAMS_MAX: usize = 16;

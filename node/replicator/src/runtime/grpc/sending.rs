@@ -11,6 +11,8 @@ use prost::Message as _;
 use raftlog_net::streams::grpc::{Placeholder, respond};
 use raftlog_net::streams::{Outlet, Slot};
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
+use raftlog_replicator_log::committed::ReadError;
+use raftlog_replicator_log::reader::{Batch, Cursor, OperationReader, Step, Token};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -19,7 +21,6 @@ use tonic::{Response, Status};
 use crate::runtime::grpc::contact::Contact;
 use crate::runtime::grpc::message::Message;
 use crate::runtime::grpc::watchers::{Watch, Watchers};
-use crate::runtime::reader::{Batch, Cursor, ReadError, Reader, Step, Token};
 
 /// On request, a watch sends a message without operations after this time without any message.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -28,7 +29,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What all calls of a port share.
 pub(super) struct Sender {
-    pub(super) reader: Arc<Reader>,
+    pub(super) reader: Arc<OperationReader>,
     pub(super) watchers: Watchers,
     pub(super) contact: Contact,
     pub(super) stopping: CancellationToken,

@@ -13,6 +13,8 @@ use raftlog_proto::v1::replicator_server::{ReplicatorServer, SERVICE_NAME as REP
 use raftlog_proto::v1::result_log_server::{ResultLogServer, SERVICE_NAME as RESULT_LOG};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, http2, reason};
 use raftlog_replicator_executors::ResultHashes;
+use raftlog_replicator_log::reader::OperationReader;
+use raftlog_replicator_log::subjects::SubjectIndex;
 use raftlog_tls::Audience;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
@@ -33,8 +35,6 @@ use crate::runtime::grpc::result_log::ResultLogService;
 use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::handle::Handle;
 use crate::runtime::listen::Listener;
-use crate::runtime::reader::Reader;
-use crate::runtime::subjects::SubjectIndex;
 
 /// A silent connection is pinged at this interval, so that dead clients do not keep their slots.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_mins(1);
@@ -81,7 +81,7 @@ impl Services {
 #[derive(Clone)]
 pub(in crate::runtime) struct Shared {
     pub(in crate::runtime) handle: Handle,
-    pub(in crate::runtime) reader: Arc<Reader>,
+    pub(in crate::runtime) reader: Arc<OperationReader>,
     pub(in crate::runtime) watchers: Watchers,
     pub(in crate::runtime) hashes: ResultHashes,
     pub(in crate::runtime) subjects: SubjectIndex,

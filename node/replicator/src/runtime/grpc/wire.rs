@@ -6,11 +6,11 @@ use raftlog_proto::error::status;
 use raftlog_proto::{reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::ClusterId;
+use raftlog_replicator_log::committed::ReadError;
 use replicate_log::Malformed;
 use tonic::Code;
 
 use crate::core::{OperationPosition, Refusal, Status};
-use crate::runtime::reader::ReadError;
 
 /// The status for clients that compare replicas, of a replicator that lost its node this long ago, if it did.
 pub(in crate::runtime) fn log_status(

@@ -1,16 +1,14 @@
-//! Reads committed operations: [`Reader::read`] serves history and the end of the log, with and without a filter.
+//! Reads committed operations: [`OperationReader::read`] serves history and the end of the log, with and without a filter.
 //!
 //! A read is a [`Cursor`] that yields [`Batch`]es of encoded operations. In history, it reads them for itself. At the end of the log, all
 //! cursors take them from one tail, whatever their filters. The reader knows nothing of connections, and of the replicator only the
-//! [`Log`] and the index of subjects.
+//! [`CommittedLog`] and the index of subjects.
 //!
 //! All batches are within a budget of bytes. It has a part for each [`Lane`], so that cursors in one lane never wait for those in another.
 //! Whoever holds a batch for long has to drop it when it is [wanted](Batch::wanted), and can [read it again](Cursor::read_again).
 
 mod batch;
 mod cursor;
-mod error;
-mod log;
 mod search;
 mod token;
 
@@ -24,14 +22,13 @@ use raftlog_net::streams::{Tail, Tails};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::Operation;
 
-use super::subjects::{Filter, SubjectIndex};
+use crate::committed::{CommittedLog, ReadError};
+use crate::subjects::{Filter, SubjectIndex};
 use batch::{BATCH_BYTES, Draft, ENCODED_BYTES_MAX, Encoded};
 
-pub(super) use batch::{Batch, Span};
-pub(super) use cursor::{Cursor, Step};
-pub(super) use error::ReadError;
-pub(super) use log::{Log, Origin};
-pub(super) use token::Token;
+pub use batch::{Batch, Span};
+pub use cursor::{Cursor, Step};
+pub use token::Token;
 
 /// The budget of each lane.
 const LANE_BYTES: usize = 8 << 20;
@@ -40,7 +37,7 @@ const TAIL_BYTES: usize = LANE_BYTES / 2;
 
 /// The cursors that share a part of the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lane {
+pub enum Lane {
     /// Those at the end of the log.
     Live,
     /// Those of calls in reserved slots.
@@ -62,8 +59,8 @@ raftlog_metrics::declare! {
 
 /// The reader of a replicator.
 #[derive(Debug)]
-pub(super) struct Reader {
-    log: Box<dyn Log>,
+pub struct OperationReader {
+    log: Box<dyn CommittedLog>,
     index: SubjectIndex,
     /// By [`Lane`].
     lanes: [Arc<Budget>; 3],
@@ -73,8 +70,9 @@ pub(super) struct Reader {
     metrics: Metrics,
 }
 
-impl Reader {
-    pub(super) fn new(log: impl Log + 'static, index: SubjectIndex) -> Arc<Self> {
+impl OperationReader {
+    /// The reader of `log`, whose subjects `index` describes.
+    pub fn new(log: impl CommittedLog + 'static, index: SubjectIndex) -> Arc<Self> {
         let metrics = Metrics::default();
         // Batches that are given up count when they are read again.
         let budget = || Budget::new(LANE_BYTES, &metrics.bytes, &Counter::default());
@@ -88,27 +86,29 @@ impl Reader {
         })
     }
 
-    pub(super) fn register(&self, registry: &mut Registry) {
+    /// Adds the metrics of the reader.
+    pub fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);
     }
 
     /// The operations from `from` on that match the filter, including those that are not committed yet. `from` is at least 1.
-    pub(super) fn read(self: &Arc<Self>, from: OperationIndex, filter: Option<Filter>) -> Cursor {
+    pub fn read(self: &Arc<Self>, from: OperationIndex, filter: Option<Filter>) -> Cursor {
         Cursor::new(Arc::clone(self), from, filter)
     }
 
-    pub(super) fn log(&self) -> &dyn Log {
+    /// The log that is read.
+    pub fn log(&self) -> &dyn CommittedLog {
         &*self.log
     }
 
     /// The part of the budget for copies of batches that are on their way to clients.
-    pub(super) fn copies(&self) -> &Arc<Budget> {
+    pub fn copies(&self) -> &Arc<Budget> {
         &self.copies
     }
 
     /// The first operation from `from` on that can match. Fails if such an operation was dropped: those from before feature level 3 match
     /// no filter, as they have no subject.
-    pub(super) fn held_from(
+    pub fn held_from(
         &self,
         from: OperationIndex,
         filter: Option<&Filter>,

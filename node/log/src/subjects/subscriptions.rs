@@ -45,7 +45,7 @@ struct NewMatches {
 
 /// What a subscription knows about the operations from an index on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) enum News {
+pub(crate) enum News {
     /// None before this has matched. From here on, any may have.
     MatchesFrom(OperationIndex),
     /// None up to here has matched, and the subscription is woken for those after it.
@@ -54,7 +54,7 @@ pub(in crate::runtime) enum News {
 
 /// Lasts until it is dropped.
 #[derive(Debug)]
-pub(in crate::runtime) struct Subscription {
+pub(crate) struct Subscription {
     all: Subscriptions,
     id: u64,
     filter: Filter,
@@ -152,7 +152,7 @@ impl Subscriber {
 
 impl Subscription {
     /// The news from `next` on. Matches before it are forgotten.
-    pub(in crate::runtime) fn news(&self, next: OperationIndex) -> News {
+    pub(crate) fn news(&self, next: OperationIndex) -> News {
         let mut registry = self.all.registry();
         let through = registry.through;
         let subscriber = registry.subscribers.get_mut(&self.id);
@@ -167,12 +167,12 @@ impl Subscription {
     }
 
     /// When operations were last committed, whether they have matched or not.
-    pub(in crate::runtime) fn committed_at(&self) -> Option<Instant> {
+    pub(crate) fn committed_at(&self) -> Option<Instant> {
         self.all.registry().committed_at
     }
 
     /// Resolves when there may be new matches.
-    pub(in crate::runtime) async fn woken(&self) {
+    pub(crate) async fn woken(&self) {
         self.wake.notified().await;
     }
 }

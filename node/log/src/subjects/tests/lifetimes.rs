@@ -5,21 +5,19 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::FetchError;
-use raftlog_storage::simulated::MemoryDisk;
+use raftlog_raft::ids::{ClusterId, OperationIndex};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replicate_log::{Operation, OperationPosition};
-use tokio::sync::mpsc;
+use tokio::sync::watch;
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Question, any_subject, append, filter};
-use crate::core::{Config, Replicator};
-use crate::runtime::handle::{self, Inbox, Request};
-use crate::runtime::subjects::table::Limits;
-use crate::runtime::subjects::{Direction, NotLookedUp, SearchRange, SubjectIndex, files};
+use crate::committed::{CommittedLog, Origin, ReadError};
+use crate::subjects::table::Limits;
+use crate::subjects::{Direction, IndexSetup, NotLookedUp, SearchRange, SubjectIndex, files};
 
 const LIMITS: Limits = Limits {
     bytes: 16 << 10,
@@ -28,17 +26,17 @@ const LIMITS: Limits = Limits {
 const LONG: Duration = Duration::from_secs(30);
 
 /// All operations are committed.
-#[derive(Default)]
-pub(super) struct Log {
+#[derive(Debug, Default)]
+struct History {
     operations: Vec<Operation>,
     dropped: usize,
     /// The time that each read takes.
     delay: Duration,
 }
 
-impl Log {
+impl History {
     /// A log that takes seconds to read.
-    pub(super) fn slow(operations: usize, random: &mut ChaCha8Rng) -> Arc<Mutex<Self>> {
+    fn slow(operations: usize, random: &mut ChaCha8Rng) -> Arc<Mutex<Self>> {
         let mut log = Self {
             delay: Duration::from_millis(10),
             ..Self::default()
@@ -57,36 +55,47 @@ impl Log {
     }
 }
 
-pub(super) struct Process {
-    log: Arc<Mutex<Log>>,
-    inbox: Inbox,
-    pub(super) index: SubjectIndex,
+struct Process {
+    log: Arc<Mutex<History>>,
+    published: Published,
+    index: SubjectIndex,
 }
 
 /// Runs a process, and kills it when `test` returns.
-pub(super) fn live(directory: &Path, log: &Arc<Mutex<Log>>, test: impl AsyncFnOnce(&Process)) {
+fn live(directory: &Path, log: &Arc<Mutex<History>>, test: impl AsyncFnOnce(&Process)) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
     runtime.unwrap().block_on(async {
-        let core = Replicator::open(
-            Config::new(1),
-            &mut MemoryDisk::new(1 << 30),
-            &mut ChaCha8Rng::seed_from_u64(0),
-        );
-        let mut status = core.unwrap().status();
-        {
+        let (commit, dropped) = {
             let log = log.lock().unwrap();
-            (status.last, status.before_first) =
-                (log.position(log.operations.len()), log.position(log.dropped));
-            status.commit = status.last;
-        }
-        let (handle, mut inbox, _) = handle::channels(status, CancellationToken::new());
-        let requests = std::mem::replace(&mut inbox.requests, mpsc::channel(1).1);
-        tokio::spawn(serve(requests, Arc::clone(log)));
-        let (index, upkeep) = SubjectIndex::with_limits(directory, handle, LIMITS);
+            (log.position(log.operations.len()), log.position(log.dropped))
+        };
+        let published = Published {
+            commit: watch::Sender::new(commit.index),
+            dropped: watch::Sender::new(dropped),
+            first_subject: watch::Sender::new(None),
+        };
+        let served = Served {
+            busy: tokio::sync::Mutex::default(),
+            log: Arc::clone(log),
+            published: published.clone(),
+        };
+        let setup = IndexSetup {
+            node: 1,
+            directory: directory.to_owned(),
+            limits: LIMITS,
+            last: commit.index,
+            commit,
+            stopping: CancellationToken::new(),
+        };
+        let (index, upkeep) = SubjectIndex::open(Box::new(served), setup);
         let log = Arc::clone(log);
-        let process = Process { log, inbox, index };
+        let process = Process {
+            log,
+            published,
+            index,
+        };
         tokio::select! {
             () = upkeep => panic!("the upkeep has ended"),
             done = timeout(LONG, test(&process)) => done.unwrap(),
@@ -94,28 +103,88 @@ pub(super) fn live(directory: &Path, log: &Arc<Mutex<Log>>, test: impl AsyncFnOn
     });
 }
 
-/// Answers only reads, like a replicator without contact with a leader.
-async fn serve(mut requests: mpsc::Receiver<Request>, log: Arc<Mutex<Log>>) {
-    let delay = log.lock().unwrap().delay;
-    while let Some(request) = requests.recv().await {
-        let Request::Fetch { from, to, answer, .. } = request else {
-            continue;
-        };
-        if !delay.is_zero() {
+/// What a process announces about its log.
+#[derive(Debug, Clone)]
+struct Published {
+    commit: watch::Sender<OperationIndex>,
+    dropped: watch::Sender<OperationPosition>,
+    first_subject: watch::Sender<Option<OperationIndex>>,
+}
+
+/// The log as the index sees it.
+#[derive(Debug)]
+struct Served {
+    /// The core answers one read at a time.
+    busy: tokio::sync::Mutex<()>,
+    log: Arc<Mutex<History>>,
+    published: Published,
+}
+
+#[tonic::async_trait]
+impl CommittedLog for Served {
+    async fn fetch(
+        &self,
+        from: OperationIndex,
+        to: OperationIndex,
+        _: usize,
+    ) -> Result<Vec<Operation>, ReadError> {
+        let _busy = self.busy.lock().await;
+        let delay = self.log.lock().unwrap().delay;
+        if delay.is_zero() {
+            yield_now().await;
+        } else {
             sleep(delay).await;
         }
-        let log = log.lock().unwrap();
-        let [from, to] = [from, to].map(|index| usize::try_from(index.0).unwrap());
+        let log = self.log.lock().unwrap();
         let first = OperationIndex(log.dropped as u64 + 1);
-        let operations = log.operations[from - 1..to.min(from + 40).min(log.operations.len())].to_vec();
-        let fetched = (from > log.dropped).then_some((operations, OperationIndex(0)));
-        let _ = answer.send(fetched.ok_or(FetchError::Compacted { first }));
+        if from < first {
+            return Err(ReadError::Dropped { from, first });
+        }
+        let [from, to] = [from, to].map(|index| usize::try_from(index.0).unwrap());
+        Ok(log.operations[from - 1..to.min(from + 40).min(log.operations.len())].to_vec())
+    }
+
+    async fn look_up(&self, index: OperationIndex) -> Result<Option<Operation>, ReadError> {
+        Ok(self.fetch(index, index, 1).await?.pop())
+    }
+
+    fn commit(&self) -> watch::Receiver<OperationIndex> {
+        self.published.commit.subscribe()
+    }
+
+    fn dropped(&self) -> watch::Receiver<OperationPosition> {
+        self.published.dropped.subscribe()
+    }
+
+    fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
+        watch::channel(None).1
+    }
+
+    fn first_subject(&self) -> watch::Receiver<Option<OperationIndex>> {
+        self.published.first_subject.subscribe()
+    }
+
+    fn first_with_attributes(&self) -> OperationIndex {
+        let log = self.log.lock().unwrap();
+        let commit = log.position(log.operations.len());
+        match commit.attributes_hash {
+            0 => commit.index + 1,
+            _ => OperationIndex(0),
+        }
+    }
+
+    fn origin(&self) -> Origin {
+        Origin {
+            cluster: None,
+            parent: None,
+            is_known: false,
+        }
     }
 }
 
 impl Process {
     /// Commits operations. Those of a snapshot do not pass the driver, and are dropped with all before.
-    pub(super) fn commit(&self, subjects: &[String], is_snapshot: bool, random: &mut ChaCha8Rng) {
+    fn commit(&self, subjects: &[String], is_snapshot: bool, random: &mut ChaCha8Rng) {
         let mut log = self.log.lock().unwrap();
         let before = log.operations.len();
         for subject in subjects {
@@ -123,8 +192,12 @@ impl Process {
         }
         if is_snapshot {
             log.dropped = log.operations.len();
-        } else {
-            self.inbox.look_for_subjects(&log.operations[before..]);
+        } else if self.published.first_subject.borrow().is_none()
+            && let Some(found) = log.operations[before..]
+                .iter()
+                .find(|it| !it.subject().is_empty())
+        {
+            self.published.first_subject.send_replace(Some(found.index));
         }
         self.publish(&log);
     }
@@ -135,11 +208,10 @@ impl Process {
         self.publish(&log);
     }
 
-    fn publish(&self, log: &Log) {
+    fn publish(&self, log: &History) {
         let commit = log.position(log.operations.len());
-        self.inbox.status.lock().unwrap().commit = commit;
-        self.inbox.commit.send_replace(commit.index);
-        self.inbox.dropped.send_replace(log.position(log.dropped));
+        self.published.commit.send_replace(commit.index);
+        self.published.dropped.send_replace(log.position(log.dropped));
     }
 
     /// The numbers of dropped and of all operations.
@@ -345,7 +417,7 @@ fn without_a_disk_memory_is_bounded_and_nothing_counts_as_absent() {
 
 #[test]
 fn a_gap_is_filled_from_its_end() {
-    let log = Log::slow(16_000, &mut ChaCha8Rng::seed_from_u64(1));
+    let log = History::slow(16_000, &mut ChaCha8Rng::seed_from_u64(1));
     let directory = tempfile::tempdir().unwrap();
     live(directory.path(), &log, async |process| {
         let (shared, since) = (&process.index.0, OperationIndex(15_500));

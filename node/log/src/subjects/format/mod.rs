@@ -27,7 +27,7 @@ use replicate_log::OperationPosition;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(super) use reader::{Reader, Source};
+pub(super) use reader::{FileReader, Source};
 pub(super) use writer::Writer;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"subject1");

@@ -9,7 +9,7 @@ use super::node::{Child, Draft};
 use super::{CHECKSUM_BYTES, Coverage, Extent, Footer, checksum};
 
 /// A file that is being written.
-pub(in crate::runtime::subjects) struct Writer<W> {
+pub(in crate::subjects) struct Writer<W> {
     out: W,
     coverage: Coverage,
     offset: u64,
@@ -23,7 +23,7 @@ pub(in crate::runtime::subjects) struct Writer<W> {
 
 impl<W: Write> Writer<W> {
     /// `subjects` is an estimate of their number, for the size of the filter.
-    pub(in crate::runtime::subjects) fn new(out: W, coverage: Coverage, subjects: u64) -> Self {
+    pub(in crate::subjects) fn new(out: W, coverage: Coverage, subjects: u64) -> Self {
         Self {
             out,
             coverage,
@@ -36,11 +36,7 @@ impl<W: Write> Writer<W> {
     }
 
     /// Adds an operation. They come in ascending order of their subjects, and then of their indexes.
-    pub(in crate::runtime::subjects) fn add(
-        &mut self,
-        subject: &[u8],
-        index: OperationIndex,
-    ) -> io::Result<()> {
+    pub(in crate::subjects) fn add(&mut self, subject: &[u8], index: OperationIndex) -> io::Result<()> {
         if subject != self.subject {
             let probe = Probe::new(subject, self.filter.len() as u64);
             probe.set(&mut self.filter[usize::try_from(probe.block).expect("the filter is in memory")]);
@@ -56,7 +52,7 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    pub(in crate::runtime::subjects) fn finish(mut self) -> io::Result<W> {
+    pub(in crate::subjects) fn finish(mut self) -> io::Result<W> {
         let mut height = 0;
         while height + 1 < self.levels.len() {
             self.close(height)?;

@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 
 use raftlog_raft::ids::OperationIndex;
 
-use super::error::ReadError;
-use super::{Lane, Reader};
-use crate::runtime::subjects::{Direction, Filter, Found, SearchRange};
+use super::{Lane, OperationReader};
+use crate::committed::ReadError;
+use crate::subjects::{Direction, Filter, Found, SearchRange};
 
 /// Maximum number of matches that a read asks the index for at a time.
 const SEARCHED_MAX: u64 = 512;
@@ -40,7 +40,7 @@ impl Plan {
     }
 }
 
-impl Reader {
+impl OperationReader {
     /// Plans to read up to `count` matches at the start of a range.
     pub(super) async fn plan(
         &self,
@@ -57,7 +57,7 @@ impl Reader {
 
     /// Where the last `count` matches from `from` to the committed operation `to` begin. Dropped operations matter only if there are too
     /// few after them.
-    pub(in crate::runtime) async fn start_of_last(
+    pub async fn start_of_last(
         &self,
         from: OperationIndex,
         to: OperationIndex,

@@ -1,4 +1,6 @@
-//! All that the reader needs of the replicator, besides the index of subjects.
+//! The committed log: all that the reader and the index of subjects need of the replicator.
+
+mod error;
 
 use std::fmt::Debug;
 
@@ -7,11 +9,11 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::{Operation, OperationPosition};
 use tokio::sync::watch;
 
-use super::error::ReadError;
+pub use error::ReadError;
 
 /// The committed operations.
 #[tonic::async_trait]
-pub(in crate::runtime) trait Log: Debug + Send + Sync {
+pub trait CommittedLog: Debug + Send + Sync {
     /// Consecutive operations from `first` up to `last`: as many as fit into `bytes_max`, and at least one if `first` is committed.
     async fn fetch(
         &self,
@@ -23,7 +25,7 @@ pub(in crate::runtime) trait Log: Debug + Send + Sync {
     /// One operation, if it is committed. Any number of callers may ask at once.
     async fn look_up(&self, index: OperationIndex) -> Result<Option<Operation>, ReadError>;
 
-    /// The commit index, and its changes. It may lag slightly behind what [`Log::fetch`] returns.
+    /// The commit index, and its changes. It may lag slightly behind what [`CommittedLog::fetch`] returns.
     fn commit(&self) -> watch::Receiver<OperationIndex>;
 
     /// The last operation that was dropped, and its changes.
@@ -31,6 +33,9 @@ pub(in crate::runtime) trait Log: Debug + Send + Sync {
 
     /// The cluster, once it is known, and its changes.
     fn cluster(&self) -> watch::Receiver<Option<ClusterId>>;
+
+    /// The lowest operation with a subject that a node has sent to this process, and its changes.
+    fn first_subject(&self) -> watch::Receiver<Option<OperationIndex>>;
 
     /// No operation before this has attributes, such as a subject. It is at most one above the commit index.
     fn first_with_attributes(&self) -> OperationIndex;
@@ -41,9 +46,11 @@ pub(in crate::runtime) trait Log: Debug + Send + Sync {
 
 /// The origin of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) struct Origin {
-    pub(in crate::runtime) cluster: Option<ClusterId>,
-    pub(in crate::runtime) parent: Option<Parent>,
+pub struct Origin {
+    /// The cluster, once it is known.
+    pub cluster: Option<ClusterId>,
+    /// The cluster from which it was recovered.
+    pub parent: Option<Parent>,
     /// The node has reported the parent, or that there is none.
-    pub(in crate::runtime) is_known: bool,
+    pub is_known: bool,
 }

@@ -9,10 +9,10 @@ use rand_chacha::ChaCha8Rng;
 use replicate_log::{Operation, OperationPosition};
 
 use super::{Question, any_subject, append, filter};
-use crate::runtime::subjects::format::{Coverage, Damaged, Reader, Source, Writer};
-use crate::runtime::subjects::range::Nearest;
-use crate::runtime::subjects::table::Table;
-use crate::runtime::subjects::{Direction, Filter, Found, SearchRange};
+use crate::subjects::format::{Coverage, Damaged, FileReader, Source, Writer};
+use crate::subjects::range::Nearest;
+use crate::subjects::table::Table;
+use crate::subjects::{Direction, Filter, Found, SearchRange};
 
 /// A file, and the number of reads.
 struct Counted<'a>(&'a [u8], &'a Cell<usize>);
@@ -49,7 +49,7 @@ fn written(operations: usize, random: &mut ChaCha8Rng) -> (Vec<Operation>, Vec<u
 /// Returns the result, and the number of blocks that were read after the footer.
 fn search(file: &[u8], filter: &Filter, range: SearchRange, count: usize) -> Result<(Found, usize), Damaged> {
     let reads = Cell::new(0);
-    let reader = Reader::open(Counted(file, &reads), file.len() as u64)?;
+    let reader = FileReader::open(Counted(file, &reads), file.len() as u64)?;
     let mut nearest = Nearest::new(range, count);
     for pattern in filter.patterns() {
         reader.search(pattern, &mut nearest)?;

@@ -11,14 +11,14 @@ const MATCHES_PER_OPERATION: u64 = 8;
 
 /// The order in which a search goes through the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) enum Direction {
+pub(crate) enum Direction {
     Forward,
     Backward,
 }
 
 /// The operations that a search goes through: from `first` to `last`, at least one. Its start is `last` if it goes backward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) struct SearchRange {
+pub(crate) struct SearchRange {
     pub(super) first: OperationIndex,
     pub(super) last: OperationIndex,
     pub(super) direction: Direction,
@@ -26,20 +26,16 @@ pub(in crate::runtime) struct SearchRange {
 
 /// The result of a search, which may end before its range does.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::runtime) struct Found {
+pub(crate) struct Found {
     /// The result describes the operations from the start of the range up to and including this.
-    pub(in crate::runtime) reached: OperationIndex,
+    pub(crate) reached: OperationIndex,
     /// All that match, in the direction of the search. `None`: only the log can tell, or it can tell sooner.
-    pub(in crate::runtime) indexes: Option<Vec<OperationIndex>>,
+    pub(crate) indexes: Option<Vec<OperationIndex>>,
 }
 
 impl SearchRange {
     /// `None` if `first` is after `last`.
-    pub(in crate::runtime) fn new(
-        first: OperationIndex,
-        last: OperationIndex,
-        direction: Direction,
-    ) -> Option<Self> {
+    pub(crate) fn new(first: OperationIndex, last: OperationIndex, direction: Direction) -> Option<Self> {
         (first <= last).then_some(Self {
             first,
             last,

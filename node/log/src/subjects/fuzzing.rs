@@ -5,9 +5,9 @@ use std::io;
 use raftlog_raft::ids::OperationIndex;
 
 use super::filter::Pattern;
-use super::format::{Coverage, Damaged, Reader, Source, Writer};
+use super::format::{Coverage, Damaged, FileReader, Source, Writer};
 use super::range::{Direction, Nearest, SearchRange};
-use crate::core::OperationPosition;
+use replicate_log::OperationPosition;
 
 /// A file whose checksums count as correct.
 struct Unchecked<'a>(&'a [u8]);
@@ -44,7 +44,7 @@ pub fn subject_file_seed(operations: u16) -> Vec<u8> {
 }
 
 fn read(bytes: &[u8]) -> Result<usize, Damaged> {
-    let reader = Reader::open(Unchecked(bytes), bytes.len() as u64)?;
+    let reader = FileReader::open(Unchecked(bytes), bytes.len() as u64)?;
     let Coverage { first, last } = reader.coverage();
     for direction in [Direction::Forward, Direction::Backward] {
         let range = SearchRange::new(first, last.index, direction).expect("a file covers an operation");

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::FetchError;
 use replicate_log::{Operation, OperationPosition};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -17,8 +16,8 @@ use super::files::{self, IndexFile, NotWritten};
 use super::format::Coverage;
 use super::parts::Part;
 use super::table::{Limits, Table};
-use super::{Shared, blocking};
-use crate::runtime::handle::Stopping;
+use super::{Shared, Stopping, blocking};
+use crate::committed::ReadError;
 
 /// Operations are read from the log in pieces of this size.
 const FETCH_BYTES: usize = 1 << 20;
@@ -42,7 +41,7 @@ impl Shared {
             self.load().await?;
             tokio::try_join!(self.follow(last), self.fill(), self.write(), self.merge())
         };
-        self.handle.stopping.run_until_cancelled(run).await;
+        self.stopping.run_until_cancelled(run).await;
     }
 
     /// Waits until the index is needed, and takes over the files that describe this log.
@@ -57,7 +56,7 @@ impl Shared {
         });
         let opened = opened.await?;
         if opened.is_empty() {
-            let mut first_subject = self.handle.first_subject();
+            let mut first_subject = self.log.first_subject();
             tokio::select! {
                 () = self.needed.cancelled() => {}
                 _ = first_subject.wait_for(Option::is_some) => {}
@@ -105,14 +104,14 @@ impl Shared {
 
     /// Adds operations to the head as they are committed. Those after `known` have passed the driver, which has looked for subjects.
     async fn follow(&self, known: OperationIndex) -> Result<Infallible, Stopping> {
-        let mut commits = self.handle.commit();
+        let mut commits = self.log.commit();
         loop {
             let last = self.parts().head.last.index;
             let commit = *commits
                 .wait_for(|commit| *commit > last)
                 .await
                 .map_err(|_| Stopping)?;
-            let first_subject = self.handle.first_subject().borrow().unwrap_or(commit);
+            let first_subject = self.log.first_subject().borrow().unwrap_or(commit);
             let from = if last >= known {
                 first_subject.clamp(last + 1, commit)
             } else {
@@ -120,7 +119,7 @@ impl Shared {
             };
             let operations = self.fetch(from, commit).await?;
             // Only now, because the operations of a snapshot never pass the driver.
-            let dropped = *self.handle.dropped().borrow();
+            let dropped = *self.log.dropped().borrow();
             if dropped.index > last {
                 self.parts_mut().head = Table::after(dropped);
                 self.subscriptions.missed(dropped.index);
@@ -174,7 +173,7 @@ impl Shared {
             }
             let from = match (last + 1).saturating_sub(piece) {
                 // The operations before those with attributes are not read.
-                from if from <= self.handle.first_with_attributes() => first,
+                from if from <= self.log.first_with_attributes() => first,
                 from => from.max(first),
             };
             if let Some(table) = self.table_from(from, last).await? {
@@ -195,7 +194,7 @@ impl Shared {
             index: first - 1,
             ..OperationPosition::default()
         });
-        let mut next = self.handle.first_with_attributes().clamp(first, last);
+        let mut next = self.log.first_with_attributes().clamp(first, last);
         while next <= last && !table.is_full(self.limits) {
             let operations = self.fetch(next, last).await?;
             if operations.is_empty() {
@@ -225,8 +224,7 @@ impl Shared {
 
     /// Merges files, and removes those of dropped operations.
     async fn merge(self: &Arc<Self>) -> Result<Infallible, Stopping> {
-        let (mut changes, mut drops, mut is_failing) =
-            (self.loaded.subscribe(), self.handle.dropped(), false);
+        let (mut changes, mut drops, mut is_failing) = (self.loaded.subscribe(), self.log.dropped(), false);
         loop {
             let (dropped, shared) = (drops.borrow_and_update().index, Arc::clone(self));
             let needless = self.parts().through(dropped);
@@ -242,9 +240,8 @@ impl Shared {
             };
             let old: Vec<_> = files.iter().cloned().map(Part::File).collect();
             let first = old[0].first().max(dropped + 1);
-            let write = move |shared: &Self| {
-                IndexFile::merged(&shared.directory, &files, first, &shared.handle.stopping)
-            };
+            let write =
+                move |shared: &Self| IndexFile::merged(&shared.directory, &files, first, &shared.stopping);
             self.replace(old, write, &mut is_failing).await?;
         }
     }
@@ -303,17 +300,18 @@ impl Shared {
     /// Committed operations from `first` on. There are none if `first` was dropped, which is then published.
     async fn fetch(&self, first: OperationIndex, last: OperationIndex) -> Result<Vec<Operation>, Stopping> {
         loop {
-            match self.handle.fetch(first, last, FETCH_BYTES).await? {
-                Ok((operations, _)) => return Ok(operations),
-                Err(FetchError::Busy(_)) => sleep(BUSY_DELAY).await,
-                Err(FetchError::Compacted { .. }) => {
-                    let mut dropped = self.handle.dropped();
+            match self.log.fetch(first, last, FETCH_BYTES).await {
+                Ok(operations) => return Ok(operations),
+                Err(ReadError::Busy(_)) => sleep(BUSY_DELAY).await,
+                Err(ReadError::Dropped { .. }) => {
+                    let mut dropped = self.log.dropped();
                     dropped
                         .wait_for(|last| last.index >= first)
                         .await
                         .map_err(|_| Stopping)?;
                     return Ok(Vec::new());
                 }
+                Err(_) => return Err(Stopping),
             }
         }
     }

@@ -18,11 +18,20 @@ const SKIPPED_BYTES: u64 = 64;
 
 /// When a table is full.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub struct Limits {
     /// Of the table in memory.
-    pub(super) bytes: usize,
+    pub bytes: usize,
     /// Of its operations. After a restart, they are read again.
-    pub(super) log_bytes: u64,
+    pub log_bytes: u64,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            bytes: 8 << 20,
+            log_bytes: 32 << 20,
+        }
+    }
 }
 
 /// Has the subjects of all operations from `first` to `last`.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use raftlog_raft::ids::OperationIndex;
 use tokio_util::sync::CancellationToken;
 
-use super::format::{Coverage, Damaged, Reader, Source, Writer};
+use super::format::{Coverage, Damaged, FileReader, Source, Writer};
 use super::table::Table;
 
 /// The name of a file continues with its first and last index. Like all files next to the log, it is moved aside with it.
@@ -24,7 +24,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct IndexFile {
     pub(super) path: PathBuf,
-    pub(super) reader: Reader<File>,
+    pub(super) reader: FileReader<File>,
 }
 
 /// Why a file was not written.
@@ -74,7 +74,7 @@ impl IndexFile {
         let bytes = file.metadata()?.len();
         Ok(Self {
             path: path.to_owned(),
-            reader: Reader::open(file, bytes)?,
+            reader: FileReader::open(file, bytes)?,
         })
     }
 

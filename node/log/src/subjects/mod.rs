@@ -14,7 +14,7 @@ mod files;
 mod filter;
 mod format;
 #[cfg(feature = "fuzzing")]
-pub(super) mod fuzzing;
+pub mod fuzzing;
 mod parts;
 mod range;
 mod subscriptions;
@@ -31,28 +31,25 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use replicate_log::OperationPosition;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::handle::{Handle, Stopping};
+use crate::committed::CommittedLog;
 use files::IndexFile;
 use filter::Pattern;
 use format::Damaged;
 use parts::{Located, Part, Parts};
 use range::Nearest;
 use subscriptions::Subscriptions;
-use table::Limits;
 
-pub(super) use filter::Filter;
-pub(super) use range::{Direction, Found, SearchRange};
-pub(super) use subscriptions::{News, Subscription};
+pub use filter::{Filter, InvalidFilter};
+pub(crate) use range::{Direction, Found, SearchRange};
+pub(crate) use subscriptions::{News, Subscription};
+pub use table::Limits;
 
-const LIMITS: Limits = Limits {
-    bytes: 8 << 20,
-    log_bytes: 32 << 20,
-};
 /// Maximum number of searches at a time, and likewise of lookups. Each has a thread.
 const SEARCHES_MAX: usize = 4;
 /// A search reports at most this many operations of a gap, because the gap may be filled while they are read.
@@ -83,14 +80,15 @@ raftlog_metrics::declare! {
 
 /// Clones share the index.
 #[derive(Debug, Clone)]
-pub(super) struct SubjectIndex(Arc<Shared>);
+pub struct SubjectIndex(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     node: NodeNumber,
     directory: PathBuf,
     limits: Limits,
-    handle: Handle,
+    log: Box<dyn CommittedLog>,
+    stopping: CancellationToken,
     parts: RwLock<Parts>,
     /// False until the files of earlier processes are open. From then on, it announces every change of the sealed parts.
     loaded: watch::Sender<bool>,
@@ -107,57 +105,73 @@ struct Shared {
 
 /// The answer to a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct LookedUp {
+pub struct LookedUp {
     /// For each subject, its last operation among those that were searched, if that is above the given index.
-    pub(super) last_indexes: Vec<Option<OperationIndex>>,
+    pub last_indexes: Vec<Option<OperationIndex>>,
     /// All operations from here to `through` were searched. Earlier operations were dropped.
-    pub(super) first: OperationIndex,
-    pub(super) through: OperationIndex,
+    pub first: OperationIndex,
+    /// The last operation that was searched.
+    pub through: OperationIndex,
 }
 
 /// Why a lookup has no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NotLookedUp {
+pub enum NotLookedUp {
     /// The operations were not committed, or not indexed, in time.
     Late,
+    /// The process is shutting down.
     Stopping,
 }
 
-impl SubjectIndex {
-    /// The index of the log behind `handle`, whose core must not have run yet, and the work that keeps it up to date.
-    pub(super) fn open(directory: &Path, handle: Handle) -> (Self, impl Future<Output = ()> + use<>) {
-        Self::with_limits(directory, handle, LIMITS)
-    }
+/// The process is shutting down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Stopping;
 
-    fn with_limits(
-        directory: &Path,
-        handle: Handle,
-        limits: Limits,
-    ) -> (Self, impl Future<Output = ()> + use<>) {
-        let status = handle.status();
+/// What an index starts with.
+#[derive(Debug)]
+pub struct IndexSetup {
+    /// The number of the node, for log lines.
+    pub node: NodeNumber,
+    /// The directory for the files.
+    pub directory: PathBuf,
+    /// When a table is full.
+    pub limits: Limits,
+    /// The last operation that earlier processes have committed.
+    pub commit: OperationPosition,
+    /// The last operation that they have left in the log.
+    pub last: OperationIndex,
+    /// Cancelled when the process shuts down.
+    pub stopping: CancellationToken,
+}
+
+impl SubjectIndex {
+    /// The index of `log`, which must not have committed anything in this process yet, and the work that keeps it up to date.
+    pub fn open(log: Box<dyn CommittedLog>, setup: IndexSetup) -> (Self, impl Future<Output = ()>) {
         let shared = Arc::new(Shared {
-            node: status.node,
-            directory: directory.to_owned(),
-            limits,
-            handle,
-            parts: RwLock::new(Parts::after(status.commit)),
+            node: setup.node,
+            directory: setup.directory,
+            limits: setup.limits,
+            log,
+            stopping: setup.stopping,
+            parts: RwLock::new(Parts::after(setup.commit)),
             loaded: watch::Sender::new(false),
-            indexed: watch::Sender::new(status.commit.index),
+            indexed: watch::Sender::new(setup.commit.index),
             needed: CancellationToken::new(),
-            subscriptions: Subscriptions::after(status.commit.index),
+            subscriptions: Subscriptions::after(setup.commit.index),
             searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
             lookups: Arc::new(Semaphore::new(SEARCHES_MAX)),
             metrics: Metrics::default(),
         });
-        (Self(Arc::clone(&shared)), shared.keep_up(status.last.index))
+        (Self(Arc::clone(&shared)), shared.keep_up(setup.last))
     }
 
-    pub(super) fn register(&self, registry: &mut Registry) {
+    /// Adds the metrics of the index.
+    pub fn register(&self, registry: &mut Registry) {
         self.0.metrics.register(registry);
     }
 
     /// Finds up to `count` matches at the start of a range of committed operations. It may include dropped operations.
-    pub(super) async fn search(
+    pub(crate) async fn search(
         &self,
         filter: &Filter,
         range: SearchRange,
@@ -172,7 +186,7 @@ impl SubjectIndex {
     }
 
     /// Finds the last operation of each subject above its index. The search reaches at least `through`.
-    pub(super) async fn look_up(
+    pub async fn look_up(
         &self,
         subjects: &[(&str, OperationIndex)],
         through: OperationIndex,
@@ -205,7 +219,7 @@ impl SubjectIndex {
     }
 
     /// Tells about the matches among the operations that are indexed from now on.
-    pub(super) fn subscribe(&self, filter: Filter) -> Subscription {
+    pub(crate) fn subscribe(&self, filter: Filter) -> Subscription {
         self.0.needed.cancel();
         self.0.subscriptions.subscribe(filter)
     }
@@ -327,7 +341,7 @@ impl Shared {
     }
 
     fn dropped(&self) -> OperationIndex {
-        self.handle.dropped().borrow().index
+        self.log.dropped().borrow().index
     }
 
     fn parts(&self) -> RwLockReadGuard<'_, Parts> {

@@ -15,7 +15,7 @@ use replicate_log::{Operation, OperationPosition};
 use tokio::time::Instant;
 
 use super::token::Token;
-use crate::runtime::subjects::Filter;
+use crate::subjects::Filter;
 
 /// Maximum size of the operations in a batch, in bytes. A single larger operation is a batch of its own.
 pub(super) const BATCH_BYTES: usize = 256 << 10;
@@ -54,18 +54,21 @@ pub(super) struct Draft {
 
 /// The operations that a cursor yields at a time, at least one.
 #[derive(Debug)]
-pub(in crate::runtime) struct Batch {
+pub struct Batch {
     encoded: Arc<Encoded>,
     ranges: Vec<Range<usize>>,
-    pub(in crate::runtime) span: Span,
+    /// What is needed to read the batch again.
+    pub span: Span,
 }
 
 /// Identifies a batch, so that it can be read again: it has the matches from `first` to `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) struct Span {
-    pub(in crate::runtime) first: OperationIndex,
+pub struct Span {
+    /// The first operation.
+    pub first: OperationIndex,
     pub(super) last: OperationIndex,
-    pub(in crate::runtime) bytes: usize,
+    /// The size of the encoded operations.
+    pub bytes: usize,
     pub(super) tokens: Option<ClusterId>,
 }
 
@@ -181,12 +184,12 @@ impl Batch {
     }
 
     /// The encoded operations.
-    pub(in crate::runtime) fn slices(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn slices(&self) -> impl Iterator<Item = &[u8]> {
         self.ranges.iter().map(|range| &self.encoded.bytes[range.clone()])
     }
 
     /// Returns when this has to be dropped: `kept_until` has passed, and a cursor waits for its part of the budget.
-    pub(in crate::runtime) async fn wanted(&self, kept_until: Instant) {
+    pub async fn wanted(&self, kept_until: Instant) {
         self.encoded.share.evicted(kept_until).await;
     }
 }

@@ -1,6 +1,5 @@
 //! Compares the index with a search through all operations.
 
-mod calls;
 mod format;
 mod lifetimes;
 

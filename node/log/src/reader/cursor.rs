@@ -11,11 +11,11 @@ use replicate_log::{Operation, OperationPosition};
 use tokio::time::Instant;
 
 use super::batch::{Batch, Draft, Span};
-use super::error::ReadError;
 use super::search::Plan;
 use super::token::Token;
-use super::{Lane, Reader};
-use crate::runtime::subjects::{Direction, Filter, News, SearchRange, Subscription};
+use super::{Lane, OperationReader};
+use crate::committed::ReadError;
+use crate::subjects::{Direction, Filter, News, SearchRange, Subscription};
 
 /// A cursor counts as being at the end of the log for this long after it was last there.
 const LIVE_MAX: Duration = Duration::from_secs(1);
@@ -24,8 +24,8 @@ const READS_MAX: usize = 64;
 
 /// A read in progress. If a step is cancelled or fails, it may have passed operations that it has not returned.
 #[derive(Debug)]
-pub(in crate::runtime) struct Cursor {
-    reader: Arc<Reader>,
+pub struct Cursor {
+    reader: Arc<OperationReader>,
     filter: Option<Filter>,
     next: OperationIndex,
     /// The end of the range; `None` if it follows the log.
@@ -47,7 +47,8 @@ pub(in crate::runtime) struct Cursor {
 
 /// The result of [`Cursor::step`].
 #[derive(Debug)]
-pub(in crate::runtime) enum Step {
+pub enum Step {
+    /// The next operations that match.
     Found(Batch),
     /// Nothing has matched. The search goes on, unless the cursor is done.
     Passed,
@@ -56,7 +57,7 @@ pub(in crate::runtime) enum Step {
 }
 
 impl Cursor {
-    pub(super) fn new(reader: Arc<Reader>, next: OperationIndex, filter: Option<Filter>) -> Self {
+    pub(super) fn new(reader: Arc<OperationReader>, next: OperationIndex, filter: Option<Filter>) -> Self {
         Self {
             reader,
             filter,
@@ -74,46 +75,54 @@ impl Cursor {
     }
 
     /// Ends the read at the committed operation `to`, or after `limit` matches.
-    pub(in crate::runtime) fn until(mut self, to: OperationIndex, limit: Option<u64>) -> Self {
+    #[must_use]
+    pub fn until(mut self, to: OperationIndex, limit: Option<u64>) -> Self {
         (self.to, self.left) = (Some(to), limit.unwrap_or(u64::MAX));
         self
     }
 
-    pub(in crate::runtime) fn in_lane(mut self, lane: Lane) -> Self {
+    /// Takes the memory for batches from this lane.
+    #[must_use]
+    pub fn in_lane(mut self, lane: Lane) -> Self {
         self.lane = lane;
         self
     }
 
     /// Gives each operation its resume token. Those from the tail always have one.
-    pub(in crate::runtime) fn with_tokens(mut self) -> Self {
+    #[must_use]
+    pub fn with_tokens(mut self) -> Self {
         self.has_tokens = true;
         self
     }
 
-    pub(in crate::runtime) fn next(&self) -> OperationIndex {
+    /// The operation to continue with.
+    pub fn next(&self) -> OperationIndex {
         self.next
     }
 
-    pub(in crate::runtime) fn end(&self) -> Option<OperationIndex> {
+    /// The operation at which the read ends, if it has an end.
+    pub fn end(&self) -> Option<OperationIndex> {
         self.to
     }
 
-    pub(in crate::runtime) fn has_filter(&self) -> bool {
+    /// Whether only some subjects are read.
+    pub fn has_filter(&self) -> bool {
         self.filter.is_some()
     }
 
-    pub(in crate::runtime) fn is_done(&self) -> bool {
+    /// Whether the read has reached its end or its limit.
+    pub fn is_done(&self) -> bool {
         self.left == 0 || self.to.is_some_and(|to| self.next > to)
     }
 
     /// The commit index. It is at least that of every operation that was returned.
-    pub(in crate::runtime) fn commit(&self) -> OperationIndex {
+    pub fn commit(&self) -> OperationIndex {
         let known = self.seen.map(|seen| seen.index).max(self.to).unwrap_or_default();
         known.max(*self.reader.log.commit().borrow())
     }
 
     /// When a cursor that waits at the end of the log last learned of a new operation, whether that has matched or not.
-    pub(in crate::runtime) fn committed_at(&self) -> Option<Instant> {
+    pub fn committed_at(&self) -> Option<Instant> {
         self.subscription
             .as_ref()
             .map_or(self.woken_at, Subscription::committed_at)
@@ -121,7 +130,7 @@ impl Cursor {
 
     /// The token that continues with the next operation. If there is none, an earlier token may do as well, because the operations after
     /// it have not matched.
-    pub(in crate::runtime) async fn token(&self, previous: Option<Token>) -> Option<Token> {
+    pub async fn token(&self, previous: Option<Token>) -> Option<Token> {
         let cluster = *self.reader.log.cluster().borrow();
         let seen = self
             .seen
@@ -141,7 +150,7 @@ impl Cursor {
     }
 
     /// Resolves when a cursor that was [`Step::Idle`] may have new matches. This may be cancelled.
-    pub(in crate::runtime) async fn woken(&mut self) -> Result<(), ReadError> {
+    pub async fn woken(&mut self) -> Result<(), ReadError> {
         if let Some(subscription) = &self.subscription {
             subscription.woken().await;
         } else {
@@ -155,7 +164,7 @@ impl Cursor {
     }
 
     /// Resolves when the log has dropped operations that the cursor may need. No operation is kept for it.
-    pub(in crate::runtime) async fn overtaken(&self) -> ReadError {
+    pub async fn overtaken(&self) -> ReadError {
         let mut dropped = self.reader.log.dropped();
         loop {
             if let Err(dropped) = self.reader.held_from(self.next, self.filter.as_ref()) {
@@ -168,7 +177,7 @@ impl Cursor {
     }
 
     /// Does a bounded amount of work.
-    pub(in crate::runtime) async fn step(&mut self) -> Result<Step, ReadError> {
+    pub async fn step(&mut self) -> Result<Step, ReadError> {
         if self.is_done() {
             return Ok(Step::Passed);
         }
@@ -191,7 +200,7 @@ impl Cursor {
     }
 
     /// The same bytes as a batch that this cursor has returned, unless the operations were dropped meanwhile.
-    pub(in crate::runtime) async fn read_again(&self, span: Span) -> Result<Batch, ReadError> {
+    pub async fn read_again(&self, span: Span) -> Result<Batch, ReadError> {
         self.reader.metrics.read_again.inc();
         let mut draft = self.reader.draft(self.lane, span.tokens).await;
         draft.bytes_max = usize::MAX;

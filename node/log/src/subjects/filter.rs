@@ -8,12 +8,15 @@ use thiserror::Error;
 
 /// Why a filter is refused. The texts leave out what the client sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub(in crate::runtime) enum InvalidFilter {
+pub enum InvalidFilter {
+    /// The number of subjects and prefixes, which is above the limit.
     #[error("{0} subjects and prefixes are too many: give at most {FILTERS_MAX} in all, or a common prefix")]
     TooMany(usize),
+    /// A subject or prefix is empty.
     #[error("a subject or prefix is empty: to get all operations, give neither subjects nor prefixes")]
     Empty,
     #[error("a subject or prefix is invalid: {0}")]
+    /// No subject can have this text.
     Text(#[from] InvalidEnvelope),
 }
 
@@ -42,14 +45,11 @@ impl Pattern {
 
 /// At least one pattern. They ascend, and no subject matches two of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::runtime) struct Filter(Arc<[Pattern]>);
+pub struct Filter(Arc<[Pattern]>);
 
 impl Filter {
     /// `None` if there are neither subjects nor prefixes.
-    pub(in crate::runtime) fn new(
-        subjects: &[String],
-        prefixes: &[String],
-    ) -> Result<Option<Self>, InvalidFilter> {
+    pub fn new(subjects: &[String], prefixes: &[String]) -> Result<Option<Self>, InvalidFilter> {
         match subjects.len() + prefixes.len() {
             0 => return Ok(None),
             1..=FILTERS_MAX => {}
@@ -71,7 +71,8 @@ impl Filter {
         Ok(Some(Self(patterns.into())))
     }
 
-    pub(in crate::runtime) fn matches(&self, subject: &[u8]) -> bool {
+    /// Whether this is one of the subjects, or has one of the prefixes.
+    pub fn matches(&self, subject: &[u8]) -> bool {
         let after = self.0.partition_point(|pattern| *pattern.text <= *subject);
         self.0[..after]
             .last()

@@ -7,8 +7,8 @@ use std::fmt;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::OperationPosition;
 
-use super::error::ReadError;
-use super::log::{Log, Origin};
+use crate::committed::ReadError;
+use crate::committed::{CommittedLog, Origin};
 
 /// The version of the format.
 const VERSION: &str = "1.";
@@ -17,11 +17,13 @@ const DIGITS: usize = 16;
 
 /// A parsed token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) struct Token {
-    pub(in crate::runtime) cluster: ClusterId,
+pub struct Token {
+    /// The cluster whose log was read.
+    pub cluster: ClusterId,
     /// At least 1.
-    pub(in crate::runtime) index: OperationIndex,
-    pub(in crate::runtime) running_hash: u64,
+    pub index: OperationIndex,
+    /// The running hash of the operation at `index`.
+    pub running_hash: u64,
 }
 
 impl fmt::Display for Token {
@@ -51,7 +53,7 @@ impl Token {
     }
 
     /// Parses the text of a client, which may be anything.
-    pub(in crate::runtime) fn parse(text: &str) -> Result<Self, ReadError> {
+    pub fn parse(text: &str) -> Result<Self, ReadError> {
         Self::parsed(text).ok_or(ReadError::InvalidToken)
     }
 
@@ -73,7 +75,7 @@ impl Token {
     }
 
     /// The token that continues with `next`, if the operation before it is committed here.
-    pub(super) async fn before(next: OperationIndex, log: &dyn Log) -> Option<Self> {
+    pub(super) async fn before(next: OperationIndex, log: &dyn CommittedLog) -> Option<Self> {
         let index = OperationIndex(next.0.checked_sub(1).filter(|index| *index > 0)?);
         let cluster = (*log.cluster().borrow())?;
         if index > *log.commit().borrow() {
@@ -88,17 +90,17 @@ impl Token {
     }
 
     /// The operation to continue with.
-    pub(in crate::runtime) fn next(&self) -> OperationIndex {
+    pub fn next(&self) -> OperationIndex {
         self.index.saturating_add(1)
     }
 
     /// Whether the token can be checked without waiting.
-    pub(in crate::runtime) fn is_checkable(&self, log: &dyn Log) -> bool {
+    pub fn is_checkable(&self, log: &dyn CommittedLog) -> bool {
         log.cluster().borrow().is_some() && self.index <= *log.commit().borrow()
     }
 
     /// Checks that the token belongs to this cluster.
-    pub(in crate::runtime) async fn check_cluster_known(&self, log: &dyn Log) -> Result<(), ReadError> {
+    pub async fn check_cluster_known(&self, log: &dyn CommittedLog) -> Result<(), ReadError> {
         let mut clusters = log.cluster();
         clusters
             .wait_for(Option::is_some)
@@ -108,7 +110,7 @@ impl Token {
     }
 
     /// Checks that this log has the token's operation. Waits until that operation is committed.
-    pub(in crate::runtime) async fn check(&self, log: &dyn Log) -> Result<(), ReadError> {
+    pub async fn check(&self, log: &dyn CommittedLog) -> Result<(), ReadError> {
         self.check_cluster_known(log).await?;
         log.commit()
             .wait_for(|commit| *commit >= self.index)
@@ -145,7 +147,7 @@ impl Token {
 }
 
 /// The running hash at a committed index, which may be that of the last dropped operation.
-async fn hash_at(log: &dyn Log, index: OperationIndex) -> Result<u64, ReadError> {
+async fn hash_at(log: &dyn CommittedLog, index: OperationIndex) -> Result<u64, ReadError> {
     let first = match log.look_up(index).await {
         Err(ReadError::Dropped { first, .. }) => first,
         found => return found?.map(|it| it.running_hash).ok_or(ReadError::Stopping),

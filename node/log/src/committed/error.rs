@@ -7,33 +7,46 @@ use tonic::{Code, Status};
 
 /// Why a read cannot begin or go on.
 #[derive(Debug, Error)]
-pub(in crate::runtime) enum ReadError {
+pub enum ReadError {
+    /// The log no longer has the operation.
     #[error(
         "index {from} was dropped: this replicator keeps operations from {first} on, so ask another, or start there (--from {first}) \
          if a part of the history is enough; --retain-all keeps all future operations, and the other --retain flags set limits"
     )]
     Dropped {
+        /// The operation that was asked for.
         from: OperationIndex,
+        /// The first operation that is kept.
         first: OperationIndex,
     },
     /// The log has too many readers now.
     #[error(transparent)]
     Busy(Box<dyn std::error::Error + Send + Sync>),
+    /// The process is shutting down.
     #[error("this replicator is stopping: call again later, or call another replicator")]
     Stopping,
+    /// The text is no resume token.
     #[error(
         "resume_token is invalid or incomplete: pass it exactly as a replicator returned it, or give from_index instead"
     )]
     InvalidToken,
+    /// A token of another cluster cannot be judged yet.
     #[error(
         "this replicator does not know yet from which cluster its cluster was recovered: try again, or ask another replicator"
     )]
     UnknownOrigin,
+    /// The token belongs to another cluster.
     #[error(
         "resume_token belongs to cluster {theirs}, and this replicator to cluster {ours}: ask a replicator of that cluster, or start \
          here with from_index"
     )]
-    WrongCluster { theirs: ClusterId, ours: ClusterId },
+    WrongCluster {
+        /// The cluster of the token.
+        theirs: ClusterId,
+        /// The cluster of this log.
+        ours: ClusterId,
+    },
+    /// The token refers to another history, at or before this operation.
     #[error(
         "the log here differs from the log that resume_token refers to, at or before operation {0}: start again with from_index"
     )]

@@ -7,11 +7,11 @@ use raftlog_raft::ids::OperationIndex;
 use super::bloom::Probe;
 use super::node::{NODE_BYTES_MAX, Node};
 use super::{CHECKSUM_BYTES, Coverage, Damaged, Extent, FOOTER_BYTES, Footer, checksum};
-use crate::runtime::subjects::filter::Pattern;
-use crate::runtime::subjects::range::{Direction, Nearest};
+use crate::subjects::filter::Pattern;
+use crate::subjects::range::{Direction, Nearest};
 
 /// The bytes of a file.
-pub(in crate::runtime::subjects) trait Source {
+pub(in crate::subjects) trait Source {
     /// False only for a fuzzer, which would never get past a checksum.
     const HAS_CHECKSUMS: bool = true;
 
@@ -21,15 +21,15 @@ pub(in crate::runtime::subjects) trait Source {
 
 /// An open file.
 #[derive(Debug)]
-pub(in crate::runtime::subjects) struct Reader<S> {
+pub(in crate::subjects) struct FileReader<S> {
     source: S,
     bytes: u64,
     footer: Footer,
 }
 
-impl<S: Source> Reader<S> {
+impl<S: Source> FileReader<S> {
     /// Opens a file of this length.
-    pub(in crate::runtime::subjects) fn open(source: S, bytes: u64) -> Result<Self, Damaged> {
+    pub(in crate::subjects) fn open(source: S, bytes: u64) -> Result<Self, Damaged> {
         let offset = bytes.checked_sub(FOOTER_BYTES + CHECKSUM_BYTES);
         let at = Extent {
             offset: offset.ok_or(Damaged::Invalid("length"))?,
@@ -43,21 +43,21 @@ impl<S: Source> Reader<S> {
         })
     }
 
-    pub(in crate::runtime::subjects) fn coverage(&self) -> Coverage {
+    pub(in crate::subjects) fn coverage(&self) -> Coverage {
         self.footer.coverage
     }
 
     /// The length of the file.
-    pub(in crate::runtime::subjects) fn bytes(&self) -> u64 {
+    pub(in crate::subjects) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// The number of different subjects.
-    pub(in crate::runtime::subjects) fn subjects(&self) -> u64 {
+    pub(in crate::subjects) fn subjects(&self) -> u64 {
         self.footer.subjects
     }
 
-    pub(in crate::runtime::subjects) fn search(
+    pub(in crate::subjects) fn search(
         &self,
         pattern: &Pattern,
         nearest: &mut Nearest,
@@ -69,7 +69,7 @@ impl<S: Source> Reader<S> {
         Ok(())
     }
 
-    pub(in crate::runtime::subjects) fn entries(&self) -> Result<Entries<'_, S>, Damaged> {
+    pub(in crate::subjects) fn entries(&self) -> Result<Entries<'_, S>, Damaged> {
         let mut walk = self.walk();
         let mut entries = Entries {
             path: vec![walk.node(self.footer.root)?],
@@ -115,7 +115,7 @@ fn block<S: Source>(source: &S, at: Extent, seed: u64) -> Result<Vec<u8>, Damage
 
 /// One pass through the tree.
 struct Walk<'a, S> {
-    reader: &'a Reader<S>,
+    reader: &'a FileReader<S>,
     /// A pass reads no node twice. So this ends it, whatever the nodes refer to.
     bytes_left: u64,
 }
@@ -172,7 +172,7 @@ impl<S: Source> Walk<'_, S> {
 }
 
 /// Goes through the operations of a file, in the order of their subjects and indexes.
-pub(in crate::runtime::subjects) struct Entries<'a, S> {
+pub(in crate::subjects) struct Entries<'a, S> {
     walk: Walk<'a, S>,
     /// From the root to the current leaf; empty at the end.
     path: Vec<Node>,
@@ -181,11 +181,11 @@ pub(in crate::runtime::subjects) struct Entries<'a, S> {
 
 impl<S: Source> Entries<'_, S> {
     /// `None` at the end.
-    pub(in crate::runtime::subjects) fn current(&self) -> Option<(&[u8], OperationIndex)> {
+    pub(in crate::subjects) fn current(&self) -> Option<(&[u8], OperationIndex)> {
         self.path.last().map(|leaf| (&*leaf.subject, self.index))
     }
 
-    pub(in crate::runtime::subjects) fn advance(&mut self) -> Result<(), Damaged> {
+    pub(in crate::subjects) fn advance(&mut self) -> Result<(), Damaged> {
         loop {
             let is_leaf = self.path.len() as u64 > self.walk.reader.footer.height;
             let Some(node) = self.path.last_mut() else {

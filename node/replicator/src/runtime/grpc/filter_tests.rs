@@ -1,0 +1,176 @@
+//! Reads and watches with a filter that take long. The clock is simulated.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use http_body::Body as _;
+use prost::Message;
+use raftlog_application::attributes::{Attributes, Envelope};
+use raftlog_proto::v1::operation_log_server::OperationLog as _;
+use raftlog_proto::v1::{ReadRequest, ReadResponse, WatchRequest, WatchResponse};
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_replicator_log::reader::OperationReader;
+use raftlog_replicator_log::subjects::{Limits, SubjectIndex};
+use raftlog_storage::simulated::MemoryDisk;
+use rand::SeedableRng as _;
+use rand_chacha::ChaCha8Rng;
+use replicate_log::Operation;
+use tokio::sync::mpsc;
+use tokio::time::{pause, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use tonic::codegen::http;
+use tonic::{Request, Response};
+
+use crate::core::{Config, Replicator};
+use crate::runtime::grpc::operation_log::OperationLogService;
+use crate::runtime::grpc::watchers::Watchers;
+use crate::runtime::handle::{self, Handle, Inbox};
+
+/// A replicator without contact with a leader. A list of committed operations stands for its core.
+struct Process {
+    log: Arc<Mutex<Vec<Operation>>>,
+    inbox: Inbox,
+    handle: Handle,
+    index: SubjectIndex,
+}
+
+impl Process {
+    fn commit(&self, subject: &str) {
+        let mut log = self.log.lock().unwrap();
+        let operation = operation(log.len() as u64 + 1, subject);
+        self.inbox.look_for_subjects(std::slice::from_ref(&operation));
+        self.inbox.status.lock().unwrap().commit = operation.position();
+        self.inbox.commit.send_replace(operation.index);
+        log.push(operation);
+    }
+}
+
+fn operation(index: u64, subject: &str) -> Operation {
+    Operation {
+        index: OperationIndex(index),
+        term: Term(1),
+        running_hash: index,
+        data: "x".into(),
+        attributes: Some(Attributes {
+            envelope: Envelope::new(subject, []).unwrap(),
+            hash: index,
+            ..Attributes::default()
+        }),
+    }
+}
+
+/// Runs a process that starts with `log`, and takes `delay` for each read of about 40 operations.
+fn live(log: Vec<Operation>, delay: Duration, test: impl AsyncFnOnce(&Process)) {
+    let directory = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    runtime.unwrap().block_on(async {
+        let core = Replicator::open(
+            Config::new(1),
+            &mut MemoryDisk::new(1 << 30),
+            &mut ChaCha8Rng::seed_from_u64(0),
+        );
+        let mut status = core.unwrap().status();
+        status.last = log.last().map(Operation::position).unwrap_or_default();
+        status.commit = status.last;
+        let (handle, mut inbox, _) = handle::channels(status, CancellationToken::new());
+        let requests = std::mem::replace(&mut inbox.requests, mpsc::channel(1).1);
+        let log = Arc::new(Mutex::new(log));
+        tokio::spawn(serve(requests, Arc::clone(&log), delay));
+        let limits = Limits {
+            bytes: 16 << 10,
+            log_bytes: 32 << 10,
+        };
+        let (index, upkeep) = handle.open_index(directory.path(), limits);
+        let process = Process {
+            log,
+            inbox,
+            handle,
+            index,
+        };
+        tokio::select! {
+            () = upkeep => panic!("the upkeep has ended"),
+            done = timeout(Duration::from_secs(30), test(&process)) => done.unwrap(),
+        }
+    });
+}
+
+async fn serve(
+    mut requests: mpsc::Receiver<handle::Request>,
+    log: Arc<Mutex<Vec<Operation>>>,
+    delay: Duration,
+) {
+    while let Some(request) = requests.recv().await {
+        let handle::Request::Fetch { from, to, answer, .. } = request else {
+            continue;
+        };
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        let log = log.lock().unwrap();
+        let [from, to] = [from, to].map(|index| usize::try_from(index.0).unwrap());
+        let operations = log[from - 1..to.min(from + 40).min(log.len())].to_vec();
+        let _ = answer.send(Ok((operations, OperationIndex(0))));
+    }
+}
+
+fn service(process: &Process) -> OperationLogService {
+    let reader = OperationReader::new(process.handle.clone(), process.index.clone());
+    OperationLogService::new(process.handle.clone(), Watchers::new(100, 1_000), reader)
+}
+
+fn body<T>(response: Response<T>) -> Body {
+    let mut connected = http::Response::new(Body::empty());
+    *connected.extensions_mut() = response.into_parts().2;
+    raftlog_net::streams::grpc::connect(connected).into_body()
+}
+
+/// The next message, which has to fit into one piece.
+async fn message<M: Message + Default>(body: &mut Body) -> M {
+    let frame = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await;
+    let piece = frame.unwrap().unwrap().into_data().expect("the call goes on");
+    M::decode(&piece[5..]).unwrap()
+}
+
+#[test]
+fn a_read_reports_its_progress_through_a_gap() {
+    let log = (1..=16_000).map(|index| operation(index, &format!("orders/{}", index % 3_000)));
+    live(log.collect(), Duration::from_millis(10), async |process| {
+        pause();
+        let request = ReadRequest {
+            subjects: vec!["unused".to_owned()],
+            allow_stale: true,
+            ..ReadRequest::default()
+        };
+        let mut body = body(service(process).read(Request::new(request)).await.unwrap());
+        let first: ReadResponse = message(&mut body).await;
+        assert!(first.operations.is_empty());
+        assert!(matches!(first.searched_through, Some(1..16_000)), "{first:?}");
+    });
+}
+
+#[test]
+fn operations_of_other_subjects_prove_contact_with_a_leader() {
+    live(Vec::new(), Duration::ZERO, async |process| {
+        pause();
+        let request = WatchRequest {
+            subjects: vec!["rare".to_owned()],
+            ..WatchRequest::default()
+        };
+        let mut body = body(service(process).watch(Request::new(request)).await.unwrap());
+        assert!(message::<WatchResponse>(&mut body).await.operations.is_empty());
+        // For longer than any watch lasts without contact.
+        for _ in 0..24 {
+            process.commit("other");
+            sleep(Duration::from_secs(1)).await;
+        }
+        process.commit("rare");
+        let next: WatchResponse = message(&mut body).await;
+        let indexes: Vec<_> = next.operations.iter().map(|operation| operation.index).collect();
+        assert_eq!(indexes, [25]);
+    });
+}
