@@ -54,4 +54,5 @@ mod subjects;
 #[cfg(test)]
 mod tests;
 
+pub use clock::{JUMP_WAIT_MAX, STEP_MAX};
 pub use replica::{Hooks, Replica, SUBJECTS_MAX, TICK_SUBJECT, Wake};

@@ -2,16 +2,15 @@
 
 use std::time::{Duration, SystemTime};
 
+use raftlog_application::{JUMP_WAIT_MAX, STEP_MAX};
 use raftlog_process::clock;
 use raftlog_time::Time;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-/// A larger step of the wall clock against the monotonic clock is a jump.
-const STEP_MAX: Duration = Duration::from_secs(1);
-/// A jump that lasts this long has corrected the clock. It has to be followed, because the next start goes by the wall clock again.
-const JUMP_WAIT: Duration = Duration::from_mins(20);
-
 /// Ticks with the time of the wall clock, without its brief jumps, which would drop history.
+///
+/// A jump that lasts for [`JUMP_WAIT_MAX`] has corrected the clock. It has to be followed, because the next start goes by the wall clock
+/// again.
 pub(super) struct AgeClock {
     ticks: Interval,
     trusted: TrustedTime,
@@ -60,7 +59,7 @@ impl TrustedTime {
     /// The time since 1970, given both clocks.
     fn read(&mut self, now: Time, wall: Duration) -> Duration {
         let expected = self.since_1970.saturating_add(now - self.read_at);
-        if wall.abs_diff(expected) > STEP_MAX && now - *self.jumped_at.get_or_insert(now) < JUMP_WAIT {
+        if wall.abs_diff(expected) > STEP_MAX && now - *self.jumped_at.get_or_insert(now) < JUMP_WAIT_MAX {
             return expected;
         }
         *self = Self::new(now, wall);
