@@ -14,8 +14,8 @@ pub(super) async fn beginning(mut from: impl AsyncRead + Unpin, bytes_max: usize
     let (mut kept, mut chunk) = (Vec::new(), vec![0; 8 << 10]);
     // An error counts as the end of the output.
     while let Ok(read @ 1..) = from.read(&mut chunk).await {
-        let room = bytes_max.saturating_sub(kept.len()).min(read);
-        kept.extend_from_slice(chunk.get(..room).unwrap_or_default());
+        let free = bytes_max.saturating_sub(kept.len()).min(read);
+        kept.extend_from_slice(chunk.get(..free).unwrap_or_default());
     }
     kept.into()
 }
@@ -26,8 +26,8 @@ pub(super) async fn each_line(from: impl AsyncRead + Unpin, mut keep: impl FnMut
     loop {
         let mut line = Vec::new();
         let beginning = |part: &[u8]| {
-            let room = LINE_BYTES_MAX.saturating_sub(line.len()).min(part.len());
-            line.extend_from_slice(part.get(..room).unwrap_or_default());
+            let free = LINE_BYTES_MAX.saturating_sub(line.len()).min(part.len());
+            line.extend_from_slice(part.get(..free).unwrap_or_default());
         };
         if !next_line(&mut from, beginning).await {
             return;

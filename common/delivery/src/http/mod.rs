@@ -303,9 +303,9 @@ async fn body(mut response: Response, bytes_max: usize, until: Instant) -> Body 
     loop {
         match timeout_at(until, response.chunk()).await {
             Ok(Ok(Some(chunk))) => {
-                let room = bytes_max.saturating_sub(read.len());
-                read.extend_from_slice(chunk.get(..room).unwrap_or(&chunk));
-                if chunk.len() > room {
+                let free = bytes_max.saturating_sub(read.len());
+                read.extend_from_slice(chunk.get(..free).unwrap_or(&chunk));
+                if chunk.len() > free {
                     return Body::Read(read.into());
                 }
             }

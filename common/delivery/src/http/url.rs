@@ -34,7 +34,7 @@ pub(crate) fn proxy(text: &str) -> anyhow::Result<SecretUrl> {
 }
 
 fn parse(text: &str) -> anyhow::Result<SecretUrl> {
-    let url = Url::parse(text).map_err(anyhow::Error::msg)?;
+    let url = Url::parse(text)?;
     match url.scheme() {
         "http" | "https" if url.has_host() => Ok(SecretUrl(url)),
         _ => Err(anyhow!("not an http:// or https:// URL")),

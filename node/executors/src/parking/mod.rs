@@ -143,7 +143,7 @@ impl Parking {
                 )));
             }
             Some(_) => {}
-            // A set without fates is not written, even if it has unknown outcomes. The node sends it again.
+            // A set without states is not written, even if it has unknown outcomes. The node sends it again.
             None if on_leader => Arc::make_mut(&mut settled).forget_through(through.max(state.base.index)),
             // These operations may have come in a snapshot.
             None => Arc::make_mut(&mut settled).forget_through(state.base.index),
@@ -378,11 +378,11 @@ impl Parking {
         let executed = execution.executed().index;
         let settled = set
             .iter()
-            .filter(|(index, fate)| *index > executed && !fate.is_parked());
+            .filter(|(index, state)| *index > executed && !state.is_parked());
         let parked = set.parked_from(OperationIndex(0));
         let takeover = Takeover {
             parked: parked
-                .map(|(index, fate)| self.listed(index, fate).entry)
+                .map(|(index, state)| self.listed(index, state).entry)
                 .collect(),
             settled: settled.map(|(index, _)| index).collect(),
             may_park: self.may_park(),
@@ -446,34 +446,34 @@ impl Parking {
         };
         let (mut has_changed, mut has_new_error, mut undecided) = (false, false, Vec::new());
         for change in report.changes {
-            let (index, fate) = match change {
+            let (index, state) = match change {
                 Change::Parked { operation, status } => {
-                    let fate = view::fate(status.state);
+                    let state = view::operation_state(status.state);
                     self.store
                         .details
                         .insert(operation.index, Details::of(&operation, failures(status)));
-                    (operation.index, Some(fate))
+                    (operation.index, Some(state))
                 }
                 Change::Status { index, .. } if !epoch.set.is_parked(index) => continue,
                 Change::Status { index, status } => {
-                    let fate = view::fate(status.state);
+                    let state = view::operation_state(status.state);
                     if let Some(details) = self.store.details.get_mut(&index) {
                         has_new_error |= details.failures.update(failures(status));
                     }
-                    (index, Some(fate))
+                    (index, Some(state))
                 }
                 Change::Executed(index) => (index, None),
                 Change::Dropped(index) => (index, Some(OperationState::Dropped)),
                 Change::Skipped(index) => (index, Some(OperationState::Skipped)),
             };
-            if epoch.set.state(index) != fate {
-                has_changed |= Arc::make_mut(&mut epoch.set).set(index, fate);
+            if epoch.set.state(index) != state {
+                has_changed |= Arc::make_mut(&mut epoch.set).set(index, state);
             }
-            match fate {
-                Some(fate) if !fate.is_parked() => undecided.push((index, fate)),
+            match state {
+                Some(state) if !state.is_parked() => undecided.push((index, state)),
                 _ => self
                     .counts
-                    .show(&mut epoch.shown, index, fate, self.store.weight(index)),
+                    .show(&mut epoch.shown, index, state, self.store.weight(index)),
             }
         }
         if has_changed || has_new_error {
@@ -576,11 +576,11 @@ impl Parking {
             .undecided
             .extract_if(.., |(wait, _)| wait.is_over(self.version, durable))
         {
-            for &(index, fate) in &decided {
+            for &(index, state) in &decided {
                 self.counts
-                    .show(&mut epoch.shown, index, Some(fate), self.store.weight(index));
+                    .show(&mut epoch.shown, index, Some(state), self.store.weight(index));
             }
-            let causes = decided.into_iter().map(|(index, fate)| (index, fate.into()));
+            let causes = decided.into_iter().map(|(index, state)| (index, state.into()));
             effects.order(Order::Decided(causes.collect()));
         }
     }

@@ -59,9 +59,9 @@ impl ParkedCounts {
     ) {
         let before = set.state(index);
         set.set(index, after);
-        let given_up = |fate| u64::from(fate == Some(OperationState::GivenUp));
+        let given_up = |state| u64::from(state == Some(OperationState::GivenUp));
         let bytes =
-            |fate: Option<OperationState>| weight * u64::from(fate.is_some_and(OperationState::is_parked));
+            |state: Option<OperationState>| weight * u64::from(state.is_some_and(OperationState::is_parked));
         *self = Self {
             given_up: (self.given_up + given_up(after)).saturating_sub(given_up(before)),
             bytes: (self.bytes + bytes(after)).saturating_sub(bytes(before)),
@@ -99,7 +99,7 @@ pub enum Obstacle {
     FlagMissing,
 }
 
-pub(super) fn fate(state: ParkedState) -> OperationState {
+pub(super) fn operation_state(state: ParkedState) -> OperationState {
     match state {
         ParkedState::Waiting => OperationState::Waiting,
         ParkedState::Retrying => OperationState::Retrying,
@@ -149,7 +149,7 @@ impl Parking {
             None => self.is_replicated && index > self.settled.unknown_through() && index <= self.through,
         };
         match self.latest().state(index) {
-            Some(fate) => Some(fate.into()),
+            Some(state) => Some(state.into()),
             None if !self.config.executor.can_give_up() => None,
             None => (!is_known).then_some(Cause::Unknown),
         }
@@ -211,14 +211,14 @@ impl Parking {
         let parked = self.latest().parked_from(after.saturating_add(1));
         parked
             .filter(is_selected)
-            .map(|(index, fate)| self.listed(index, fate))
+            .map(|(index, state)| self.listed(index, state))
     }
 
     /// An operation without a copy has only its index and state.
-    pub(super) fn listed(&self, index: OperationIndex, fate: OperationState) -> Listed {
+    pub(super) fn listed(&self, index: OperationIndex, state: OperationState) -> Listed {
         let details = self.store.details.get(&index).cloned().unwrap_or_default();
         let status = ParkedStatus {
-            state: match fate {
+            state: match state {
                 OperationState::Waiting => ParkedState::Waiting,
                 OperationState::Retrying => ParkedState::Retrying,
                 OperationState::GivenUp | OperationState::Dropped | OperationState::Skipped => {
@@ -258,8 +258,8 @@ impl Parking {
 
     pub(super) fn count(&mut self) {
         let mut counts = ParkedCounts::without_sums(self.latest());
-        for (index, fate) in self.latest().parked_from(OperationIndex(0)) {
-            counts.given_up += u64::from(fate == OperationState::GivenUp);
+        for (index, state) in self.latest().parked_from(OperationIndex(0)) {
+            counts.given_up += u64::from(state == OperationState::GivenUp);
             counts.bytes += self.store.weight(index);
         }
         self.counts = counts;

@@ -148,10 +148,7 @@ impl FromStr for Backoff {
         let (first, longest) = text
             .split_once("..")
             .ok_or_else(|| anyhow!("not of the form MIN..MAX; {EXAMPLE}"))?;
-        let (first, longest) = (
-            quantity::duration(first).map_err(anyhow::Error::msg)?,
-            quantity::duration(longest).map_err(anyhow::Error::msg)?,
-        );
+        let (first, longest) = (quantity::duration(first)?, quantity::duration(longest)?);
         if first > longest {
             bail!("MIN is above MAX; {EXAMPLE}");
         }
@@ -163,7 +160,7 @@ impl FromStr for Backoff {
 }
 
 fn attempt_timeout(text: &str) -> anyhow::Result<Duration> {
-    let timeout = quantity::duration(text).map_err(anyhow::Error::msg)?;
+    let timeout = quantity::duration(text)?;
     if timeout < Duration::from_millis(1) || timeout > Duration::from_hours(24) {
         bail!("give a duration from 1ms to 24h");
     }
@@ -171,7 +168,7 @@ fn attempt_timeout(text: &str) -> anyhow::Result<Duration> {
 }
 
 fn parked_max(text: &str) -> anyhow::Result<usize> {
-    let bytes = quantity::bytes(text).map_err(anyhow::Error::msg)?;
+    let bytes = quantity::bytes(text)?;
     if bytes < 1 << 10 {
         bail!("give at least 1KiB");
     }
@@ -179,7 +176,7 @@ fn parked_max(text: &str) -> anyhow::Result<usize> {
 }
 
 fn dead_letters_max(text: &str) -> anyhow::Result<u64> {
-    let bytes = quantity::bytes(text).map_err(anyhow::Error::msg)?;
+    let bytes = quantity::bytes(text)?;
     if bytes < DEAD_LETTERS_MIN {
         bail!("give at least 4MiB, which has room for the two longest operations");
     }

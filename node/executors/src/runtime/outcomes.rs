@@ -193,7 +193,7 @@ mod tests {
         (1..=outcomes.through.0).map(letter).collect()
     }
 
-    fn complete(outcomes: &mut Outcomes, (before, executed): (u64, u64), skipped: &[u64]) {
+    fn complete(outcomes: &mut Outcomes, before: u64, executed: u64, skipped: &[u64]) {
         for index in skipped {
             outcomes.record(OperationIndex(*index), ExecutionOutcome::Skipped);
         }
@@ -211,7 +211,7 @@ mod tests {
         for index in parked {
             outcomes.record(OperationIndex(*index), ExecutionOutcome::Parked);
         }
-        complete(&mut outcomes, (0, executed), &[]);
+        complete(&mut outcomes, 0, executed, &[]);
         outcomes
     }
 
@@ -224,17 +224,17 @@ mod tests {
             OperationIndex(0),
             OperationIndex(2),
         );
-        complete(&mut outcomes, (2, 7), &[4, 5, 8]);
-        complete(&mut outcomes, (7, 8), &[]);
-        complete(&mut outcomes, (10, 11), &[]);
+        complete(&mut outcomes, 2, 7, &[4, 5, 8]);
+        complete(&mut outcomes, 7, 8, &[]);
+        complete(&mut outcomes, 10, 11, &[]);
         assert_eq!(letters(&outcomes), "??xssxxs--x");
         assert!(outcomes.take_change());
-        complete(&mut outcomes, (11, 12), &[]);
+        complete(&mut outcomes, 11, 12, &[]);
         assert!(!outcomes.take_change(), "the last run has no end");
         let skipped = [1, 3, 4, 9].map(|index| outcomes.known().is_skipped(index));
         assert_eq!(skipped, [None, Some(false), Some(true), None]);
         // A new leader's replicator goes back to the mark.
-        complete(&mut outcomes, (7, 9), &[]);
+        complete(&mut outcomes, 7, 9, &[]);
         assert_eq!(letters(&outcomes), "??xssxxxx");
     }
 
@@ -306,7 +306,7 @@ mod tests {
             OperationIndex(0),
         );
         let odd: Vec<u64> = (1..2_000).step_by(2).collect();
-        complete(&mut outcomes, (0, 2_000), &odd);
+        complete(&mut outcomes, 0, 2_000, &odd);
         assert_eq!(outcomes.known().runs.len(), ExecutionOutcomes::RUNS_MAX);
         let skipped = [1, 2, 1_999, 2_000].map(|index| outcomes.known().is_skipped(index));
         assert_eq!(skipped, [None, None, Some(true), Some(false)]);

@@ -9,7 +9,7 @@ use raftlog_time::Time;
 use replicate_log::Operation;
 
 use super::backlog::Key;
-use super::config::BatchRoom;
+use super::config::BatchCapacity;
 use super::deliveries::{Beginning, Delivery, Phase, Role, Sequence};
 use super::{Effect, Scheduler};
 
@@ -101,7 +101,7 @@ impl Scheduler {
         if fresh == ready {
             // A batch leaves their share of the subjects to the other free slots.
             let subjects = self.backlog.ready_queues().div_ceil(free);
-            let claims = self.backlog.claim_ready(self.room(Role::Ordinary), subjects);
+            let claims = self.backlog.claim_ready(self.capacity(Role::Ordinary), subjects);
             self.attempt(now, Delivery::new(claims, Role::Ordinary));
         } else {
             self.load(now, first, Role::Ordinary);
@@ -113,8 +113,8 @@ impl Scheduler {
         self.config.batch.filter(|_| role == Role::Ordinary).unwrap_or(1)
     }
 
-    fn room(&self, role: Role) -> BatchRoom {
-        BatchRoom::new(self.batch(role), self.batch_limit)
+    fn capacity(&self, role: Role) -> BatchCapacity {
+        BatchCapacity::new(self.batch(role), self.batch_limit)
     }
 
     fn attempt(&mut self, now: Time, mut delivery: Delivery) {
@@ -173,7 +173,7 @@ impl Scheduler {
             return;
         };
         if self.backlog.contains(first) {
-            let claims = self.backlog.claim_reserved(&key, operations, self.room(role));
+            let claims = self.backlog.claim_reserved(&key, operations, self.capacity(role));
             if claims.is_empty() {
                 self.held_failed(
                     now,

@@ -13,7 +13,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 use replicate_log::Operation;
 
-use super::config::{BatchRoom, Config};
+use super::config::{BatchCapacity, Config};
 use super::parking::{Change, ParkedEntry, ParkedState, ParkedStatus};
 
 /// Identifies a queue.
@@ -276,11 +276,11 @@ impl Backlog {
     }
 
     /// Claims the oldest operations of queues that are ready, and of at most `queues_max` of them, in log order.
-    pub(super) fn claim_ready(&mut self, mut room: BatchRoom, mut queues_max: usize) -> Vec<Claim> {
+    pub(super) fn claim_ready(&mut self, mut capacity: BatchCapacity, mut queues_max: usize) -> Vec<Claim> {
         let mut claims = Vec::new();
         // The next operation of each queue that is in the batch.
         let mut later: BinaryHeap<Reverse<OperationIndex>> = BinaryHeap::new();
-        while !room.is_full() {
+        while !capacity.is_full() {
             let first = self.first_ready().filter(|_| queues_max > 0);
             let next = later.peek().map(|next| next.0);
             let Some(index) = first.into_iter().chain(next).min() else {
@@ -288,7 +288,7 @@ impl Backlog {
             };
             let entry = &self.entries[&index];
             let operation = entry.operation.as_deref().expect("a ready queue is not parked");
-            if !room.take(operation) {
+            if !capacity.take(operation) {
                 break;
             }
             if next == Some(index) {
@@ -302,7 +302,7 @@ impl Backlog {
                 .expect("an operation has its queue");
             queue.claims += 1;
             self.lists.relist(queue, self.planted);
-            if !room.is_full() {
+            if !capacity.is_full() {
                 later.extend(queue.indexes.get(queue.claims).copied().map(Reverse));
             }
             let (key, operation) = (entry.key.clone(), operation.clone());
@@ -338,7 +338,7 @@ impl Backlog {
         &mut self,
         key: &Key,
         loaded: &[Operation],
-        mut room: BatchRoom,
+        mut capacity: BatchCapacity,
     ) -> Vec<Claim> {
         let data = |index: &OperationIndex| {
             self.entries[index].operation.as_deref().or_else(|| {
@@ -348,7 +348,7 @@ impl Backlog {
         };
         let operations = self.queues[key].indexes.iter().map_while(data);
         let claims: Vec<_> = operations
-            .take_while(|operation| room.take(operation))
+            .take_while(|operation| capacity.take(operation))
             .map(|operation| Claim {
                 key: key.clone(),
                 operation: operation.clone(),

@@ -67,14 +67,14 @@ pub struct BatchLimit {
 
 /// Counts the operations of a batch.
 #[derive(Debug)]
-pub(super) struct BatchRoom {
+pub(super) struct BatchCapacity {
     limit: BatchLimit,
     operations_max: usize,
     operations: usize,
     bytes: usize,
 }
 
-impl BatchRoom {
+impl BatchCapacity {
     pub(super) fn new(operations_max: usize, limit: BatchLimit) -> Self {
         Self {
             limit,

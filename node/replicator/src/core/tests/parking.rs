@@ -420,7 +420,7 @@ fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     rig.settle();
     assert_eq!(causes(&rig), [None; 2]);
 
-    // It has no fates, so the disk does not tell.
+    // It has no states, so the disk does not tell.
     rig.restart(false);
     assert_eq!(rig.disk.content(FileName::named("parked")), None);
     assert_eq!(rig.core.parking().cause(OperationIndex(3)), Some(Cause::Unknown));
