@@ -1,12 +1,12 @@
 //! The index of subjects: which committed operations have a subject, or a subject with a prefix.
 //!
-//! It is a log-structured merge tree. New operations go into a [table](table) in memory. A full table becomes an immutable
-//! [file](format) that is sorted by subject, and consecutive files are merged, so that their number grows with the logarithm of the
+//! It is a log-structured merge tree. New operations go into a table in memory. A full table becomes an immutable
+//! file (`format`) that is sorted by subject, and consecutive files are merged, so that their number grows with the logarithm of the
 //! history. Nothing of a file stays in memory.
 //!
-//! The index is derived from the log, and each of its [parts](parts) says which operations it describes. Whatever no part describes is a
+//! The index is derived from the log, and each of its parts says which operations it describes. Whatever no part describes is a
 //! gap: after a start, because a file was damaged or belonged to another history, or because the disk was full. A search reports a gap as
-//! such, and never as the absence of a subject. Reads then go through the log itself, lookups wait, and [`upkeep`] fills the gap.
+//! such, and never as the absence of a subject. Reads then go through the log itself, lookups wait, and `upkeep` fills the gap.
 //!
 //! The index does nothing until there is a file, an operation with a subject, or a search.
 
