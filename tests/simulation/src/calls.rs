@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::invariants::{Verdict, demand};
+use crate::verdict::{Verdict, demand};
 
 /// The observed calls, by their operations.
 #[derive(Debug, Default)]

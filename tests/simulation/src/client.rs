@@ -12,7 +12,7 @@ use raftlog_core::{Proposal, RequestId};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
-use crate::cluster::Attempt;
+use crate::submissions::SubmissionNumber;
 
 /// Number of a client: 0, 1, 2, ...
 pub(crate) type ClientNumber = u32;
@@ -25,6 +25,19 @@ pub(crate) fn submitter(number: u32) -> Submitter {
         String::new()
     };
     Submitter::new(identity.into()).expect("it is short")
+}
+
+/// A submission in a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Attempt {
+    pub(crate) writer: u32,
+    pub(crate) sequence: u64,
+    pub(crate) number: SubmissionNumber,
+    pub(crate) acknowledged_through: u64,
+    /// The last committed operation when it was sent.
+    pub(crate) committed: OperationIndex,
+    /// Its submission was committed by then.
+    pub(crate) is_repeat: bool,
 }
 
 /// The session of a client, which ensures that its operations are appended once.

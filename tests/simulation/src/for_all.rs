@@ -7,7 +7,18 @@ use std::collections::BTreeMap;
 
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 
-use crate::invariants::{Verdict, demand};
+use crate::verdict::{Verdict, demand};
+
+/// The progress that a replicator reports.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SeenProgress {
+    /// The last operation that it counts as executed.
+    pub(crate) executed: OperationIndex,
+    /// The term in which it executes for all, if it does.
+    pub(crate) term: Option<Term>,
+    /// The last operation whose execution is durable.
+    pub(crate) durable: OperationIndex,
+}
 
 /// The observed executions and marks.
 #[derive(Debug, Default)]
@@ -153,9 +164,14 @@ impl ForAll {
     pub(crate) fn progressed(
         &mut self,
         node: NodeNumber,
-        (executed, own): (OperationIndex, OperationIndex),
-        (term, durable): (Option<Term>, OperationIndex),
+        progress: SeenProgress,
+        own: OperationIndex,
     ) -> Verdict {
+        let SeenProgress {
+            executed,
+            term,
+            durable,
+        } = progress;
         if let Some(term) = term {
             let known = self.durable.entry(term).or_default();
             *known = durable.max(*known);
@@ -207,8 +223,12 @@ mod tests {
         seen.executed(1, Term(3), OperationIndex(6)).unwrap();
         seen.progressed(
             1,
-            (OperationIndex(6), OperationIndex(6)),
-            (Some(Term(3)), OperationIndex(4)),
+            SeenProgress {
+                executed: OperationIndex(6),
+                term: Some(Term(3)),
+                durable: OperationIndex(4),
+            },
+            OperationIndex(6),
         )
         .unwrap();
         seen.marks(leader(), Term(3), OperationIndex(4)).unwrap();
@@ -296,16 +316,24 @@ mod tests {
         assert!(
             seen.progressed(
                 2,
-                (OperationIndex(4), OperationIndex(0)),
-                (None, OperationIndex(0))
+                SeenProgress {
+                    executed: OperationIndex(4),
+                    term: None,
+                    durable: OperationIndex(0)
+                },
+                OperationIndex(0)
             )
             .is_ok()
         );
         assert!(
             seen.progressed(
                 2,
-                (OperationIndex(5), OperationIndex(0)),
-                (None, OperationIndex(0))
+                SeenProgress {
+                    executed: OperationIndex(5),
+                    term: None,
+                    durable: OperationIndex(0)
+                },
+                OperationIndex(0)
             )
             .is_err()
         );

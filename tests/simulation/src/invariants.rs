@@ -4,7 +4,6 @@
 //! depends on the change, not on the size of the cluster's state. The checks do not use the algorithms of the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,35 +15,18 @@ use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
 use raftlog_time::UnixMicros;
 
-use crate::for_all::ForAll;
+use crate::for_all::{ForAll, SeenProgress};
 use crate::machine::{State, register_of};
 use crate::submissions::{Submissions, is_tick};
+use crate::verdict::{Verdict, demand};
 
-/// A violation of an invariant.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
-    /// The violated invariant.
-    pub invariant: &'static str,
-    /// The observation that violates it.
-    pub what: String,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.invariant, self.what)
-    }
-}
-
-/// The result of a check.
-pub type Verdict = Result<(), Violation>;
-
-pub(crate) fn demand(holds: bool, invariant: &'static str, what: impl FnOnce() -> String) -> Verdict {
-    if holds {
-        Ok(())
-    } else {
-        let what = what();
-        Err(Violation { invariant, what })
-    }
+/// An observed answer of a state machine.
+#[derive(Debug, Clone, Copy)]
+pub struct SeenRegister {
+    /// The register that was read.
+    pub register: u8,
+    /// The operation that wrote it last.
+    pub value: OperationIndex,
 }
 
 /// An observed log entry.
@@ -267,10 +249,11 @@ impl Invariants {
     pub fn replicated_state(
         &mut self,
         member: MemberId,
-        (index, term): (LogIndex, Term),
+        last: LogPosition,
         supports: Supports,
         replicated_state: impl FnOnce() -> SeenState,
     ) -> Verdict {
+        let LogPosition { index, term } = last;
         let log = self.logs.entry(member).or_default();
         if log.applied_through.replace((index, term)) == Some((index, term)) {
             return Ok(());
@@ -812,8 +795,9 @@ impl Invariants {
         node: NodeNumber,
         executed: OperationIndex,
         applied: OperationIndex,
-        (register, value): (u8, OperationIndex),
+        read: SeenRegister,
     ) -> Verdict {
+        let SeenRegister { register, value } = read;
         demand(executed <= applied, "queries reflect executed operations", || {
             format!(
                 "state machine {node} answers a query at index {executed}, but has applied only {applied}"
@@ -894,19 +878,14 @@ impl Invariants {
     }
 
     /// A replicator reports its progress, in runs in which only the leader's replicator executes.
-    pub fn progressed(
-        &mut self,
-        node: NodeNumber,
-        executed: OperationIndex,
-        durable: (Option<Term>, OperationIndex),
-    ) -> Verdict {
+    pub(crate) fn progressed(&mut self, node: NodeNumber, progress: SeenProgress) -> Verdict {
         let own = self.executed_through(node);
         let offered = self
             .executions
             .get(&node)
             .and_then(|seen| seen.offered.last().copied());
         let through = own.max(offered.unwrap_or(OperationIndex(0)));
-        self.for_all.progressed(node, (executed, through), durable)
+        self.for_all.progressed(node, progress, through)
     }
 
     /// A leader appends a mark of execution progress.
@@ -1482,35 +1461,54 @@ mod tests {
         let mut seen = Invariants::default();
         seen.replicated_state(
             member(1),
-            (LogIndex(5), Term(1)),
+            LogPosition {
+                index: LogIndex(5),
+                term: Term(1),
+            },
             Supports::default(),
             replicated_state(later, 3),
         )
         .unwrap();
         seen.replicated_state(
             member(2),
-            (LogIndex(5), Term(1)),
+            LogPosition {
+                index: LogIndex(5),
+                term: Term(1),
+            },
             Supports::default(),
             replicated_state(later, 3),
         )
         .unwrap();
         seen.replicated_state(
             member(2),
-            (LogIndex(5), Term(2)),
+            LogPosition {
+                index: LogIndex(5),
+                term: Term(2),
+            },
             Supports::default(),
             replicated_state(first, 0),
         )
         .unwrap();
         assert_eq!(seen.known_level(member(2)), Some(first));
         for other in [replicated_state(later, 2), replicated_state(first, 0)] {
-            let verdict =
-                seen.replicated_state(member(3), (LogIndex(5), Term(1)), Supports::default(), other);
+            let verdict = seen.replicated_state(
+                member(3),
+                LogPosition {
+                    index: LogIndex(5),
+                    term: Term(1),
+                },
+                Supports::default(),
+                other,
+            );
             assert_eq!(violated(verdict), "equal logs give equal states");
             seen.restarted(member(3), LogIndex(0), true).unwrap();
         }
         let unknown = seen.replicated_state(
             member(3),
-            (LogIndex(5), Term(1)),
+            LogPosition {
+                index: LogIndex(5),
+                term: Term(1),
+            },
             Supports::UNSTATED,
             replicated_state(later, 3),
         );

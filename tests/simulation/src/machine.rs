@@ -141,7 +141,7 @@ pub(crate) enum Link {
 #[derive(Debug)]
 pub(crate) struct Restoring {
     pub(crate) restore: u64,
-    pub(crate) place: OperationIndex,
+    pub(crate) index: OperationIndex,
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) bytes: u64,
     /// Pieces in transit.

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 use raftlog_planted::Bug;
 use simulation::coverage::Seen;
-use simulation::invariants::Violation;
-use simulation::{Options, Summary, Variation, run_seed, run_seeds};
+use simulation::{Options, Summary, Variation, Violation, run_seed, run_seeds};
 
 /// Simulates clusters with injected faults, and checks their invariants.
 #[derive(Debug, Parser)]

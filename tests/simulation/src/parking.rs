@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicator_executors::scheduler::Takeover;
 
-use crate::invariants::{Verdict, demand};
+use crate::verdict::{Verdict, demand};
 
 /// What has happened to the operations of the cluster, or of one replicator if every replicator executes.
 #[derive(Debug, Default)]
@@ -57,7 +57,8 @@ impl Book {
         &self,
         node: NodeNumber,
         takeover: &Takeover,
-        (term, executed): (Option<Term>, OperationIndex),
+        term: Option<Term>,
+        executed: OperationIndex,
     ) -> Verdict {
         let parked: BTreeSet<_> = takeover.parked.iter().map(|entry| entry.index).collect();
         let lost = self.owed.range(..=executed).find(|index| !parked.contains(index));

@@ -1,18 +1,15 @@
 //! Runs many seeds on several threads.
 
-use std::any::Any;
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::cluster::{Cluster, Outcome};
+use crate::cluster::Outcome;
 use crate::coverage::Coverage;
-use crate::delivery::run_delivery;
-use crate::invariants::Violation;
-use crate::options::Options;
+use crate::seed::run_seed;
 use crate::variation::Variation;
+use crate::verdict::Violation;
 
 /// A seed with a violation.
 #[derive(Debug)]
@@ -40,28 +37,6 @@ pub struct Summary {
     pub coverage: Coverage,
     /// Seeds with violations. No run starts after the first violation.
     pub failures: Vec<Failure>,
-}
-
-/// Runs a seed, and prints its events if `prints_story`. A panic is a violation, as the cores assert their own invariants.
-pub fn run_seed(options: &Options, prints_story: bool) -> Result<Outcome, Violation> {
-    let cluster = Cluster::new(options.clone());
-    let cluster = if prints_story {
-        cluster.printing_story()
-    } else {
-        cluster
-    };
-    let run = || run_delivery(options.seed, options.planted, prints_story).map(|()| cluster.run());
-    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| Violation {
-        invariant: "no panic",
-        what: panic_message(&*panic),
-    })?
-}
-
-fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied())
-        .unwrap_or("panic without a message")
-        .to_owned()
 }
 
 /// Runs all seeds on `threads` threads. Calls `after_run` with the results so far after each run; if it returns false, no more runs

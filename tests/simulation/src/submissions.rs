@@ -13,8 +13,8 @@ use raftlog_core::{Committed, Condition, Proposal, Refusal};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-use crate::invariants::{Verdict, demand};
 use crate::machine::TICK;
+use crate::verdict::{Verdict, demand};
 
 /// A key may be forgotten at this age.
 const KEY_AGE_MAX: Duration = Duration::from_hours(24);
@@ -58,7 +58,7 @@ pub(crate) struct Submissions {
     subjects: BTreeMap<String, Vec<OperationIndex>>,
     keys_max: usize,
     key_uses: Vec<KeyUse>,
-    /// The place of each key's last use in `key_uses`.
+    /// The position of each key's last use in `key_uses`.
     last_uses: BTreeMap<Digest, usize>,
     /// Keys that leaders have appended, including those that were truncated.
     keys_appended: usize,
@@ -258,7 +258,7 @@ impl Submissions {
         })
     }
 
-    /// Whether the key at that committed submission has taken the place of another.
+    /// Whether the key at that committed submission has replaced another.
     pub(crate) fn has_evicted(&self, first: OperationIndex) -> bool {
         let at = self.key_uses.binary_search_by_key(&first, |used| used.first);
         at.is_ok_and(|at| at >= self.keys_max)
@@ -287,7 +287,8 @@ impl Submissions {
         &mut self,
         number: SubmissionNumber,
         refusal: &Refusal,
-        (known, latest): (OperationIndex, UnixMicros),
+        known: OperationIndex,
+        latest: UnixMicros,
     ) -> Verdict {
         self.sent[number].unanswered -= 1;
         let sent = &self.sent[number];
@@ -484,7 +485,7 @@ mod tests {
     fn invalid_refusals_are_detected() {
         let refuse = |seen: &mut Submissions, number, refusal| {
             seen.attempt(number);
-            violated(seen.refused(number, &refusal, (OperationIndex(2), UnixMicros(MINUTE))))
+            violated(seen.refused(number, &refusal, OperationIndex(2), UnixMicros(MINUTE)))
         };
         let failed = |index| Refusal::ConditionFailed {
             subject: "s".to_owned(),

@@ -3,7 +3,7 @@
 use raftlog_planted::{Bug, Planted};
 
 use crate::options::Options;
-use crate::runner::run_seed;
+use crate::seed::run_seed;
 
 /// Disabled faults, and a planted bug.
 #[derive(Debug, Clone, Default)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftlog_raft::ids::{NodeNumber, Term};
 use raftlog_time::{Time, UnixMicros};
 
-use crate::invariants::{Verdict, demand};
+use crate::verdict::{Verdict, demand};
 
 /// A year in microseconds.
 pub(crate) const YEAR: i64 = 365 * 24 * 3_600 * 1_000_000;

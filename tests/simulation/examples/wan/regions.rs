@@ -47,9 +47,9 @@ fn round_trip(one: usize, other: usize) -> Duration {
 
 /// The region of a node.
 pub(crate) fn name(node: NodeNumber) -> &'static str {
-    let place = usize::try_from(node).ok().and_then(|node| node.checked_sub(1));
-    place
-        .and_then(|place| REGIONS.get(place))
+    let position = usize::try_from(node).ok().and_then(|node| node.checked_sub(1));
+    position
+        .and_then(|position| REGIONS.get(position))
         .copied()
         .unwrap_or("unknown")
 }

@@ -14,6 +14,7 @@ use replicate_log::{FromReplicator, QueryRefused, SnapshotChunk, StateSnapshot, 
 use super::{Cluster, violation};
 use crate::coverage::Seen;
 use crate::happening::{Happening, MachineStep, Target};
+use crate::invariants::SeenRegister;
 use crate::machine::{Link, REGISTERS, Restoring, State};
 
 impl Cluster {
@@ -260,14 +261,14 @@ impl Cluster {
             Effect::Executor(Order::CopyState) => self.copy_state(number),
             Effect::Executor(Order::RestoreBegin(Restore {
                 id: restore,
-                position: place,
+                position,
                 cluster,
                 bytes,
             })) => {
                 self.detach_machine(number, true);
                 self.pod(number).machine.link = Link::Restoring(Restoring {
                     restore,
-                    place: place.index,
+                    index: position.index,
                     cluster,
                     bytes,
                     pieces: VecDeque::new(),
@@ -323,11 +324,11 @@ impl Cluster {
     }
 
     fn restore(&mut self, number: NodeNumber, restoring: &Restoring) {
-        let Some(state) = State::decode(&restoring.taken).filter(|state| state.applied == restoring.place)
+        let Some(state) = State::decode(&restoring.taken).filter(|state| state.applied == restoring.index)
         else {
             let what = format!(
                 "state machine {number} received a snapshot that is not its state at index {}",
-                restoring.place
+                restoring.index
             );
             return self.judge(violation("a snapshot is the state at its index", what));
         };
@@ -368,9 +369,9 @@ impl Cluster {
             });
         }
         let (applied, value) = (machine.state.applied, machine.state.register(register));
-        let verdict = self
-            .invariants
-            .queried_machine(number, executed, applied, (register, value));
+        let verdict =
+            self.invariants
+                .queried_machine(number, executed, applied, SeenRegister { register, value });
         self.judge(verdict);
         self.count(Seen::MachineQueried);
         Ok(Bytes::copy_from_slice(&value.0.to_le_bytes()))

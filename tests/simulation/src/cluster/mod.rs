@@ -40,7 +40,6 @@ use ambush::Ambush;
 use callers::Callers;
 pub use measuring::Commits;
 pub(crate) use parking::Turn;
-pub(crate) use writers::Attempt;
 use writers::Writer;
 
 use crate::calls::Calls;
@@ -49,11 +48,12 @@ use crate::clock::{Clock, TRUE_RATE};
 use crate::coverage::{Coverage, Seen};
 use crate::fault::Fault;
 use crate::happening::{Agenda, Entry, Happening, Target};
-use crate::invariants::{Invariants, Verdict, Violation, bounded};
+use crate::invariants::{Invariants, bounded};
 use crate::network::Network;
 use crate::options::Options;
 use crate::parking::Books;
 use crate::pod::Pod;
+use crate::verdict::{Verdict, Violation};
 use crate::wall_clocks::{Timed, WallClocks};
 
 /// Maximum number of log lines to keep.

@@ -17,13 +17,13 @@ use replicate_log::{StartAction, ToReplicator};
 
 use super::lookups::LOOKUP_WAIT;
 use super::processes::{Process, address};
-use super::replicator::malformed_message;
 use super::{Cluster, violation};
 use crate::coverage::Seen;
 use crate::disk::Completion;
 use crate::distances::Distances;
 use crate::happening::{Happening, Lookup, SnapshotMessage, Target};
 use crate::invariants::Invariants;
+use crate::verdict::malformed_message;
 
 /// Time limit for the answer to a query.
 const QUERY_WAIT: Duration = Duration::from_secs(5);

@@ -16,10 +16,9 @@ use raftlog_core::Bounds;
 use super::Cluster;
 use crate::coverage::Seen;
 use crate::fault::Fault;
-use crate::invariants::{
-    Invariants, SeenBase, SeenEntry, SeenOperation, SeenState, Verdict, bounded, retains_all,
-};
+use crate::invariants::{Invariants, SeenBase, SeenEntry, SeenOperation, SeenState, bounded, retains_all};
 use crate::options::History;
+use crate::verdict::Verdict;
 
 /// Tolerance for the size of the log in memory: a few operations.
 const MEMORY_TOLERANCE_BYTES: usize = 4 << 20;
@@ -271,7 +270,7 @@ fn observe_changes(
     number: NodeNumber,
     raft: &Replica,
     times: &RangeInclusive<UnixMicros>,
-) -> Result<LogIndex, crate::invariants::Violation> {
+) -> Result<LogIndex, crate::verdict::Violation> {
     let log = raft.log();
     let leads = raft.role() == RoleName::Leader;
     if !leads {
@@ -306,7 +305,7 @@ fn observe_changes(
         }
     }
     let (last, supports) = (log.last(), raft.config().supports);
-    seen.replicated_state(member, (last.index, last.term), supports, || {
+    seen.replicated_state(member, last, supports, || {
         seen_replicated_state(log.replicated_state())
     })?;
     let version = raft.configuration().version;

@@ -18,8 +18,8 @@ use replicate_log::{FromReplicator, Operation, SnapshotChunk, StateSnapshot};
 use super::{Cluster, violation};
 use crate::coverage::Seen;
 use crate::happening::{Happening, Target};
-use crate::invariants::demand;
 use crate::parking::Book;
+use crate::verdict::demand;
 
 /// An executor parks no more than this many operations.
 const PARKED_MAX: usize = 24;
@@ -113,7 +113,7 @@ impl Cluster {
             return;
         };
         let executed = replicator.progress().executed_index;
-        let verdict = self.book(number).taken_over(number, &takeover, (term, executed));
+        let verdict = self.book(number).taken_over(number, &takeover, term, executed);
         self.judge(verdict);
         let parked: BTreeSet<_> = takeover.parked.iter().map(|entry| entry.index).collect();
         if !parked.is_empty() {

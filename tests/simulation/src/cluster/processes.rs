@@ -14,13 +14,13 @@ use rand_chacha::ChaCha8Rng;
 use replicate_log::{Hello, PROTOCOL_VERSION};
 
 use super::observe::observe_restart;
-use super::replicator::malformed_message;
 use super::{Cluster, violation};
 use crate::coverage::Seen;
 use crate::disk::Corruption;
 use crate::happening::{Happening, Target};
 use crate::options::History;
 use crate::pod::{NodeProcess, Stream};
+use crate::verdict::malformed_message;
 
 /// The smallest size of a segment.
 const SHORT_SEGMENT_BYTES: u64 = 2 << 20;

@@ -4,22 +4,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_core::ReplicatorEvent;
-use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, StreamId};
 use raftlog_replicator_executors::scheduler::Change;
 use raftlog_replicator_executors::{ExecutionNotice, ExecutorEvent, Order, Run};
 use rand::RngExt;
-use replicate_log::{
-    FromReplicator, Leading, Malformed, Operation, OperationPosition, Position, ToReplicator,
-};
+use replicate_log::{FromReplicator, Leading, Operation, OperationPosition, Position, ToReplicator};
 
 use super::processes::Process;
 use super::{Cluster, violation};
 use crate::coverage::Seen;
 use crate::disk::Completion;
+use crate::for_all::SeenProgress;
 use crate::happening::{Happening, Target};
-use crate::invariants::Verdict;
 use crate::options::History;
+use crate::verdict::malformed_message;
 
 impl Cluster {
     pub(super) fn happen_to_replicator(&mut self, number: NodeNumber, happening: &Happening) {
@@ -128,10 +127,12 @@ impl Cluster {
             }
             Effect::Progress(stream, progress) => {
                 if self.options.execute_on_leader {
-                    let durable = (progress.leading_term, progress.durable_executed_index);
-                    let verdict = self
-                        .invariants
-                        .progressed(number, progress.executed_index, durable);
+                    let seen = SeenProgress {
+                        executed: progress.executed_index,
+                        term: progress.leading_term,
+                        durable: progress.durable_executed_index,
+                    };
+                    let verdict = self.invariants.progressed(number, seen);
                     self.judge(verdict);
                 }
                 self.judge_parked(number);
@@ -144,7 +145,7 @@ impl Cluster {
             Effect::Executor(Order::Revoke) => self.take_execution_back(number),
             Effect::Query {
                 stream, id, executed, ..
-            } => self.answer_query(number, stream, id, (executed.index, executed.term)),
+            } => self.answer_query(number, stream, id, executed),
             Effect::WakeIn(span) => {
                 let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
                 self.agenda.add(self.now + span, target, Happening::Wake);
@@ -200,11 +201,11 @@ impl Cluster {
         }
     }
 
-    pub(super) fn judge_snapshot(&mut self, place: OperationPosition) {
+    pub(super) fn judge_snapshot(&mut self, position: OperationPosition) {
         let verdict = self
             .invariants
             .submissions
-            .snapshot_at(place.index, place.attributes_hash);
+            .snapshot_at(position.index, position.attributes_hash);
         self.judge(verdict);
     }
 
@@ -337,15 +338,9 @@ impl Cluster {
         changes
     }
 
-    /// Answers a query. The client only uses the place in the answer, so the result is checked here.
-    fn answer_query(
-        &mut self,
-        number: NodeNumber,
-        stream: StreamId,
-        id: u64,
-        executed: (OperationIndex, Term),
-    ) {
-        let (index, term) = executed;
+    /// Answers a query. The client only uses the position in the answer, so the result is checked here.
+    fn answer_query(&mut self, number: NodeNumber, stream: StreamId, id: u64, executed: OperationPosition) {
+        let OperationPosition { index, term, .. } = executed;
         let result = if self.options.state_machine {
             self.query_machine(number, index)
         } else {
@@ -407,10 +402,4 @@ impl Cluster {
             self.judge(violation("nothing stops without a cause", what));
         }
     }
-}
-
-/// A message between node and replicator that its receiver would refuse.
-pub(super) fn malformed_message(number: NodeNumber, malformed: Malformed) -> Verdict {
-    let what = format!("node {number} and its replicator exchange a malformed message: {malformed}");
-    violation("messages keep to the protocol", what)
 }

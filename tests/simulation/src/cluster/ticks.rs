@@ -10,8 +10,8 @@ use raftlog_time::UnixMicros;
 
 use super::Cluster;
 use crate::coverage::Seen;
-use crate::invariants::demand;
 use crate::submissions::is_tick;
+use crate::verdict::demand;
 
 /// A run waits for a deadline that the slowest clock reaches within this time. Wrong clocks may have put others a year ahead.
 const AWAITED_MAX: Duration = Duration::from_secs(10);

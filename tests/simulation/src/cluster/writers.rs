@@ -14,7 +14,7 @@ use raftlog_time::Time;
 use rand::RngExt;
 
 use super::Cluster;
-use crate::client::{Request, submitter};
+use crate::client::{Attempt, Request, submitter};
 use crate::coverage::Seen;
 use crate::happening::{Happening, Target};
 use crate::submissions::SubmissionNumber;
@@ -43,19 +43,6 @@ pub(super) struct Writer {
     pending: BTreeMap<u64, (SubmissionNumber, Time)>,
     /// Its last acknowledged submissions, if it may repeat them.
     remembered: VecDeque<SubmissionNumber>,
-}
-
-/// A submission in a request.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Attempt {
-    writer: u32,
-    sequence: u64,
-    number: SubmissionNumber,
-    acknowledged_through: u64,
-    /// The last committed operation when it was sent.
-    committed: OperationIndex,
-    /// Its submission was committed by then.
-    is_repeat: bool,
 }
 
 impl Cluster {
@@ -245,7 +232,7 @@ impl Cluster {
         let submissions = &mut self.invariants.submissions;
         let verdict = match result {
             Ok(committed) => submissions.acknowledged(attempt.number, committed),
-            Err(refusal) => submissions.refused(attempt.number, refusal, (attempt.committed, latest)),
+            Err(refusal) => submissions.refused(attempt.number, refusal, attempt.committed, latest),
         };
         self.judge(verdict);
         let Ok(committed) = result else { return };

@@ -22,7 +22,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replicate_log::Operation;
 
-use crate::invariants::{Verdict, Violation, demand};
+use crate::verdict::{Verdict, Violation, demand};
 use endpoint::Endpoint;
 use rules::Rules;
 use scenario::{BATCH_LIMIT, FAULTS_END, Scenario};

@@ -12,7 +12,7 @@ use replicate_log::Operation;
 
 use super::scenario::{BATCH_LIMIT, Poison, Scenario};
 use super::store::{State, Store};
-use crate::invariants::{Verdict, demand};
+use crate::verdict::{Verdict, demand};
 
 #[derive(Debug)]
 pub(super) struct Rules<'a> {

@@ -1,0 +1,41 @@
+//! The result that all checks of the simulator share.
+
+use std::fmt;
+
+use raftlog_raft::ids::NodeNumber;
+use replicate_log::Malformed;
+
+/// A violation of an invariant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation {
+    /// The violated invariant.
+    pub invariant: &'static str,
+    /// The observation that violates it.
+    pub what: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.invariant, self.what)
+    }
+}
+
+/// The result of a check.
+pub type Verdict = Result<(), Violation>;
+
+pub(crate) fn demand(holds: bool, invariant: &'static str, what: impl FnOnce() -> String) -> Verdict {
+    if holds {
+        Ok(())
+    } else {
+        let what = what();
+        Err(Violation { invariant, what })
+    }
+}
+
+/// A message between node and replicator that its receiver would refuse.
+pub(crate) fn malformed_message(number: NodeNumber, malformed: Malformed) -> Verdict {
+    Err(Violation {
+        invariant: "messages keep to the protocol",
+        what: format!("node {number} and its replicator exchange a malformed message: {malformed}"),
+    })
+}
