@@ -1,4 +1,4 @@
-"""Draws a preview of the chart's dashboard without Grafana: its panels in their places, with data from a Prometheus.
+"""Draws a preview of the chart's dashboard without Grafana: its panels in their positions, with data from a Prometheus.
 
 Usage: python3 dashboard.py PROMETHEUS_URL CLUSTER PICTURE
 """
@@ -73,9 +73,9 @@ def main(url, cluster, picture):
     figure = pyplot.figure(figsize=(12, rows * 0.22))
     for panel in panels:
         x, y, width, height = (panel["gridPos"][key] for key in "xywh")
-        place = ((x + 1.2) / COLUMNS, 1 - (y + height - 1) / rows, (width - 1.7) / COLUMNS, (height - 2.2) / rows)
+        position = ((x + 1.2) / COLUMNS, 1 - (y + height - 1) / rows, (width - 1.7) / COLUMNS, (height - 2.2) / rows)
         lines = [line for target in panel["targets"] for line in series(url, cluster, target)]
-        draw(figure.add_axes(place), panel, lines)
+        draw(figure.add_axes(position), panel, lines)
     figure.savefig(picture, dpi=100)
 
 

@@ -1,4 +1,4 @@
-//! Crates stay free of the dependencies that their place in the layout rules out.
+//! Crates stay free of the dependencies that their role in the layout rules out.
 
 use std::process::Command;
 

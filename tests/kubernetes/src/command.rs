@@ -10,14 +10,14 @@ pub fn root() -> PathBuf {
 }
 
 /// Runs a command in the checkout, and returns its stdout, or all its output if it fails.
-pub fn try_run(program: &str, arguments: &[&str]) -> Result<String, String> {
-    let output = in_checkout(program, arguments).stdin(Stdio::null()).output();
-    judge(program, arguments, output)
+pub fn try_run(binary: &str, arguments: &[&str]) -> Result<String, String> {
+    let output = in_checkout(binary, arguments).stdin(Stdio::null()).output();
+    judge(binary, arguments, output)
 }
 
 /// Like [`try_run`], with `input` on stdin.
-pub fn try_run_with(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
-    let spawned = in_checkout(program, arguments)
+pub fn try_run_with(binary: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+    let spawned = in_checkout(binary, arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -29,26 +29,26 @@ pub fn try_run_with(program: &str, arguments: &[&str], input: &str) -> Result<St
         }
         child.wait_with_output()
     });
-    judge(program, arguments, output)
+    judge(binary, arguments, output)
 }
 
 /// Prepares a command with a time limit, because `kubectl delete` may wait forever for a pod that was created again at
 /// the same time.
-fn in_checkout(program: &str, arguments: &[&str]) -> Command {
+fn in_checkout(binary: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new("timeout");
-    command.args(["5m", program]).args(arguments).current_dir(root());
+    command.args(["5m", binary]).args(arguments).current_dir(root());
     command
 }
 
-fn judge(program: &str, arguments: &[&str], output: std::io::Result<Output>) -> Result<String, String> {
-    let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
+fn judge(binary: &str, arguments: &[&str], output: std::io::Result<Output>) -> Result<String, String> {
+    let output = output.map_err(|error| format!("cannot run {binary}: {error}"))?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
         return Ok(said);
     }
     let error_output = String::from_utf8_lossy(&output.stderr);
     Err(format!(
-        "`{program} {}` failed: {}\n{error_output}{said}",
+        "`{binary} {}` failed: {}\n{error_output}{said}",
         arguments.join(" "),
         output.status
     ))
@@ -58,6 +58,6 @@ fn judge(program: &str, arguments: &[&str], output: std::io::Result<Output>) -> 
 ///
 /// # Panics
 /// When it fails, with all its output.
-pub fn run(program: &str, arguments: &[&str]) -> String {
-    try_run(program, arguments).unwrap_or_else(|why| panic!("{why}"))
+pub fn run(binary: &str, arguments: &[&str]) -> String {
+    try_run(binary, arguments).unwrap_or_else(|why| panic!("{why}"))
 }

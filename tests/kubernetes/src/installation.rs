@@ -120,7 +120,7 @@ impl Installation {
     }
 
     /// Runs a command of Helm for this namespace and the images under test.
-    fn run_helm(&self, program: &str, arguments: &[&str], values: &[&str]) {
+    fn run_helm(&self, binary: &str, arguments: &[&str], values: &[&str]) {
         let (images, namespace) = (&self.images, &self.namespace);
         let (repository, tag) = images.operator.rsplit_once(':').unwrap_or((&images.operator, ""));
         let own = [
@@ -136,7 +136,7 @@ impl Installation {
         for value in own.iter().map(String::as_str).chain(values.iter().copied()) {
             arguments.extend(["--set", value]);
         }
-        run(program, &arguments);
+        run(binary, &arguments);
     }
 
     /// The images under test.

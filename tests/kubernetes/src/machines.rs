@@ -62,9 +62,9 @@ impl Machines {
     }
 
     /// Prepares a command that runs a binary of this host in the network of a Kubernetes node.
-    pub fn inside(&self, machine: &str, program: &str) -> Command {
+    pub fn inside(&self, machine: &str, binary: &str) -> Command {
         let mut command = Command::new(&self.command);
-        command.args([machine, "run", program]).current_dir(root());
+        command.args([machine, "run", binary]).current_dir(root());
         command
     }
 }

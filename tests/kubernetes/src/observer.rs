@@ -28,18 +28,18 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Observes pods, each given as `NAME=IP:PORT`, with `program`, which is poll-nodes.
+    /// Observes pods, each given as `NAME=IP:PORT`, with `binary`, which is poll-nodes.
     ///
     /// # Panics
     /// When the binary cannot be run.
-    pub fn new(machines: &Machines, machine: &str, program: &str, pods: &[String]) -> Self {
+    pub fn new(machines: &Machines, machine: &str, binary: &str, pods: &[String]) -> Self {
         let mut child = machines
-            .inside(machine, program)
+            .inside(machine, binary)
             .args(pods)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()
-            .unwrap_or_else(|error| panic!("cannot run {program}: {error}"));
+            .unwrap_or_else(|error| panic!("cannot run {binary}: {error}"));
         let seen = Gathered::default();
         seen.gather(child.stdout.take(), parse);
         Self { child, seen }

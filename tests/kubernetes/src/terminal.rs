@@ -36,7 +36,7 @@ impl Terminal {
         let set = ["config", "set-context", "--current", "--kubeconfig", &config];
         run("kubectl", &[&set[..], &["--namespace", namespace]].concat());
         symlink(root().join("deploy"), directory.path().join("deploy")).expect("a new link");
-        let path = format!("{}:{}", programs(), std::env::var("PATH").unwrap_or_default());
+        let path = format!("{}:{}", binaries(), std::env::var("PATH").unwrap_or_default());
         let own = [("KUBECONFIG", config), ("PATH", path)];
         let given = variables.iter().map(|(name, value)| (*name, (*value).to_owned()));
         let variables = given.chain(own).collect();
@@ -88,7 +88,7 @@ pub fn blocks(path: &str, heading: &str) -> Vec<String> {
 ///
 /// # Panics
 /// When the build fails.
-pub fn programs() -> String {
+pub fn binaries() -> String {
     if let Some(directory) = std::env::var_os("RAFT_TEST_PROGRAMS") {
         return root().join(directory).display().to_string();
     }

@@ -16,7 +16,7 @@ fn expect_raftctl(arguments: &[&str]) {
 fn printed_commands_of_raftctl_and_the_plugin_exist() {
     let directory = tempfile::tempdir().unwrap();
     let plugin = directory.path().join("kubectl-raft");
-    symlink(format!("{}/raftctl", terminal::programs()), &plugin).unwrap();
+    symlink(format!("{}/raftctl", terminal::binaries()), &plugin).unwrap();
     let (mut direct, mut by_plugin) = (0, 0);
     for words in printed::commands() {
         match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {

@@ -71,7 +71,7 @@ impl Certificates {
     /// When it cannot be created.
     pub fn replace_authority(&mut self) {
         let new = Ca::create("peers", SystemTime::now()).expect("a CA");
-        let both = [&new, &self.peers].map(|authority| authority.pair().certificate.clone());
+        let both = [&new, &self.peers].map(|ca| ca.pair().certificate.clone());
         self.write("peer-ca.crt", &both.concat());
         self.peers = new;
     }
@@ -129,8 +129,8 @@ impl Certificates {
     /// # Panics
     /// When it cannot be created.
     pub fn stranger(&self) -> Client {
-        let authority = Ca::create("strangers", SystemTime::now()).expect("a CA");
-        self.client_of(&authority, Purpose::Client, "stranger", SystemTime::now())
+        let ca = Ca::create("strangers", SystemTime::now()).expect("a CA");
+        self.client_of(&ca, Purpose::Client, "stranger", SystemTime::now())
     }
 
     /// A client without a certificate.
@@ -142,8 +142,8 @@ impl Certificates {
         Client::new(&trusted, None).expect("settings of a client")
     }
 
-    fn client_of(&self, authority: &Ca, purpose: Purpose, name: &str, at: SystemTime) -> Client {
-        let pair = authority.issue(name, &[], purpose, at).expect("a certificate");
+    fn client_of(&self, ca: &Ca, purpose: Purpose, name: &str, at: SystemTime) -> Client {
+        let pair = ca.issue(name, &[], purpose, at).expect("a certificate");
         let [certificate, key] = ["crt", "key"].map(|kind| format!("client-{name}.{kind}"));
         self.write(&certificate, &pair.certificate);
         self.write(&key, &pair.key);

@@ -334,14 +334,21 @@ impl Cluster {
         let peers = peers.join(",");
         let (mut nodes, mut replicators) = (BTreeMap::new(), BTreeMap::new());
         for node in 1..=options.nodes {
-            let place = options
+            let location = options
                 .volumes
                 .get(&node)
                 .map_or(directory.path(), PathBuf::as_path);
             let host = options.hosts.get(&node);
-            let program = node_program(&ports, node, ["--peer", &peers], place, host, &options.node_flags);
+            let program = node_program(
+                &ports,
+                node,
+                ["--peer", &peers],
+                location,
+                host,
+                &options.node_flags,
+            );
             nodes.insert(node, program);
-            let program = replicator_program(&ports, node, place, host, &options.replicator_flags);
+            let program = replicator_program(&ports, node, location, host, &options.replicator_flags);
             replicators.insert(node, program);
         }
         Self {
@@ -367,12 +374,12 @@ impl Cluster {
     /// Starts a new node and its replicator, which do not listen yet. Returns the node number.
     pub fn launch_new_node(&mut self) -> u32 {
         let node = self.nodes.keys().max().map_or(1, |last| last + 1);
-        let (place, options) = (self.directory.path(), &self.options);
+        let (location, options) = (self.directory.path(), &self.options);
         let host = options.hosts.get(&node);
         let address = reached_by_peers(host, self.port(node));
         let flags = ["--advertise", &address];
-        let program = node_program(&self.ports, node, flags, place, host, &options.node_flags);
-        let replicator = replicator_program(&self.ports, node, place, host, &options.replicator_flags);
+        let program = node_program(&self.ports, node, flags, location, host, &options.node_flags);
+        let replicator = replicator_program(&self.ports, node, location, host, &options.replicator_flags);
         self.nodes.insert(node, program);
         self.replicators.insert(node, replicator);
         self.start_all();
@@ -859,7 +866,7 @@ fn node_program(
     ports: &Ports,
     node: u32,
     membership: [&str; 2],
-    place: &Path,
+    location: &Path,
     host: Option<&Host>,
     more: &[String],
 ) -> Program {
@@ -872,14 +879,14 @@ fn node_program(
     ]);
     flags.extend(membership.map(str::to_owned));
     flags.extend(more.iter().cloned());
-    let (name, directory) = (format!("node{node}"), place.join(format!("node{node}")));
+    let (name, directory) = (format!("node{node}"), location.join(format!("node{node}")));
     Program::new(name, "raft-node", directory, flags).on(host)
 }
 
 fn replicator_program(
     ports: &Ports,
     node: u32,
-    place: &Path,
+    location: &Path,
     host: Option<&Host>,
     more: &[String],
 ) -> Program {
@@ -896,7 +903,7 @@ fn replicator_program(
     ]);
     let number = node.to_string();
     flags.extend(more.iter().map(|flag| flag.replace("{node}", &number)));
-    let (name, directory) = (format!("q4node{node}"), place.join(format!("q4node{node}")));
+    let (name, directory) = (format!("q4node{node}"), location.join(format!("q4node{node}")));
     Program::new(name, "raft-replicator", directory, flags).on(host)
 }
 

@@ -50,10 +50,10 @@ impl Containerd {
         let base_image = std::env::var(BASE_IMAGE).unwrap_or_else(|_| DEFAULT_BASE_IMAGE.into());
         let tools = Tools::find(&base_image).await;
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
-        let place = directory.path().display();
+        let location = directory.path().display();
         let configuration = format!(
-            "version = 2\nroot = '{place}/root'\nstate = '{place}/state'\n\
-             disabled_plugins = ['io.containerd.grpc.v1.cri']\n[grpc]\naddress = '{place}/socket'\n"
+            "version = 2\nroot = '{location}/root'\nstate = '{location}/state'\n\
+             disabled_plugins = ['io.containerd.grpc.v1.cri']\n[grpc]\naddress = '{location}/socket'\n"
         );
         let file = directory.path().join("config.toml");
         fs::write(&file, configuration).expect("the temporary directory can be written");
@@ -91,7 +91,7 @@ impl Containerd {
             .join(format!("{target}.tar"))
             .display()
             .to_string();
-        place_programs(&stage);
+        stage_binaries(&stage);
         let workspace = binaries::workspace();
         let dockerfile = workspace.join("deploy/Dockerfile").display().to_string();
         let (stage, base) = (
@@ -233,7 +233,7 @@ impl Tools {
     }
 }
 
-fn place_programs(stage: &Path) {
+fn stage_binaries(stage: &Path) {
     fs::create_dir_all(stage).expect("the temporary directory can be written");
     for program in ["raft-replicator", "raftctl"] {
         let (from, to) = (binaries::path(program), stage.join(program));

@@ -91,8 +91,8 @@ fn executed_index(node: u32, line: &str) -> Option<u64> {
 }
 
 fn check_operation(node: u32, index: u64, line: &str, log: &[Logged]) -> Result<(), Violation> {
-    let place = usize::try_from(index).ok().and_then(|index| index.checked_sub(1));
-    let logged = place.and_then(|place| log.get(place));
+    let position = usize::try_from(index).ok().and_then(|index| index.checked_sub(1));
+    let logged = position.and_then(|position| log.get(position));
     let told = logged.map(|logged| {
         format!(
             "Node {node} executes op={} at index={index}",

@@ -142,11 +142,11 @@ fn check_equal(logs: &BTreeMap<u32, Vec<Logged>>) -> Result<(), Violation> {
     };
     for (&other, log) in logs {
         let longer = reference.len().max(log.len());
-        if let Some(place) = (0..longer).find(|&place| reference.get(place) != log.get(place)) {
+        if let Some(position) = (0..longer).find(|&position| reference.get(position) != log.get(position)) {
             return Err(Violation::Diverged {
                 one,
                 other,
-                index: place as u64 + 1,
+                index: position as u64 + 1,
             });
         }
     }
@@ -203,7 +203,7 @@ fn appended(answer: &Acknowledged) -> Span<&Acknowledged> {
         event: answer,
         began: Some(answer.submitted_micros),
         ended: Some(answer.acknowledged_micros),
-        place: real_time::append_place(answer.index),
+        position: real_time::append_position(answer.index),
     }
 }
 

@@ -4,7 +4,7 @@
 //! every answer, and whether it agrees with the clock.
 
 use crate::history::{self, Acknowledged, Logged, Unanswered};
-use crate::real_time::{self, Span, append_place, seen_place};
+use crate::real_time::{self, Span, append_position, seen_position};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -159,8 +159,8 @@ fn check_read(read: &Read, log: &[Logged]) -> Result<(), Violation> {
 }
 
 fn logged_at(log: &[Logged], index: u64) -> Option<&Logged> {
-    let place = usize::try_from(index.checked_sub(1)?).ok()?;
-    log.get(place)
+    let position = usize::try_from(index.checked_sub(1)?).ok()?;
+    log.get(position)
 }
 
 fn check_views(views: &[View], log: &[Logged]) -> Result<(), Violation> {
@@ -188,7 +188,7 @@ fn check_terms(member: u64, views: &[View]) -> Result<(), Violation> {
             event: view,
             began: Some(view.began_micros),
             ended: Some(view.ended_micros),
-            place: view.term,
+            position: view.term,
         })
         .collect();
     real_time::check(&spans)
@@ -201,28 +201,28 @@ fn check_real_time_order(history: &History, log: &[Logged]) -> Result<(), Violat
         event: Event::Acknowledged(answer),
         began: Some(answer.submitted_micros),
         ended: Some(answer.acknowledged_micros),
-        place: append_place(answer.index),
+        position: append_position(answer.index),
     });
     let unanswered = history.unanswered.iter().filter_map(|operation| {
         Some(Span {
             event: Event::Unanswered(operation),
             began: Some(operation.submitted_micros),
             ended: None,
-            place: append_place(*indexes.get(&operation.data)?),
+            position: append_position(*indexes.get(&operation.data)?),
         })
     });
     let reads = history.reads.iter().map(|read| Span {
         event: Event::Read(read),
         began: Some(read.began_micros),
         ended: Some(read.ended_micros),
-        place: seen_place(last_read(read)),
+        position: seen_position(last_read(read)),
     });
     // A node may lag behind without limit, but operations up to its commit index are committed.
     let views = history.views.iter().map(|view| Span {
         event: Event::View(view),
         began: None,
         ended: Some(view.ended_micros),
-        place: seen_place(view.commit_index),
+        position: seen_position(view.commit_index),
     });
     let spans: Vec<Span<Event>> = acknowledged.chain(unanswered).chain(reads).chain(views).collect();
     real_time::check(&spans).map_err(|(earlier, later)| Violation::OutOfRealTimeOrder {

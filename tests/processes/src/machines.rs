@@ -37,11 +37,11 @@ impl Machines {
         let flags = ["--executor", "state-machine", "--state-machine", &url];
         options.replicator_flags.extend(flags.map(str::to_owned));
         let program = |node: u32| {
-            let place = options
+            let location = options
                 .volumes
                 .get(&node)
                 .map_or(directory.path(), PathBuf::as_path);
-            let data = place.join(format!("machine{node}"));
+            let data = location.join(format!("machine{node}"));
             let host = options.hosts.get(&node);
             let mut launcher = host.map(|host| host.launcher.clone()).unwrap_or_default();
             let listen = url.replace("{node}", &node.to_string());

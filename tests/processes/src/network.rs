@@ -99,8 +99,8 @@ impl Network {
 
     /// The mount point of each host's disk, as its pod sees it.
     pub fn disks(&self) -> BTreeMap<u32, PathBuf> {
-        let place = |&node: &u32| (node, disk(self.directory.path(), node));
-        self.pods.keys().map(place).collect()
+        let location = |&node: &u32| (node, disk(self.directory.path(), node));
+        self.pods.keys().map(location).collect()
     }
 
     /// Replaces the current packet losses.

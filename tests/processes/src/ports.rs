@@ -35,7 +35,7 @@ impl Ports {
     pub fn claim_with(distances: &[u16]) -> Self {
         let highest = distances.iter().max().copied().unwrap_or_default();
         let blocks = (LAST - FIRST - highest) / BLOCK;
-        // Parallel test processes start their search at different places.
+        // Parallel test processes start their search at different positions.
         let start = u16::try_from(std::process::id() % u32::from(blocks)).expect("less than a u16");
         (0..blocks)
             .map(|step| FIRST + (start + step) % blocks * BLOCK)

@@ -1,7 +1,7 @@
 //! Checks real-time order: an event that ended before another event began must be ahead of it in the log.
 //!
-//! The log gives the order of all events. An append has its own place. A read, or a reported commit index, has its
-//! place directly after the last operation that it includes. A history is linearizable if these places never contradict
+//! The log gives the order of all events. An append has its own position. A read, or a reported commit index, has its
+//! position directly after the last operation that it includes. A history is linearizable if these positions never contradict
 //! the clock.
 
 use std::time::Instant;
@@ -11,25 +11,25 @@ pub(crate) fn micros_since(began: Instant) -> u64 {
     u64::try_from(began.elapsed().as_micros()).expect("a test takes less than an age")
 }
 
-/// An event with its duration and its place in the log.
+/// An event with its duration and its position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Span<T> {
     pub(crate) event: T,
-    /// When it began, in microseconds; `None` if earlier events do not restrict its place.
+    /// When it began, in microseconds; `None` if earlier events do not restrict its position.
     pub(crate) began: Option<u64>,
     /// When it ended; `None` without an answer.
     pub(crate) ended: Option<u64>,
-    /// From [`append_place`] or [`seen_place`].
-    pub(crate) place: u64,
+    /// From [`append_position`] or [`seen_position`].
+    pub(crate) position: u64,
 }
 
-/// The place of the append with that operation index.
-pub(crate) fn append_place(index: u64) -> u64 {
+/// The position of the append with that operation index.
+pub(crate) fn append_position(index: u64) -> u64 {
     2 * index
 }
 
-/// The place of a read that includes all operations up to `last`.
-pub(crate) fn seen_place(last: u64) -> u64 {
+/// The position of a read that includes all operations up to `last`.
+pub(crate) fn seen_position(last: u64) -> u64 {
     2 * last + 1
 }
 
@@ -52,11 +52,11 @@ pub(crate) fn check<T: Copy>(spans: &[Span<T>]) -> Result<(), (T, T)> {
     let mut highest: Option<&Span<T>> = None;
     for (began, later) in beginnings {
         while let Some((_, span)) = ends.next_if(|(ended, _)| *ended < began) {
-            if highest.is_none_or(|highest| span.place > highest.place) {
+            if highest.is_none_or(|highest| span.position > highest.position) {
                 highest = Some(span);
             }
         }
-        if let Some(earlier) = highest.filter(|earlier| earlier.place > later.place) {
+        if let Some(earlier) = highest.filter(|earlier| earlier.position > later.position) {
             return Err((earlier.event, later.event));
         }
     }
@@ -67,29 +67,29 @@ pub(crate) fn check<T: Copy>(spans: &[Span<T>]) -> Result<(), (T, T)> {
 mod tests {
     use super::*;
 
-    fn span(event: &'static str, times: (u64, u64), place: u64) -> Span<&'static str> {
+    fn span(event: &'static str, times: (u64, u64), position: u64) -> Span<&'static str> {
         Span {
             event,
             began: Some(times.0),
             ended: Some(times.1),
-            place,
+            position,
         }
     }
 
     #[test]
     fn overlapping_events_may_be_in_any_order() {
         for (one, other) in [((0, 10), (10, 20)), ((0, 30), (10, 20)), ((10, 20), (0, 30))] {
-            for places in [(2, 4), (4, 2), (3, 3)] {
-                let spans = [span("one", one, places.0), span("other", other, places.1)];
+            for positions in [(2, 4), (4, 2), (3, 3)] {
+                let spans = [span("one", one, positions.0), span("other", other, positions.1)];
                 assert_eq!(check(&spans), Ok(()), "{spans:?}");
             }
         }
     }
 
     #[test]
-    fn a_place_that_contradicts_the_clock_is_found() {
+    fn a_position_that_contradicts_the_clock_is_found() {
         let (first, then) = ((0, 10), (11, 20));
-        let (append, seen) = (append_place, seen_place);
+        let (append, seen) = (append_position, seen_position);
         for (earlier, later, good) in [
             (append(1), append(2), true),
             (append(2), append(1), false),
@@ -114,30 +114,30 @@ mod tests {
     fn an_event_without_a_beginning_or_an_end_is_compared_by_its_known_time() {
         let stale = Span {
             began: None,
-            ..span("stale", (0, 20), seen_place(1))
+            ..span("stale", (0, 20), seen_position(1))
         };
-        let before = span("before", (0, 10), append_place(2));
+        let before = span("before", (0, 10), append_position(2));
         assert_eq!(check(&[before, stale]), Ok(()));
-        let after = span("after", (21, 30), append_place(1));
+        let after = span("after", (21, 30), append_position(1));
         assert_eq!(check(&[stale, after]), Err(("stale", "after")));
 
         let unanswered = Span {
             ended: None,
-            ..span("unanswered", (11, 0), append_place(1))
+            ..span("unanswered", (11, 0), append_position(1))
         };
         assert_eq!(check(&[before, unanswered]), Err(("before", "unanswered")));
-        let later = span("later", (30, 40), seen_place(0));
+        let later = span("later", (30, 40), seen_position(0));
         assert_eq!(check(&[unanswered, later]), Ok(()));
     }
 
     #[test]
     fn a_violation_is_found_however_old_the_earlier_event_is() {
         let mut spans: Vec<_> = (1..100)
-            .map(|index| span("good", (index * 10, index * 10 + 5), append_place(index)))
+            .map(|index| span("good", (index * 10, index * 10 + 5), append_position(index)))
             .collect();
         assert_eq!(check(&spans), Ok(()));
-        spans.push(span("far", (0, 1), append_place(1000)));
-        spans.push(span("last", (2000, 2001), append_place(100)));
+        spans.push(span("far", (0, 1), append_position(1000)));
+        spans.push(span("last", (2000, 2001), append_position(100)));
         assert_eq!(check(&spans), Err(("far", "good")));
     }
 }

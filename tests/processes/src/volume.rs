@@ -89,11 +89,11 @@ impl Volume {
     fn mount_from(arguments: &[&str], image: Option<tempfile::NamedTempFile>) -> Self {
         requirements::root("mount a file system");
         let directory = tempfile::tempdir().expect("cannot make a directory to mount on");
-        let place = directory
+        let location = directory
             .path()
             .to_str()
             .expect("temporary directories have plain names");
-        if let Err(why) = run("mount", &[arguments, &[place]].concat()) {
+        if let Err(why) = run("mount", &[arguments, &[location]].concat()) {
             if why.contains("unknown filesystem type") {
                 requirements::unsupported("the kernel lacks the file system");
             }

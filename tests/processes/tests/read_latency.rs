@@ -28,8 +28,8 @@ async fn prepare(network: &Network, lease_reads: &str) -> Cluster {
         volumes: network.disks(),
         ..Options::quick().of(NODES).with_node_flags(&flags)
     };
-    for place in options.volumes.values_mut() {
-        place.push(format!("lease-reads-{lease_reads}"));
+    for location in options.volumes.values_mut() {
+        location.push(format!("lease-reads-{lease_reads}"));
     }
     Cluster::prepare(options).await
 }

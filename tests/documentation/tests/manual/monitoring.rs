@@ -133,7 +133,7 @@ fn every_alert_has_a_runbook() {
 }
 
 #[test_support::test]
-fn panels_of_the_dashboard_have_their_own_places() {
+fn panels_of_the_dashboard_have_their_own_positions() {
     let (mut ids, mut taken) = (BTreeSet::new(), BTreeSet::new());
     for panel in panels() {
         let title = panel["title"].as_str().unwrap();
@@ -141,10 +141,10 @@ fn panels_of_the_dashboard_have_their_own_places() {
             ids.insert(panel["id"].as_u64().unwrap()),
             "{title}: its ID is taken"
         );
-        let place = |key: &str| panel["gridPos"][key].as_u64().unwrap();
-        assert!(place("x") + place("w") <= COLUMNS, "{title} is too wide");
-        for x in place("x")..place("x") + place("w") {
-            for y in place("y")..place("y") + place("h") {
+        let position = |key: &str| panel["gridPos"][key].as_u64().unwrap();
+        assert!(position("x") + position("w") <= COLUMNS, "{title} is too wide");
+        for x in position("x")..position("x") + position("w") {
+            for y in position("y")..position("y") + position("h") {
                 assert!(taken.insert((x, y)), "{title} covers another panel");
             }
         }

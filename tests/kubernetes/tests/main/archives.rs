@@ -13,14 +13,14 @@ use serde_json::{Value, json};
 use test_support::requirements;
 
 const REPLICAS: u32 = 3;
-const PROGRAM: &str = "versitygw";
+const BINARY: &str = "versitygw";
 const PORT: u16 = 17070;
 const KEY: &str = "archiver";
 const SECRET: &str = "the-secret-of-the-archiver";
 
 pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     let machines = Machines::given();
-    let program = requirements::go_binary(PROGRAM);
+    let binary = requirements::go_binary(BINARY);
     let installed = Installation::new("archive", images);
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir(directory.path().join("backups")).unwrap();
@@ -30,7 +30,7 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     let addresses = nodes["items"][0]["status"]["addresses"].as_array().unwrap();
     let internal = addresses.iter().find(|address| address["type"] == "InternalIP");
     let address = internal.unwrap()["address"].as_str().unwrap();
-    let start = || Server::start(&machines, machine, &program, directory.path());
+    let start = || Server::start(&machines, machine, &binary, directory.path());
     let server = start();
     let variables = [
         format!("AWS_ACCESS_KEY_ID={KEY}"),
@@ -189,8 +189,8 @@ fn until_behind(cluster: &RaftCluster<'_>, reason: Option<&str>) {
 struct Server(Child);
 
 impl Server {
-    fn start(machines: &Machines, machine: &str, program: &Path, directory: &Path) -> Self {
-        let mut command = machines.inside(machine, &program.display().to_string());
+    fn start(machines: &Machines, machine: &str, binary: &Path, directory: &Path) -> Self {
+        let mut command = machines.inside(machine, &binary.display().to_string());
         command
             .args(["--port", &format!(":{PORT}"), "posix"])
             .arg(directory);

@@ -253,11 +253,11 @@ fn uid(installed: &Installation, pod: &str) -> Result<String, String> {
 }
 
 fn placed(installed: &Installation, pod: &str) -> Placed {
-    eventually(&format!("the place of {pod}"), || {
+    eventually(&format!("the location of {pod}"), || {
         let object = installed.object("pod", pod)?;
         let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
-        let place = text("/spec/nodeName").zip(text("/status/podIP"));
-        let (machine, ip) = place.ok_or_else(|| format!("{pod} has none"))?;
+        let location = text("/spec/nodeName").zip(text("/status/podIP"));
+        let (machine, ip) = location.ok_or_else(|| format!("{pod} has none"))?;
         Ok(Placed {
             name: pod.to_owned(),
             machine,

@@ -153,11 +153,11 @@ impl<'a> Prometheus<'a> {
         .unwrap();
         fs::write(directory.path().join("prometheus.yaml"), configuration(installed)).unwrap();
         let machine = text(&installed.object("pod", "demo-0").unwrap()["spec"]["nodeName"]).to_owned();
-        let place = directory.path().display();
+        let location = directory.path().display();
         let mut command = machines.inside(&machine, "prometheus");
         command.args([
-            format!("--config.file={place}/prometheus.yaml"),
-            format!("--storage.tsdb.path={place}/data"),
+            format!("--config.file={location}/prometheus.yaml"),
+            format!("--storage.tsdb.path={location}/data"),
             format!("--web.listen-address={ADDRESS}"),
             "--log.level=error".to_owned(),
         ]);

@@ -24,7 +24,7 @@ impl<'a> Shell<'a> {
     pub(crate) fn new(installed: &'a Installation) -> Self {
         let (directory, raftctl) = (
             tempfile::tempdir().unwrap(),
-            format!("{}/raftctl", terminal::programs()),
+            format!("{}/raftctl", terminal::binaries()),
         );
         for name in ["kubectl-raft", "raftctl"] {
             symlink(&raftctl, directory.path().join(name)).unwrap();

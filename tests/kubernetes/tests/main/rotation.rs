@@ -27,7 +27,7 @@ pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
     for round in 1..=rounds {
         let is_last = round == rounds;
         let began = now_ms();
-        let before = authorities(&installed).unwrap_or_else(|why| panic!("{why}"));
+        let before = trusted_cas(&installed).unwrap_or_else(|why| panic!("{why}"));
         let cordon = is_last.then(|| {
             let pod = installed
                 .object("pod", "demo-2")
@@ -49,7 +49,7 @@ pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
         request_renewal(&installed);
         eventually("other CAs of peers and clients", || {
             cluster.refresh_files(&["toolbox"]);
-            let now = authorities(&installed)?;
+            let now = trusted_cas(&installed)?;
             let template = "--output=go-template={{index .data \"ca.crt\" | base64decode}}";
             let signer = installed.try_kubectl(&["get", "secret", "demo-serving-ca", template])?;
             let is_new = now.len() == 1 && now != before && signer.trim() == next.pair().certificate.trim();
@@ -76,24 +76,24 @@ pub(crate) fn a_cluster_serves_with_certificates_near_expiry_and_without_an_oper
     let mut expiring = Vec::new();
     without_operator(&installed, || {
         let then = SystemTime::now() - VALIDITY + Duration::from_hours(1);
-        let authority = Ca::create("years ago", then).unwrap();
+        let ca = Ca::create("years ago", then).unwrap();
         let hosts = format!("*.demo-peers.{}.svc", installed.namespace());
-        let own = authority.issue("demo", &[hosts, "localhost".into()], Purpose::Member, then);
-        let (signer, own) = (authority.pair(), own.unwrap());
+        let own = ca.issue("demo", &[hosts, "localhost".into()], Purpose::Member, then);
+        let (signer, own) = (ca.pair(), own.unwrap());
         let trust = json!({"data": {"ca.crt": signer.certificate}});
         patch(&installed, "configmap/demo-peer-trust", &trust);
         let data = json!({"ca.crt": signer.certificate, "ca.key": signer.key});
         patch(&installed, "secret/demo-peer-ca", &json!({"stringData": data}));
         let data = json!({"tls.crt": own.certificate, "tls.key": own.key});
         patch(&installed, "secret/demo-peer-tls", &json!({"stringData": data}));
-        expiring = authorities(&installed).unwrap();
+        expiring = trusted_cas(&installed).unwrap();
         installed.kubectl(&["delete", "pods", "--selector", &cluster.selector()]);
         writer.wait_for_progress();
     });
     eventually("certificates for another ten years", || {
         cluster.refresh_files(&[]);
         let condition = cluster.condition("CertificateExpiring")?;
-        let trusted = authorities(&installed)?;
+        let trusted = trusted_cas(&installed)?;
         (!condition.is && trusted.len() == 1 && trusted != expiring)
             .then_some(())
             .ok_or_else(|| format!("{}; {} CAs are trusted", condition.message, trusted.len()))
@@ -119,7 +119,7 @@ fn request_renewal(installed: &Installation) {
 }
 
 /// The CAs that nodes trust as signers of peer certificates.
-fn authorities(installed: &Installation) -> Result<Vec<String>, String> {
+fn trusted_cas(installed: &Installation) -> Result<Vec<String>, String> {
     let trust = installed.object("configmap", "demo-peer-trust")?;
     let text = trust["data"]["ca.crt"].as_str().unwrap_or_default();
     let each = text.split("-----END").map(str::to_owned);

@@ -119,7 +119,7 @@ pub(crate) fn removed_rules_and_leaked_keys_stop_working(images: &Images) {
             is_equal.then_some(copy).ok_or_else(|| "it differs".to_owned())
         })
     };
-    let trusting = |authority: &str| {
+    let trusting = |ca: &str| {
         let run = [
             "--namespace",
             namespace,
@@ -134,7 +134,7 @@ pub(crate) fn removed_rules_and_leaked_keys_stop_working(images: &Images) {
             "--cacert=/dev/stdin",
             "status",
         ];
-        try_run_with("kubectl", &[&run[..], &status].concat(), authority)
+        try_run_with("kubectl", &[&run[..], &status].concat(), ca)
     };
     let leaked = copied();
     eventually("a certificate of the first CA", || trusting(&leaked));
@@ -249,9 +249,9 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
     let python = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("own", images);
     let namespace = installed.namespace();
-    let authority = Ca::create("company", SystemTime::now()).unwrap();
+    let ca = Ca::create("company", SystemTime::now()).unwrap();
     let names = [format!("demo.{namespace}")];
-    let issue = || authority.issue("demo", &names, Purpose::Server, SystemTime::now());
+    let issue = || ca.issue("demo", &names, Purpose::Server, SystemTime::now());
     let (own, other) = (issue().unwrap(), issue().unwrap());
     let secret = |key: &str| {
         let data = json!({"tls.crt": own.certificate, "tls.key": key});
@@ -279,17 +279,17 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
     pod["spec"]["containers"][0]["args"] = json!(["infinity"]);
     installed.apply(&pod).unwrap_or_else(|why| panic!("{why}"));
     installed.kubectl(&["wait", "pod/python", "--for=condition=Ready", "--timeout=2m"]);
-    let submit = |authority: &str, token: &str| {
+    let submit = |ca: &str, token: &str| {
         let address = format!("demo.{namespace}:5001");
         let program = include_str!("../../src/submit.py");
         let run = ["exec", "--stdin", "python", "--", "python3", "-c", program];
         let all = [&["--namespace", namespace], &run[..], &[&address, token, "paid"]].concat();
-        try_run_with("kubectl", &all, authority)
+        try_run_with("kubectl", &all, ca)
     };
     let trust = installed.object("configmap", "demo-ca").unwrap();
     let operators = trust["data"]["ca.crt"].as_str().unwrap();
-    let accepted = |authority: &str| {
-        let answer = submit(authority, "/access/token")?;
+    let accepted = |ca: &str| {
+        let answer = submit(ca, "/access/token")?;
         (answer.trim() == "accepted").then_some(()).ok_or(answer)
     };
     eventually("an operation of the application", || accepted(operators));
@@ -299,7 +299,7 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
     secret(&own.key);
     eventually("the certificate of the user", || {
         cluster.refresh_files(&[]);
-        accepted(&authority.pair().certificate)
+        accepted(&ca.pair().certificate)
     });
     cluster.until("Degraded", false);
     secret(&other.key);
@@ -312,7 +312,7 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
             .then_some(())
             .ok_or(condition.message)
     });
-    accepted(&authority.pair().certificate).unwrap_or_else(|why| panic!("{why}"));
+    accepted(&ca.pair().certificate).unwrap_or_else(|why| panic!("{why}"));
     installed.kubectl(&["delete", "pod", "demo-0"]);
     cluster.until_ready(REPLICAS);
 }

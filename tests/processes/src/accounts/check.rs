@@ -38,29 +38,29 @@ pub enum Violation {
 /// # Errors
 /// The first violation.
 pub fn check(attempts: &[Attempt], log: &[LoggedOperation]) -> Result<(), Violation> {
-    let mut places = Places::default();
+    let mut positions = Positions::default();
     for operation in log.iter().filter(|operation| !operation.subject.is_empty()) {
-        if places.by_data.insert(&operation.data, operation).is_some() {
+        if positions.by_data.insert(&operation.data, operation).is_some() {
             return Err(Violation::Doubled(operation.index));
         }
-        places
+        positions
             .by_subject
             .entry(&operation.subject)
             .or_default()
             .push(operation.index);
     }
-    attempts.iter().try_for_each(|attempt| places.check(attempt))?;
+    attempts.iter().try_for_each(|attempt| positions.check(attempt))?;
     check_values(log)
 }
 
 #[derive(Default)]
-struct Places<'a> {
+struct Positions<'a> {
     by_data: BTreeMap<&'a Bytes, &'a LoggedOperation>,
     /// Ascending indexes.
     by_subject: BTreeMap<&'a str, Vec<u64>>,
 }
 
-impl Places<'_> {
+impl Positions<'_> {
     fn of(&self, subject: &str) -> &[u64] {
         self.by_subject.get(subject).map_or(&[], Vec::as_slice)
     }
@@ -93,10 +93,10 @@ impl Places<'_> {
         }
         let Some(first) = first else { return Ok(()) };
         let end = first + submission.operations.len() as u64;
-        let places = logged
+        let positions = logged
             .iter()
             .map(|operation| (operation.index, operation.submission_continues));
-        if !places.eq((first..end).map(|index| (index, index + 1 < end))) {
+        if !positions.eq((first..end).map(|index| (index, index + 1 < end))) {
             return Err(Violation::Torn(first));
         }
         for condition in &submission.conditions {

@@ -1,6 +1,6 @@
 //! Checks that a key-value store is linearizable.
 //!
-//! The log gives the order of all writes, and each result of a write must follow from it. Each query must have a place
+//! The log gives the order of all writes, and each result of a write must follow from it. Each query must have a position
 //! between two writes: after all requests that ended before the query began, other queries included, before all
 //! requests that began after its end, and where the key has the value in the answer.
 
@@ -45,13 +45,13 @@ pub enum Violation {
         /// The expected result.
         expected: String,
     },
-    /// A query has no place between the writes.
+    /// A query has no position between the writes.
     Query {
         /// The query.
         query: Box<Query>,
-        /// The operation after which its place has to be.
+        /// The operation after which its position has to be.
         after: u64,
-        /// The operation before which its place has to be.
+        /// The operation before which its position has to be.
         before: Option<u64>,
     },
 }
@@ -115,7 +115,7 @@ fn replay(log: &[Logged]) -> (BTreeMap<u64, String>, BTreeMap<String, Values>) {
     (results, histories)
 }
 
-/// Assigns the first possible place to each query, in order of their beginnings. That leaves the most room for later
+/// Assigns the first possible position to each query, in order of their beginnings. That leaves the most room for later
 /// queries.
 fn check_queries(
     log: &[Logged],
@@ -133,10 +133,10 @@ fn check_queries(
     let begun = beginnings(log, written);
     let mut after = 0;
     for query in queries {
-        while let Some(Reverse((at, place))) = ended.peek().copied()
+        while let Some(Reverse((at, position))) = ended.peek().copied()
             && at < query.began_micros
         {
-            after = place.max(after);
+            after = position.max(after);
             ended.pop();
         }
         let from = after.max(query.index);
@@ -144,21 +144,22 @@ fn check_queries(
             .range((Bound::Excluded(query.ended_micros), Bound::Unbounded))
             .next()
             .map(|(_, first)| *first);
-        let place = place_of(query, from, histories.get(&query.key));
-        let Some(place) = place.filter(|place| before.is_none_or(|before| *place < before)) else {
+        let position = position_of(query, from, histories.get(&query.key));
+        let Some(position) = position.filter(|position| before.is_none_or(|before| *position < before))
+        else {
             return Err(Violation::Query {
                 query: Box::new(query.clone()),
                 after: from,
                 before,
             });
         };
-        ended.push(Reverse((query.ended_micros, place)));
+        ended.push(Reverse((query.ended_micros, position)));
     }
     Ok(())
 }
 
 /// Returns the first operation, from `from` on, after which the key has the value in the answer.
-fn place_of(query: &Query, from: u64, values: Option<&Values>) -> Option<u64> {
+fn position_of(query: &Query, from: u64, values: Option<&Values>) -> Option<u64> {
     let empty = Values::new();
     let values = values.unwrap_or(&empty);
     let at_first = values
@@ -326,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_wrong_result_is_found() {
-        for (place, wrong) in [
+        for (position, wrong) in [
             (0, "none"),
             (1, "value 1"),
             (2, "ok"),
@@ -334,7 +335,7 @@ mod tests {
             (3, "none"),
         ] {
             let mut written = written();
-            written.acknowledged[place].result = Some(Bytes::from_static(wrong.as_bytes()));
+            written.acknowledged[position].result = Some(Bytes::from_static(wrong.as_bytes()));
             let found = check(&log(), &written, &[]);
             assert!(
                 matches!(found, Err(Violation::Result { .. })),

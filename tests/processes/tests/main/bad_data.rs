@@ -34,11 +34,11 @@ async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
         let mut arguments = running.arguments().to_vec();
         let free = [0, 1].map(|number| format!("127.0.0.1:{}", cluster.spare_port(number)));
         for (flag, address) in ["--listen", "--http-listen"].into_iter().zip(free) {
-            let place = arguments
+            let position = arguments
                 .iter()
                 .position(|argument| argument == flag)
                 .expect("the flag is given");
-            arguments[place + 1] = address;
+            arguments[position + 1] = address;
         }
         let second = process::run(binaries::path(program), &arguments, b"").await;
         second.expect(1, &[&directory, &holder]);
@@ -49,7 +49,7 @@ async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
         .expect("the holder is not disturbed");
 }
 
-/// Flips a byte at a random place in the fsynced log. The node neither reads it as data nor truncates the log, however
+/// Flips a byte at a random position in the fsynced log. The node neither reads it as data nor truncates the log, however
 /// often it is started. It works again after the byte is restored or, as a new member, with an empty directory after
 /// `member replace`.
 #[test_support::test]
@@ -368,8 +368,8 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 fn find(directory: &Path, needle: &[u8]) -> (PathBuf, u64) {
     for file in files(directory) {
         let content = fs::read(&file).expect("data can be read");
-        if let Some(place) = find_in(&content, needle) {
-            return (file, place as u64);
+        if let Some(position) = find_in(&content, needle) {
+            return (file, position as u64);
         }
     }
     panic!(

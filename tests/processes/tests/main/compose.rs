@@ -89,8 +89,8 @@ fn every_node_and_replicator_has_a_volume() {
     let mut used = BTreeSet::new();
     for (name, service) in compose["services"].as_object().expect("services") {
         for volume in strings(&service["volumes"]) {
-            let (volume, place) = volume.split_once(':').expect("VOLUME:PLACE");
-            assert_eq!(place, "/var/lib/raftlog", "{name}");
+            let (volume, location) = volume.split_once(':').expect("VOLUME:LOCATION");
+            assert_eq!(location, "/var/lib/raftlog", "{name}");
             assert!(used.insert(volume), "{volume} belongs to two services");
         }
     }

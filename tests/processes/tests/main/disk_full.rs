@@ -282,7 +282,7 @@ async fn start_on_full_disks(kind: &str, mebibytes: u32) {
     assert_logs_end_with(&cluster, &(0..=accepted).map(operation).collect::<Vec<_>>()).await;
 }
 
-/// btrfs writes changed blocks to a new place, unless the file was created for that.
+/// btrfs writes changed blocks to a new location, unless the file was created for that.
 #[test_support::test]
 fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
     const OLD: FileName = FileName::named("old");

@@ -75,8 +75,8 @@ fn check(leaderships: &[Leadership], log: &[Logged]) {
         let mut last = leadership.after;
         for line in &leadership.lines {
             last += 1;
-            let place = usize::try_from(last - 1).expect("it is short");
-            let logged = &log[place];
+            let position = usize::try_from(last - 1).expect("it is short");
+            let logged = &log[position];
             let said = format!(
                 " executes op={} at index={last}",
                 String::from_utf8_lossy(&logged.data)

@@ -128,18 +128,18 @@ async fn stalled_watches_take_bounded_memory_and_hold_up_nobody() {
     let log = OperationLogClient::new(endpoint.connect().await.expect("the node listens"));
     let open = async |_| api::call(log.clone().watch(WatchRequest::default())).await;
     let mut stalled = Vec::new();
-    // With the live watch, they take all places.
+    // With the live watch, they take all slots.
     for _ in 0..63 {
         stalled.extend(
             join_all((0..65).map(open))
                 .await
                 .into_iter()
-                .map(|watch| watch.expect("a place")),
+                .map(|watch| watch.expect("a slot")),
         );
     }
     assert_eq!(gauge(&cluster, "raftlog_node_watchers").await, WATCHES);
     assert_is(
-        &open(0).await.expect_err("no place is left"),
+        &open(0).await.expect_err("no slot is left"),
         Code::ResourceExhausted,
         reason::BACKPRESSURE,
     );
@@ -154,7 +154,7 @@ async fn stalled_watches_take_bounded_memory_and_hold_up_nobody() {
         );
     }
     cluster.wait_until_executed(3).await;
-    assert_eq!(api::read_log(port).await.expect("reads have places").len(), 3);
+    assert_eq!(api::read_log(port).await.expect("reads have slots").len(), 3);
     eventually("all windows to be full", async || {
         let held = gauge(&cluster, "raftlog_node_watch_buffer_bytes").await;
         assert!(held <= 80 << 20, "{held}");
@@ -173,7 +173,7 @@ async fn stalled_watches_take_bounded_memory_and_hold_up_nobody() {
         1
     );
     drop(stalled);
-    eventually("the places to be free", async || {
+    eventually("the slots to be free", async || {
         let watchers = gauge(&cluster, "raftlog_node_watchers").await;
         (watchers == 2).then_some(()).ok_or(watchers.to_string())
     })

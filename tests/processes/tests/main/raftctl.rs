@@ -120,8 +120,8 @@ async fn check_resumed_watches(cluster: &Cluster, json: &str) {
         assert_eq!(watch(more).await.expect(0, &[]).text(), "third\n");
     }
     let noted = std::fs::read_to_string(&file).expect("the file");
-    let (_, place) = noted.trim().split_at("1.".len() + 16);
-    let other = format!("1.00000000000000c1{place}");
+    let (_, position) = noted.trim().split_at("1.".len() + 16);
+    let other = format!("1.00000000000000c1{position}");
     watch(["--resume", &other])
         .await
         .expect(1, &["cluster 00000000000000c1"]);

@@ -21,11 +21,11 @@ async fn recover(directory: &Path, more: &[&str]) -> Finished {
 async fn last_entry(directory: &Path) -> (u64, u64) {
     let told = recover(directory, &["--as-single-voter"]).await;
     let text = told.expect(2, &["left as it is", "--yes"]).text();
-    let place = text
+    let position = text
         .split("the last entry is ")
         .nth(1)
         .expect("it prints the last entry");
-    let numbers: Vec<u64> = place
+    let numbers: Vec<u64> = position
         .split(|c: char| !c.is_ascii_digit())
         .filter_map(|number| number.parse().ok())
         .collect();
@@ -52,11 +52,15 @@ async fn a_survivor_recovers_the_cluster_after_the_loss_of_a_majority() {
     for node in left {
         cluster.node(node).kill().await;
     }
-    let places = [
+    let positions = [
         last_entry(cluster.node(left[0]).directory()).await,
         last_entry(cluster.node(left[1]).directory()).await,
     ];
-    let survivor = if places[0] >= places[1] { left[0] } else { left[1] };
+    let survivor = if positions[0] >= positions[1] {
+        left[0]
+    } else {
+        left[1]
+    };
     let directory = cluster.node(survivor).directory().to_owned();
     recover(&directory, &[]).await.expect(2, &["--as-single-voter"]);
     let file = cluster.directory().join("report.json");
@@ -157,8 +161,8 @@ async fn a_killed_recover_can_be_repeated() {
     let directory = cluster.node(1).directory().to_owned();
     let pristine = cluster.directory().join("pristine");
     copy(&directory, &pristine);
-    let place = directory.display().to_string();
-    let arguments = ["recover", "--data-dir", &place, "--as-single-voter", "--yes"];
+    let data_dir = directory.display().to_string();
+    let arguments = ["recover", "--data-dir", &data_dir, "--as-single-voter", "--yes"];
     let mut seen = [0, 0];
     for round in 0..12 {
         copy(&pristine, &directory);

@@ -194,8 +194,8 @@ impl Pod {
         let ports = Ports::claim();
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let local = |offset| format!("127.0.0.1:{}", ports.at(offset));
-        let place = |name| directory.path().join(name).display().to_string();
-        let (data, http, listen) = (place("q4node1"), local(1), local(2));
+        let location = |name| directory.path().join(name).display().to_string();
+        let (data, http, listen) = (location("q4node1"), local(1), local(2));
         let defaults = [
             ("RAFT_ID", "1"),
             ("REPLICATOR_DATA_DIR", &data),
@@ -204,7 +204,7 @@ impl Pod {
         ];
         let replicator = spawn("raft-replicator", &[&defaults[..], replicator].concat());
         let url = format!("http://{listen}");
-        let (data, http, listen) = (place("node1"), local(3), local(4));
+        let (data, http, listen) = (location("node1"), local(3), local(4));
         let peers = format!("1={listen}");
         let defaults = [
             ("RAFT_ID", "1"),

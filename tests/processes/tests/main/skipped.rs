@@ -80,7 +80,7 @@ async fn submit_explain_and_the_page_report_skipped_operations() {
     let wait_for_page = async || {
         eventually("the outcomes on the page", async || {
             let state = console::state(&page).await?;
-            let states = [0, 1].map(|place| &state["operations"][place]["state"]);
+            let states = [0, 1].map(|position| &state["operations"][position]["state"]);
             (states == ["executed", "skipped"])
                 .then_some(())
                 .ok_or_else(|| state.to_string())

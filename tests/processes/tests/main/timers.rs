@@ -178,7 +178,7 @@ struct Fired {
     key: String,
     deadline: u64,
     /// The time of the operation before which it fired, and the number of earlier operations of clients.
-    place: (u64, u64),
+    position: (u64, u64),
 }
 
 impl State for Alarms {
@@ -197,7 +197,7 @@ impl State for Alarms {
         self.fired.push(Fired {
             key: key.to_owned(),
             deadline: self.deadlines[key],
-            place: (timers.now_micros(), self.operations),
+            position: (timers.now_micros(), self.operations),
         });
     }
 
@@ -230,7 +230,7 @@ impl Members {
         NODES.map(|node| Served::start(self.listen(node)))
     }
 
-    /// Waits until exactly these timers have fired, at the same place on every member, and returns the last.
+    /// Waits until exactly these timers have fired, at the same position on every member, and returns the last.
     async fn fired(&self, keys: &[&str]) -> Fired {
         let parse = |answer: &str| serde_json::from_str::<Vec<Fired>>(answer).unwrap();
         let mut answers = Vec::new();
@@ -243,14 +243,14 @@ impl Members {
         assert!(answers.iter().all(|it| *it == answers[0]), "{answers:#?}");
         let mut fired = parse(&answers[0]);
         assert_eq!(fired.iter().map(|it| &it.key).collect::<Vec<_>>(), keys);
-        assert!(fired.iter().all(|it| it.place.0 >= it.deadline), "{fired:?}");
+        assert!(fired.iter().all(|it| it.position.0 >= it.deadline), "{fired:?}");
         fired.pop().unwrap()
     }
 }
 
 /// No operation follows a fault, so only a deadline that is reported again can fire its timer.
 #[test_support::test]
-async fn timers_fire_once_and_at_the_same_place_through_failovers_restarts_and_restores() {
+async fn timers_fire_once_and_at_the_same_position_through_failovers_restarts_and_restores() {
     let mut members = Members::start(|_| {}).await;
     let machines = members.serve_alarms();
     members.execute("idle 50").await;
@@ -325,7 +325,7 @@ async fn timers_fire_on_time_under_a_leader_whose_clock_is_wrong() {
         members.transfer_to(node).await;
         let fired = members.fired(&keys[..node as usize]).await;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
-        let time = Duration::from_micros(fired.place.0);
+        let time = Duration::from_micros(fired.position.0);
         assert!(
             time <= now && now < time + Duration::from_hours(1),
             "{fired:?} at {now:?}"

@@ -14,8 +14,8 @@ use crate::forged;
 
 const OPERATIONS: u64 = 40;
 const FORGED: u64 = 17;
-/// Offset of the places in a replicator's state at feature level 3, the first of which is the commit place.
-const PLACES: usize = 34;
+/// Offset of the positions in a replicator's state at feature level 3, the first of which is the commit position.
+const POSITIONS: usize = 34;
 
 /// Changes an operation in the log of a stopped replicator, and all later hashes and checksums to match, so
 /// that the replicator itself cannot detect it.
@@ -33,15 +33,15 @@ fn forge(directory: &Path, index: u64, change: fn(&mut OperationRecord)) {
             attributes_hash = attributes.expected_hash(attributes_hash);
             attributes.hash = attributes_hash;
         }
-        let committed = state.slice(PLACES..).get_u64_le();
+        let committed = state.slice(POSITIONS..).get_u64_le();
         assert!(committed >= index, "it is committed there");
         *state = with_hashes_of(operations, state);
     });
 }
 
-/// The replicator's state has three places, each an index, a term, a running hash and an attributes hash.
+/// The replicator's state has three positions, each an index, a term, a running hash and an attributes hash.
 fn with_hashes_of(operations: &[OperationRecord], state: &Bytes) -> Bytes {
-    let (head, mut rest) = (state.slice(..PLACES), state.slice(PLACES..));
+    let (head, mut rest) = (state.slice(..POSITIONS), state.slice(POSITIONS..));
     let mut forged = head.to_vec();
     for _ in 0..3 {
         let [index, term, _, _] = [(); 4].map(|()| rest.get_u64_le());

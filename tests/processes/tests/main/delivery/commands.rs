@@ -23,7 +23,7 @@ async fn run(cluster: &Cluster, line: &str) -> processes::process::Finished {
     cluster.raftctl(&line.split(' ').collect::<Vec<_>>()).await
 }
 
-/// Waits until the JSON output of a command has a value at a place, and returns the output.
+/// Waits until the JSON output of a command has a value at a location, and returns the output.
 async fn shows(cluster: &Cluster, line: &str, pointer: &str, value: Value) -> Value {
     eventually(&format!("{value} at {pointer} of {line}"), async || {
         let text = run(cluster, &format!("{line} -o json")).await.text();

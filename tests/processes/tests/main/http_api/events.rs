@@ -214,10 +214,10 @@ async fn streams_share_a_watch_and_miss_nothing_when_they_join_or_fall_behind() 
     assert_eq!(metric(&cluster, 1, "raftlog_node_http_event_streams").await, 11);
     drop(streams);
     eventually("everything to be released", async || {
-        let places = metric(&cluster, 1, "raftlog_node_watchers").await;
+        let slots = metric(&cluster, 1, "raftlog_node_watchers").await;
         let held = (
             watchers().await?,
-            places,
+            slots,
             metric(&cluster, 1, "raftlog_node_http_buffer_bytes").await,
         );
         if held == ("0".to_owned(), 0, 0) {
