@@ -194,7 +194,7 @@ raftlog_metrics::declare! {
         pub(crate) history_misses: Counter = "raftlog_node_history_misses",
         /// Bytes of client requests in progress
         pub(crate) requests_in_flight_bytes: Level = "raftlog_node_requests_in_flight_bytes",
-        /// Bytes of gRPC messages of clients that are arriving, or that wait for space among the requests in progress
+        /// Bytes of gRPC messages of clients that are arriving, or that wait for room among the requests in progress
         pub(crate) arriving_bytes: Gauge = "raftlog_node_arriving_bytes",
         /// Messages that were refused because they were slow to arrive, and others needed their memory
         pub(crate) arriving_evictions: Counter = "raftlog_node_arriving_evictions",
