@@ -1,9 +1,8 @@
 //! Errors, in one line each.
 
-use std::fmt;
-
 /// The reason why an archive cannot be written, read or restored.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct Error {
     message: String,
     kind: Kind,
@@ -78,11 +77,3 @@ pub(crate) fn unless_temporary<T>(read: Result<T, Error>) -> Result<Result<T, Er
         read => Ok(read),
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Error {}

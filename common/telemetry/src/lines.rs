@@ -125,13 +125,6 @@ impl Lines {
         }
     }
 
-    /// Like [`Lines::line`], for threads outside of a tokio runtime.
-    pub fn line_blocking(&self, line: String) {
-        if self.queue.blocking_send(Item::Line(line)).is_ok() {
-            self.count_queued();
-        }
-    }
-
     /// Calls `then` on the writing thread once all lines queued before have left this process, and so survive if it is killed. `then` must
     /// not block.
     pub async fn once_written(&self, then: impl FnOnce() + Send + 'static) {
@@ -328,8 +321,8 @@ mod tests {
         assert!(numbers.is_sorted(), "lines keep their order");
     }
 
-    #[test]
-    fn closed_reader_does_not_block_writers() {
+    #[tokio::test]
+    async fn closed_reader_does_not_block_writers() {
         struct Gone;
         impl Write for Gone {
             fn write(&mut self, _: &[u8]) -> io::Result<usize> {
@@ -341,7 +334,7 @@ mod tests {
         }
         let lines = Lines::to(Gone).unwrap();
         for _ in 0..3 * QUEUED_LINES_MAX {
-            lines.line_blocking("x".repeat(100));
+            lines.line("x".repeat(100)).await;
         }
         lines.drain();
         assert!(lines.reader_is_gone());

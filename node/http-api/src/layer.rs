@@ -1,11 +1,12 @@
 //! Divides the requests of HTTP/2 between the API and gRPC, whose server has these connections.
 
-use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Request, Response};
+use tokio_util::either::Either;
 use tonic::body::Body;
+use tonic::codegen::BoxFuture;
 use tower::{Layer, Service};
 
 use crate::api::Api;
@@ -34,11 +35,10 @@ pub struct Dispatch<S> {
 impl<S> Service<Request<Body>> for Dispatch<S>
 where
     S: Service<Request<Body>, Response = Response<Body>>,
-    S::Future: Unpin,
 {
     type Response = Response<Body>;
     type Error = S::Error;
-    type Future = Dispatched<S::Future>;
+    type Future = Either<S::Future, BoxFuture<Response<Body>, S::Error>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.grpc.poll_ready(context)
@@ -49,10 +49,10 @@ where
         let is_for =
             |api: &&Api| !is_grpc(&request) || api.settings().check_origin(request.headers()).is_err();
         let Some(api) = self.api.as_ref().filter(is_for).cloned() else {
-            return Dispatched::Grpc(self.grpc.call(request));
+            return Either::Left(self.grpc.call(request));
         };
-        Dispatched::Api(Box::pin(async move {
-            http2::answer(api, request).await.map(Body::new)
+        Either::Right(Box::pin(async move {
+            Ok(http2::answer(api, request).await.map(Body::new))
         }))
     }
 }
@@ -65,23 +65,4 @@ fn is_grpc(request: &Request<Body>) -> bool {
         content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
     };
     path.starts_with("/raftlog.") || path.starts_with("/grpc.") || !path.starts_with("/v1/") && has_type()
-}
-
-/// The response to a request of HTTP/2.
-pub enum Dispatched<F> {
-    /// From the gRPC services.
-    Grpc(F),
-    /// From the API.
-    Api(Pin<Box<dyn Future<Output = Response<Body>> + Send>>),
-}
-
-impl<F: Future<Output = Result<Response<Body>, E>> + Unpin, E> Future for Dispatched<F> {
-    type Output = F::Output;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        match &mut *self {
-            Self::Grpc(call) => Pin::new(call).poll(context),
-            Self::Api(answer) => answer.as_mut().poll(context).map(Ok),
-        }
-    }
 }

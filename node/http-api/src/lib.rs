@@ -29,6 +29,6 @@ mod submit;
 
 pub use api::Api;
 pub use backend::{Backend, Client, Replicator};
-pub use layer::{ApiLayer, Dispatch, Dispatched};
+pub use layer::{ApiLayer, Dispatch};
 pub use metrics::Metrics;
 pub use settings::{HostName, Settings, WebOrigin};

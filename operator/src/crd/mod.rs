@@ -29,6 +29,3 @@ pub mod tls;
 
 pub use spec::{RaftCluster, RaftClusterSpec};
 pub use status::RaftClusterStatus;
-
-/// The API group.
-pub const GROUP: &str = "raftlog.io";

@@ -60,6 +60,7 @@ pub fn template(cluster: &RaftCluster, images: &Images) -> Value {
 }
 
 /// The template with the defaults of the first release.
+#[cfg(test)]
 pub fn first_template(cluster: &RaftCluster, images: &Images) -> Value {
     default_template(cluster, images, PodDefaults::FIRST)
 }

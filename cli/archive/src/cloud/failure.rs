@@ -1,6 +1,6 @@
 //! The reason why a request failed, as it passes through `object_store` and `aws-config`.
 
-use std::{error::Error, fmt};
+use std::error::Error;
 
 use raftlog_text::{causes, one_line, root_cause};
 use rustls::CertificateError;
@@ -8,11 +8,13 @@ use rustls::CertificateError;
 use super::refusal::{Refusal, TEXT_LENGTH_MAX};
 
 /// The reason why a request failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     /// The store has refused it. The next step depends on the provider and on the request.
+    #[error("it answers {0}")]
     Refused(Refusal),
     /// Any other reason, also a refusal of credentials, with the next step.
+    #[error("{0}")]
     Explained(String),
 }
 
@@ -55,17 +57,6 @@ impl Failure {
         }
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(refusal) => write!(f, "it answers {refusal}"),
-            Self::Explained(why) => f.write_str(why),
-        }
-    }
-}
-
-impl Error for Failure {}
 
 impl From<Failure> for object_store::Error {
     fn from(failure: Failure) -> Self {

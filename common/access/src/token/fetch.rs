@@ -105,7 +105,7 @@ impl ApiServer {
     /// Connects to a server whose certificate has this name.
     async fn connect(&self, client: &Client, name: &str) -> std::io::Result<Stream> {
         let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
-        Ok(Stream::Tls(Box::new(client.connect(name, stream).await?)))
+        Ok(Stream::Right(Box::new(client.connect(name, stream).await?)))
     }
 }
 

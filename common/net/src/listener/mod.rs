@@ -493,15 +493,14 @@ mod tests {
         };
         let plain = TcpStream::connect(address).await.unwrap();
         let mut accepted = bounded.accept().await;
-        let (mut plain, channel) =
-            tokio::join!(call(raftlog_tls::Stream::Plain(plain)), serve(&mut accepted));
+        let (mut plain, channel) = tokio::join!(call(raftlog_tls::Stream::Left(plain)), serve(&mut accepted));
         assert_eq!(channel, Channel::Plaintext);
 
         let client = security.current().client().unwrap().clone();
         let connecting = async {
             let stream = TcpStream::connect(address).await.unwrap();
             let stream = client.connect("127.0.0.1", stream).await.unwrap();
-            call(raftlog_tls::Stream::Tls(Box::new(stream))).await
+            call(raftlog_tls::Stream::Right(Box::new(stream))).await
         };
         let serving = async {
             let mut connection = bounded.accept().await;

@@ -74,8 +74,8 @@ impl Http {
         let stream = TcpStream::connect(SocketAddr::from(self.at)).await.unwrap();
         stream.set_nodelay(true).unwrap();
         TokioIo::new(match &self.tls {
-            Some(client) => Stream::Tls(Box::new(client.connect("127.0.0.1", stream).await.unwrap())),
-            None => Stream::Plain(stream),
+            Some(client) => Stream::Right(Box::new(client.connect("127.0.0.1", stream).await.unwrap())),
+            None => Stream::Left(stream),
         })
     }
 
