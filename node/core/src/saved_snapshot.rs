@@ -53,7 +53,7 @@ pub struct SavedSnapshot {
     /// The member that took it.
     pub member: MemberId,
     /// The last operation in it.
-    pub place: OperationPosition,
+    pub position: OperationPosition,
     /// The last entry that it covers.
     pub last: LogPosition,
     /// The members of the cluster at that entry.
@@ -92,7 +92,7 @@ impl SavedSnapshot {
             },
         )?;
         let Contents {
-            place,
+            position,
             state_bytes,
             origin,
         } = contents;
@@ -109,7 +109,7 @@ impl SavedSnapshot {
             file,
             cluster: origin.cluster,
             member: origin.member,
-            place,
+            position,
             last: contents::position(&manifest),
             configuration,
             sessions: sessions.len(),

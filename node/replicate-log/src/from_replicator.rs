@@ -260,7 +260,7 @@ impl FromReplicator {
                 Message::Snapshot(chunk) => Self::Snapshot(SnapshotChunk {
                     id: chunk.id,
                     snapshot: chunk.snapshot.map(|snapshot| StateSnapshot {
-                        place: operation_position(snapshot.place),
+                        position: operation_position(snapshot.place),
                         size: snapshot.size,
                     }),
                     offset: chunk.offset,
@@ -360,8 +360,8 @@ impl QueryRefused {
 }
 
 /// An absent position is the position before the first operation.
-fn operation_position(place: Option<v1::Place>) -> OperationPosition {
-    place.unwrap_or_default().into()
+fn operation_position(position: Option<v1::Place>) -> OperationPosition {
+    position.unwrap_or_default().into()
 }
 
 fn with_short_texts(mut status: ExecutorStatus) -> ExecutorStatus {
@@ -476,7 +476,7 @@ mod tests {
             snapshot(None, CHUNK_BYTES_MAX),
             snapshot(
                 Some(StateSnapshot {
-                    place: POSITION,
+                    position: POSITION,
                     size: 100,
                 }),
                 1,

@@ -40,7 +40,7 @@ pub struct OperationPosition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateSnapshot {
     /// The last operation in the state.
-    pub place: OperationPosition,
+    pub position: OperationPosition,
     /// Size of the state in bytes.
     pub size: u64,
 }
@@ -170,23 +170,23 @@ impl TryFrom<v1::ReplicatedOperation> for Operation {
 }
 
 impl From<OperationPosition> for v1::Place {
-    fn from(place: OperationPosition) -> Self {
+    fn from(position: OperationPosition) -> Self {
         Self {
-            index: place.index.0,
-            term: place.term.0,
-            running_hash: place.running_hash,
-            attributes_hash: place.attributes_hash,
+            index: position.index.0,
+            term: position.term.0,
+            running_hash: position.running_hash,
+            attributes_hash: position.attributes_hash,
         }
     }
 }
 
 impl From<v1::Place> for OperationPosition {
-    fn from(place: v1::Place) -> Self {
+    fn from(position: v1::Place) -> Self {
         Self {
-            index: OperationIndex(place.index),
-            term: Term(place.term),
-            running_hash: place.running_hash,
-            attributes_hash: place.attributes_hash,
+            index: OperationIndex(position.index),
+            term: Term(position.term),
+            running_hash: position.running_hash,
+            attributes_hash: position.attributes_hash,
         }
     }
 }
@@ -194,7 +194,7 @@ impl From<v1::Place> for OperationPosition {
 impl From<StateSnapshot> for v1::Snapshot {
     fn from(snapshot: StateSnapshot) -> Self {
         Self {
-            place: Some(snapshot.place.into()),
+            place: Some(snapshot.position.into()),
             size: snapshot.size,
         }
     }

@@ -15,8 +15,8 @@ pub struct CommittedParking {
     /// Absent below feature level 3, where the set is not replicated.
     pub set: Option<Arc<ParkedSet>>,
     /// Counts how often the node has begun to lead on this stream.
-    pub turn: u64,
-    /// The version of the last [`ParkingReport`] of this turn that is committed.
+    pub epoch: u64,
+    /// The version of the last [`ParkingReport`] of this epoch that is committed.
     pub confirmed: u64,
 }
 
@@ -25,8 +25,8 @@ pub struct CommittedParking {
 pub struct ParkingReport {
     /// The set.
     pub set: Arc<ParkedSet>,
-    /// The turn from whose committed set the replicator has started.
-    pub turn: u64,
+    /// The epoch from whose committed set the replicator has started.
+    pub epoch: u64,
     /// Higher in every report. A [`Progress`](crate::Progress) names the report that it depends on.
     pub version: u64,
 }
@@ -83,7 +83,7 @@ impl CommittedParking {
     pub(crate) fn encode(&self) -> v1::CommittedParking {
         v1::CommittedParking {
             set: self.set.as_deref().map(encode),
-            turn: self.turn,
+            turn: self.epoch,
             confirmed_version: self.confirmed,
         }
     }
@@ -91,7 +91,7 @@ impl CommittedParking {
     pub(crate) fn decode(message: v1::CommittedParking) -> Result<Self, Malformed> {
         Ok(Self {
             set: message.set.map(decode).transpose()?,
-            turn: message.turn,
+            epoch: message.turn,
             confirmed: message.confirmed_version,
         })
     }
@@ -101,7 +101,7 @@ impl ParkingReport {
     pub(crate) fn encode(&self) -> v1::ParkingReport {
         v1::ParkingReport {
             set: encode(&self.set),
-            turn: self.turn,
+            turn: self.epoch,
             version: self.version,
         }
     }
@@ -109,7 +109,7 @@ impl ParkingReport {
     pub(crate) fn decode(message: v1::ParkingReport) -> Result<Self, Malformed> {
         Ok(Self {
             set: decode(message.set)?,
-            turn: message.turn,
+            epoch: message.turn,
             version: message.version,
         })
     }

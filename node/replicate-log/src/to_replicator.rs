@@ -218,10 +218,10 @@ impl StartAction {
             Some(start::Action::CutTo(index)) => Self::CutTo(OperationIndex(index)),
             Some(start::Action::WaitUntil(index)) => Self::WaitUntil(OperationIndex(index)),
             Some(start::Action::Restore(v1::Snapshot { place, size })) => {
-                let place = place
+                let position = place
                     .ok_or(Malformed("a snapshot to restore has no log position"))?
                     .into();
-                Self::Restore(StateSnapshot { place, size })
+                Self::Restore(StateSnapshot { position, size })
             }
             None => return Err(Malformed("start has no action: resume, cut, wait or restore")),
         })
@@ -265,7 +265,7 @@ mod tests {
             start(StartAction::CutTo(OperationIndex(7))),
             start(StartAction::WaitUntil(OperationIndex(9))),
             start(StartAction::Restore(StateSnapshot {
-                place: POSITION,
+                position: POSITION,
                 size: 100,
             })),
             ToReplicator::Feed {
@@ -312,7 +312,7 @@ mod tests {
                 attributes_from: 0,
             })
         };
-        let no_place = v1::Snapshot { place: None, size: 1 };
+        let no_position = v1::Snapshot { place: None, size: 1 };
         let chunk = |id, snapshot| {
             Message::Restore(v1::SnapshotChunk {
                 id,
@@ -324,9 +324,9 @@ mod tests {
         for message in [
             None,
             Some(start(None)),
-            Some(start(Some(start::Action::Restore(no_place)))),
+            Some(start(Some(start::Action::Restore(no_position)))),
             Some(chunk(1, None)),
-            Some(chunk(0, Some(no_place))),
+            Some(chunk(0, Some(no_position))),
             Some(Message::Query(v1::Query {
                 id: 1,
                 query: vec![b'?'; QUERY_BYTES_MAX + 1].into(),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use raftlog_net::address;
 use raftlog_process::hostname;
 use raftlog_raft::config::ELECTION_TIMEOUT_MAX;
@@ -81,22 +82,22 @@ impl Config {
     }
 
     /// Checks the flags; the error is one line that says how to correct them.
-    pub(crate) fn from_flags(flags: Flags, hostname: &str) -> Result<Self, String> {
+    pub(crate) fn from_flags(flags: Flags, hostname: &str) -> anyhow::Result<Self> {
         let node = match (flags.id, flags.id_from_hostname) {
             (Some(node), _) => node,
-            (None, true) => hostname::node_number(hostname).map_err(|error| error.to_string())?,
+            (None, true) => hostname::node_number(hostname)?,
             (None, false) => {
-                return Err("the node number is missing: give --id N or --id-from-hostname".into());
+                bail!("the node number is missing: give --id N or --id-from-hostname");
             }
         };
         let peers = parse_peers(&flags.peers)?;
         let own = peers.get(&node);
         if !peers.is_empty() && own.is_none() {
             let listed: Vec<String> = peers.keys().map(ToString::to_string).collect();
-            return Err(format!(
+            bail!(
                 "--peer lists nodes {} but not this node, {node}; add {node}=HOST:PORT",
                 listed.join(", ")
-            ));
+            );
         }
         if let Some(advertise) = &flags.advertise {
             check_address("--advertise", advertise)?;
@@ -126,7 +127,7 @@ impl Config {
             client_hosts: vec![host(&client_address).to_owned()],
             min_version: flags.tls_min_version,
         };
-        tls_files.check().map_err(|error| error.to_string())?;
+        tls_files.check()?;
         let mut http_api = raftlog_http_api::Settings {
             cors_origins: parse_list("--cors-origin", &flags.cors_origins)?,
             hosts: parse_list("--http-api-host", &flags.http_api_hosts)?,
@@ -197,10 +198,10 @@ pub(crate) fn is_address(address: &str) -> bool {
 }
 
 /// Parses the values of a flag that may be repeated. An empty variable has none.
-fn parse_list<T: FromStr<Err = &'static str>>(flag: &str, given: &[String]) -> Result<Vec<T>, String> {
+fn parse_list<T: FromStr<Err = &'static str>>(flag: &str, given: &[String]) -> anyhow::Result<Vec<T>> {
     // A password may contain a comma, so that no entry shows what it is.
     if given.iter().any(|entry| entry.contains('@')) {
-        return Err(format!("{flag} has a user or password: leave them out"));
+        bail!("{flag} has a user or password: leave them out");
     }
     let entries = given
         .iter()
@@ -209,15 +210,15 @@ fn parse_list<T: FromStr<Err = &'static str>>(flag: &str, given: &[String]) -> R
     let parse = |entry: &str| {
         entry
             .parse()
-            .map_err(|why| format!("{flag} '{}' {why}", shown_value(entry)))
+            .map_err(|why| anyhow!("{flag} '{}' {why}", shown_value(entry)))
     };
     entries.map(parse).collect()
 }
 
-fn parse_peers(given: &[String]) -> Result<BTreeMap<NodeNumber, String>, String> {
+fn parse_peers(given: &[String]) -> anyhow::Result<BTreeMap<NodeNumber, String>> {
     // A password may contain a comma, so that no entry shows what it is.
     if given.iter().any(|entry| entry.contains('@')) {
-        return Err("--peer has a user or password: give N=HOST:PORT, for example 1=node1:5001".to_owned());
+        bail!("--peer has a user or password: give N=HOST:PORT, for example 1=node1:5001");
     }
     let mut peers = BTreeMap::new();
     for entry in given
@@ -226,7 +227,7 @@ fn parse_peers(given: &[String]) -> Result<BTreeMap<NodeNumber, String>, String>
         .filter(|entry| !entry.is_empty())
     {
         let (node, address) = entry.split_once('=').ok_or_else(|| {
-            format!(
+            anyhow!(
                 "--peer '{}' is not N=HOST:PORT, for example 1=node1:5001",
                 shown_value(entry)
             )
@@ -236,7 +237,7 @@ fn parse_peers(given: &[String]) -> Result<BTreeMap<NodeNumber, String>, String>
             .ok()
             .filter(|&node| node > 0)
             .ok_or_else(|| {
-                format!(
+                anyhow!(
                     "--peer '{}': '{}' is not a node number: 1, 2, 3, ...",
                     shown_value(entry),
                     shown_value(node)
@@ -244,27 +245,25 @@ fn parse_peers(given: &[String]) -> Result<BTreeMap<NodeNumber, String>, String>
             })?;
         check_address("--peer", address)?;
         if let Some((other, _)) = peers.iter().find(|&(_, at)| at == address) {
-            return Err(format!(
-                "--peer gives {address} to both node {other} and node {node}"
-            ));
+            bail!("--peer gives {address} to both node {other} and node {node}");
         }
         if peers.insert(node, address.to_owned()).is_some() {
-            return Err(format!("--peer lists node {node} twice"));
+            bail!("--peer lists node {node} twice");
         }
     }
     if peers.len() > PEERS_MAX {
-        return Err(format!(
+        bail!(
             "--peer lists {} nodes; a cluster starts with at most {PEERS_MAX}",
             peers.len()
-        ));
+        );
     }
     Ok(peers)
 }
 
-fn check_address(flag: &str, address: &str) -> Result<(), String> {
+fn check_address(flag: &str, address: &str) -> anyhow::Result<()> {
     let shown = shown_value(address);
     let (host, port) = split_address(address)
-        .ok_or_else(|| format!("{flag} '{shown}' is not HOST:PORT, for example node1:5001"))?;
+        .ok_or_else(|| anyhow!("{flag} '{shown}' is not HOST:PORT, for example node1:5001"))?;
     // In a URL, these bytes would end the authority or change its meaning.
     let invalid = |byte: u8| {
         byte.is_ascii_whitespace() || byte.is_ascii_control() || b"/@?#\\\"<>{}|^`%".contains(&byte)
@@ -276,9 +275,7 @@ fn check_address(flag: &str, address: &str) -> Result<(), String> {
         || host.bytes().any(invalid)
         || address.len() > ADDRESS_BYTES_MAX
     {
-        return Err(format!(
-            "{flag} '{shown}' is not HOST:PORT, for example node1:5001 or [::1]:5001"
-        ));
+        bail!("{flag} '{shown}' is not HOST:PORT, for example node1:5001 or [::1]:5001");
     }
     Ok(())
 }
@@ -290,9 +287,9 @@ fn split_address(address: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?))
 }
 
-fn parse_range(text: &str) -> Result<(Duration, Duration), String> {
+fn parse_range(text: &str) -> anyhow::Result<(Duration, Duration)> {
     let bad =
-        |why: &str| format!("--election-timeout '{text}' {why}; give MIN..MAX, for example 1500ms..3000ms");
+        |why: &str| anyhow!("--election-timeout '{text}' {why}; give MIN..MAX, for example 1500ms..3000ms");
     let (min, max) = text.split_once("..").ok_or_else(|| bad("is not a range"))?;
     let parse = |part: &str| {
         humantime::parse_duration(part).map_err(|error| bad(&format!("has a bad duration ({error})")))
@@ -307,14 +304,14 @@ fn parse_range(text: &str) -> Result<(Duration, Duration), String> {
     Ok((min, max))
 }
 
-fn check_heartbeat(interval: Duration, election_min: Duration) -> Result<(), String> {
+fn check_heartbeat(interval: Duration, election_min: Duration) -> anyhow::Result<()> {
     if interval < HEARTBEAT_MIN || interval >= election_min {
-        return Err(format!(
+        bail!(
             "--heartbeat-interval {} must be at least {} and below the minimum election timeout, {}",
             humantime::format_duration(interval),
             humantime::format_duration(HEARTBEAT_MIN),
             humantime::format_duration(election_min)
-        ));
+        );
     }
     Ok(())
 }
@@ -335,9 +332,9 @@ fn web_address(url: &str) -> Option<&str> {
         .or_else(|| url.strip_prefix("https://"))
 }
 
-fn check_replicator(url: &str) -> Result<(), String> {
+fn check_replicator(url: &str) -> anyhow::Result<()> {
     let bad = || {
-        format!(
+        anyhow!(
             "--replicator '{}' is none of http://HOST:PORT, https://HOST:PORT and unix:///PATH",
             shown_value(url)
         )
@@ -392,7 +389,7 @@ mod tests {
     fn config(flags: &str) -> Result<Config, String> {
         let arguments = std::iter::once("raft-node").chain(flags.split_whitespace());
         let flags = Flags::try_parse_from(arguments).map_err(|error| error.to_string())?;
-        Config::from_flags(flags, "demo-2")
+        Config::from_flags(flags, "demo-2").map_err(|error| error.to_string())
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::bail;
 use clap::{Args, Parser, Subcommand};
 use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
@@ -247,10 +248,10 @@ pub(crate) struct RecoverFlags {
 const SNAPSHOT_EVERY_BYTES_MIN: u64 = 4 << 20;
 
 /// Parses the value of `--snapshot-every-bytes`.
-fn bytes(text: &str) -> Result<u64, String> {
-    let bytes = quantity::bytes(text).map_err(|error| error.to_string())?;
+fn bytes(text: &str) -> anyhow::Result<u64> {
+    let bytes = quantity::bytes(text)?;
     if bytes < SNAPSHOT_EVERY_BYTES_MIN {
-        return Err("give at least 4MiB".into());
+        bail!("give at least 4MiB");
     }
     Ok(bytes)
 }

@@ -36,6 +36,7 @@ mod wire;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use anyhow::anyhow;
 use clap::{CommandFactory as _, Parser as _};
 pub use raftlog_http_api::WebOrigin;
 use raftlog_process::exit;
@@ -75,11 +76,12 @@ pub fn main_of_version(supports: Supports, arguments: impl IntoIterator<Item = O
     }
     let config = match Config::from_flags(flags, &hostname::hostname()) {
         Ok(config) => config,
-        Err(why) => return exit::usage(PROGRAM, &why),
+        Err(why) => return exit::usage(PROGRAM, &why.to_string()),
     };
     match start(Config { supports, ..config }) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => exit::failed(PROGRAM, &why),
+        // Without its sources: the text of each error already has its cause.
+        Err(why) => exit::failed(PROGRAM, &why.to_string()),
     }
 }
 
@@ -89,8 +91,8 @@ pub fn command() -> clap::Command {
 }
 
 /// Sets up logging and threads, and runs the node on them.
-fn start(config: Config) -> Result<(), String> {
-    let logging = logging::init(config.log_format, Some(config.node)).map_err(|error| error.to_string())?;
+fn start(config: Config) -> anyhow::Result<()> {
+    let logging = logging::init(config.log_format, Some(config.node))?;
     let service = raftlog_trace::Service {
         name: PROGRAM,
         node: Some(config.node),
@@ -98,7 +100,7 @@ fn start(config: Config) -> Result<(), String> {
     };
     let tracing = raftlog_trace::start(service, config.otlp_endpoint.as_ref());
     let runtime =
-        workers::runtime("node", WORKERS_MAX).map_err(|error| format!("cannot start threads: {error}"))?;
+        workers::runtime("node", WORKERS_MAX).map_err(|error| anyhow!("cannot start threads: {error}"))?;
     let result = runtime.block_on(run::run(config, &logging));
     runtime.shutdown_background();
     drop(tracing);

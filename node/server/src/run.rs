@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use prometheus_client::registry::Registry;
 use raftlog_access::{AccessFiles, Guard};
 use raftlog_http_api::Api;
@@ -78,8 +79,8 @@ struct Listeners {
 }
 
 /// Runs until a signal arrives; the error is one line for the user.
-pub(crate) async fn run(config: Config, logging: &Logging) -> Result<(), String> {
-    let mut signals = Signals::listen().map_err(|error| format!("cannot listen for signals: {error}"))?;
+pub(crate) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()> {
+    let mut signals = Signals::listen().map_err(|error| anyhow!("cannot listen for signals: {error}"))?;
     let config = Arc::new(config);
     let security = Security::new(config.tls_files.clone(), config.tls_modes);
     let access = AccessFiles {
@@ -87,7 +88,7 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         token_keys: config.data_dir.join(TOKEN_KEYS),
         for_member: true,
     };
-    let guard = Guard::open(security.clone(), access).map_err(|error| error.to_string())?;
+    let guard = Guard::open(security.clone(), access)?;
     let (node, disk) = tokio::select! {
         opened = open(Arc::clone(&config)) => opened?,
         // Recovery only reads, and makes only repairs that the next start would repeat.
@@ -117,12 +118,9 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     result
 }
 
-fn bind(config: &Config, security: &Security) -> Result<Listeners, String> {
+fn bind(config: &Config, security: &Security) -> anyhow::Result<Listeners> {
     let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));
-    let clients = connections.bound_with_reserve(
-        "clients",
-        http::bind("--listen", config.listen).map_err(|error| error.to_string())?,
-    );
+    let clients = connections.bound_with_reserve("clients", http::bind("--listen", config.listen)?);
     let audience = if config.peer_listen.is_some() {
         Audience::Clients
     } else {
@@ -132,15 +130,12 @@ fn bind(config: &Config, security: &Security) -> Result<Listeners, String> {
     let peers = match config.peer_listen {
         None => None,
         Some(address) => {
-            let listener = http::bind("--peer-listen", address).map_err(|error| error.to_string())?;
+            let listener = http::bind("--peer-listen", address)?;
             let peers = connections.bound_with_reserve("peers", listener);
             Some(peers.secured(security.clone(), Audience::Administration))
         }
     };
-    let http = connections.bound(
-        "http",
-        http::bind("--http-listen", config.http_listen).map_err(|error| error.to_string())?,
-    );
+    let http = connections.bound("http", http::bind("--http-listen", config.http_listen)?);
     Ok(Listeners {
         clients,
         peers,
@@ -150,7 +145,7 @@ fn bind(config: &Config, security: &Security) -> Result<Listeners, String> {
 }
 
 /// Opens the data directory and the node on a thread for blocking work: recovery reads the whole log.
-async fn open(config: Arc<Config>) -> Result<(Node, FileDisk), String> {
+async fn open(config: Arc<Config>) -> anyhow::Result<(Node, FileDisk)> {
     let opening = tokio::task::spawn_blocking(move || {
         let node_config = NodeConfig {
             node: config.node,
@@ -174,7 +169,7 @@ async fn open(config: Arc<Config>) -> Result<(Node, FileDisk), String> {
     });
     opening
         .await
-        .map_err(|error| format!("opening the data directory failed: {error}"))?
+        .map_err(|error| anyhow!("opening the data directory failed: {error}"))?
 }
 
 /// Opens the node in its data directory. A node that was removed from its cluster starts as a new member: its old data is moved aside
@@ -183,9 +178,9 @@ fn open_directory(
     directory: &Path,
     config: &NodeConfig,
     retain_all: Option<bool>,
-) -> Result<(Node, FileDisk), String> {
+) -> anyhow::Result<(Node, FileDisk)> {
     let cannot_move = |error| {
-        format!(
+        anyhow!(
             "cannot move the data of the removed member aside in {}: {error}; move it away by hand and start the node again",
             directory.display()
         )
@@ -195,23 +190,23 @@ fn open_directory(
             let (seconds, error) = (IN_USE_MAX.as_secs(), error.logged());
             tracing::info!("Node {} waits {seconds} s at most: {error}", config.node);
         };
-        FileDisk::open_within(directory, IN_USE_MAX, waits).map_err(|error| error.to_string())
+        FileDisk::open_within(directory, IN_USE_MAX, waits)
     };
     let open_in = |mut disk: FileDisk| {
         let random = ChaCha8Rng::from_rng(&mut rand::rng());
         let was_removed = quarantine::holds_removed(directory)
-            .map_err(|error| format!("cannot list {}: {error}", directory.display()))?;
-        let retain_all = RetainAll::load(&mut disk, retain_all).map_err(|error| error.to_string())?;
+            .map_err(|error| anyhow!("cannot list {}: {error}", directory.display()))?;
+        let retain_all = RetainAll::load(&mut disk, retain_all)?;
         let decided = NodeConfig {
             was_removed,
             retain_all: retain_all.is_on(),
             ..config.clone()
         };
-        let node = Node::open(decided, &mut disk, clock::now(), random).map_err(|error| error.to_string())?;
-        if let Some(warning) = retain_all.store(&mut disk).map_err(|error| error.to_string())? {
+        let node = Node::open(decided, &mut disk, clock::now(), random)?;
+        if let Some(warning) = retain_all.store(&mut disk)? {
             tracing::warn!("Node {} {warning}", config.node);
         }
-        Ok::<_, String>((node, disk))
+        anyhow::Ok((node, disk))
     };
     let disk = lock()?;
     quarantine::resume(directory).map_err(cannot_move)?;
@@ -236,7 +231,7 @@ fn open_directory(
 struct Running {
     shared: Shared,
     engine: Engine,
-    serving: Task<Result<(), String>>,
+    serving: Task<anyhow::Result<()>>,
     others: Vec<Task<()>>,
 }
 
@@ -255,7 +250,7 @@ struct Shared {
 
 /// The core task and the disk thread.
 struct Engine {
-    task: Task<Result<(), String>>,
+    task: Task<anyhow::Result<()>>,
     stop: CancellationToken,
     disk_thread: JoinHandle<()>,
 }
@@ -268,7 +263,7 @@ fn start(
     disk: FileDisk,
     listeners: Listeners,
     logging: &Logging,
-) -> Result<Running, String> {
+) -> anyhow::Result<Running> {
     let mut registry = Registry::default();
     process::register(&mut registry);
     raftlog_trace::register(&mut registry);
@@ -355,14 +350,14 @@ fn start_engine(
     addresses: &Arc<Addresses>,
     replicator: watch::Receiver<Connected>,
     metrics: &Metrics,
-) -> Result<(Engine, Handle), String> {
+) -> anyhow::Result<(Engine, Handle)> {
     let disk = disk_thread::start(disk, metrics.clone())
-        .map_err(|error| format!("cannot start the disk thread: {error}"))?;
+        .map_err(|error| anyhow!("cannot start the disk thread: {error}"))?;
     let (commands, inputs) = mpsc::channel(COMMANDS_MAX);
     let status = Arc::new(node.status(clock::now()));
     let (published, watch) = watch::channel(Arc::clone(&status));
     let volume = Volume::of(&config.data_dir).map_err(|error| {
-        format!(
+        anyhow!(
             "cannot measure the volume of {}: {error}",
             config.data_dir.display()
         )
@@ -388,7 +383,7 @@ fn start_engine(
     let run = async {
         tokio::select! {
             ended = run => ended,
-            Ok(lost) = disk.lost => Err(lost.to_string()),
+            Ok(lost) = disk.lost => Err(lost.into()),
         }
     };
     Ok((
@@ -537,20 +532,20 @@ fn probe(shared: &Shared, registry: Registry) -> NodeProbe {
 
 impl Running {
     /// Waits until a task ends by itself; the reason.
-    async fn ended(&mut self) -> String {
+    async fn ended(&mut self) -> anyhow::Error {
         let (task, ended) = tokio::select! {
             ended = &mut self.engine.task => ("core", ended),
             ended = &mut self.serving => ("gRPC", ended),
         };
         match ended {
             Ok(Err(why)) => why,
-            Ok(Ok(())) => format!("the {task} task ended by itself"),
-            Err(error) => format!("the {task} task failed: {error}"),
+            Ok(Ok(())) => anyhow!("the {task} task ended by itself"),
+            Err(error) => anyhow!("the {task} task failed: {error}"),
         }
     }
 
     /// Transfers leadership, forwards requests for a while, and then waits for calls in progress.
-    async fn stop_gracefully(&mut self) -> Result<(), String> {
+    async fn stop_gracefully(&mut self) -> anyhow::Result<()> {
         self.shared.lifecycle.stopping.cancel();
         let forwarding_until = tokio::time::Instant::now() + FORWARDING_AFTER_SIGNAL;
         if self.shared.core.published().role == Role::Leader {

@@ -36,7 +36,7 @@ pub struct TakenSnapshot {
     /// Its manifest.
     pub manifest: Manifest,
     /// The last operation in it.
-    pub place: OperationPosition,
+    pub position: OperationPosition,
 }
 
 /// Why a request for a snapshot failed.

@@ -96,7 +96,7 @@ impl ClusterMember {
             retain_all: self.raft.config().retain_all,
             first_index: self.raft.history_start().operation_index + 1,
             snapshot_index: newest_contents(store)
-                .map_or(OperationIndex(0), |(_, contents)| contents.place.index),
+                .map_or(OperationIndex(0), |(_, contents)| contents.position.index),
             snapshot_bytes: snapshots.map(|manifest| manifest.whole.bytes).sum(),
             log_bytes: self.log_retention.size.total(),
             log_full: self.raft.log_full(),

@@ -250,6 +250,6 @@ impl ClusterMember {
 fn extent(manifest: &Manifest) -> String {
     Contents::of(manifest).map_or_else(
         |_| format!("up to entry {}", manifest.index),
-        |contents| format!("up to index {}", contents.place.index),
+        |contents| format!("up to index {}", contents.position.index),
     )
 }

@@ -1,8 +1,8 @@
 //! The parked set between the log and a replicator that executes only while its node leads. The replicator gets the committed set. While
 //! the node leads, the replicator reports the set that it has arrived at, and the next progress mark records the difference.
 //!
-//! The replicator starts each **turn** from the committed set, so a turn begins only when no mark is uncommitted, and reports of earlier
-//! turns do not count.
+//! The replicator starts each **epoch** from the committed set, so an epoch begins only when no mark is uncommitted, and reports of earlier
+//! epochs do not count.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use replicate_log::{CommittedParking, ParkingReport};
 /// The exchange on one stream.
 #[derive(Debug, Default)]
 pub(super) struct ParkingFeed {
-    turn: u64,
-    /// The latest report of this turn.
+    epoch: u64,
+    /// The latest report of this epoch.
     report: Option<ParkingReport>,
-    /// The version of the last report of this turn that the log has.
+    /// The version of the last report of this epoch that the log has.
     recorded: u64,
-    /// The version of the last report of this turn that is committed.
+    /// The version of the last report of this epoch that is committed.
     confirmed: u64,
     /// The replicator assumes the default until it gets a message.
     sent: Sent,
@@ -31,7 +31,7 @@ pub(super) struct ParkingFeed {
 struct Sent {
     /// `None` below feature level 3.
     revision: Option<u64>,
-    turn: u64,
+    epoch: u64,
     confirmed: u64,
     /// The set was truncated after this operation, because the replicator did not know that later operations are committed.
     truncated_at: Option<OperationIndex>,
@@ -51,11 +51,11 @@ impl ParkingFeed {
 
     pub(super) fn begin_epoch(&mut self) {
         (self.report, self.recorded, self.confirmed) = (None, 0, 0);
-        self.turn += 1;
+        self.epoch += 1;
     }
 
     pub(super) fn reported(&mut self, report: ParkingReport) {
-        if report.turn == self.turn {
+        if report.epoch == self.epoch {
             self.report = Some(report);
         }
     }
@@ -76,7 +76,7 @@ impl ParkingFeed {
         self.recorded = self.report.as_ref().map_or(0, |report| report.version);
     }
 
-    /// The node still leads in this turn, and its last mark is committed.
+    /// The node still leads in this epoch, and its last mark is committed.
     pub(super) fn confirm(&mut self) {
         self.confirmed = self.recorded;
     }
@@ -84,7 +84,7 @@ impl ParkingFeed {
     /// Whether the replicator lacks anything that [`ParkingFeed::next_message`] would tell it.
     pub(super) fn has_news(&self, log: &Log, known: OperationIndex) -> bool {
         let sent = self.sent;
-        (sent.revision, sent.turn, sent.confirmed) != (revision(log), self.turn, self.confirmed)
+        (sent.revision, sent.epoch, sent.confirmed) != (revision(log), self.epoch, self.confirmed)
             || sent.truncated_at.is_some_and(|at| at < known)
     }
 
@@ -96,13 +96,17 @@ impl ParkingFeed {
             Arc::make_mut(set).truncate(known);
             known
         });
-        let (turn, confirmed) = (self.turn, self.confirmed);
+        let (epoch, confirmed) = (self.epoch, self.confirmed);
         self.sent = Sent {
             revision,
-            turn,
+            epoch,
             confirmed,
             truncated_at,
         };
-        CommittedParking { set, turn, confirmed }
+        CommittedParking {
+            set,
+            epoch,
+            confirmed,
+        }
     }
 }

@@ -97,7 +97,7 @@ impl Restoring {
 
     /// The last operation in the snapshot, once all chunks were taken and the replicator has executed that far.
     pub(super) fn restored_through(&self, executed: OperationIndex) -> Option<OperationIndex> {
-        let last = self.contents.place.index;
+        let last = self.contents.position.index;
         let is_restored = matches!(self.chunk, Chunk::Complete) && executed >= last;
         is_restored.then_some(last)
     }

@@ -53,7 +53,7 @@ impl Feed {
             return self.close(why, steps);
         }
         // A snapshot must not replace the log of a replicator that keeps all operations. If its executor needs one, the log gets there first.
-        let newest = view.snapshot.map(|(_, contents)| contents.place.index);
+        let newest = view.snapshot.map(|(_, contents)| contents.position.index);
         self.restores_at = newest
             .filter(|&newest| position.needs_state && position.retain_all && newest > position.commit.index);
         let needs_state = position.needs_state && self.restores_at.is_none();
@@ -71,8 +71,8 @@ impl Feed {
             Ok(StartAction::WaitUntil(_)) if was_told_to_wait => {}
             Ok(action) => self.start(position, action, view, steps),
             Err(Obstacle::Unread(index)) => steps.extend(self.read_back.request(index, index)),
-            Err(Obstacle::Differs(place)) => {
-                let why = difference(place, view, &self.read_back);
+            Err(Obstacle::Differs(position)) => {
+                let why = difference(position, view, &self.read_back);
                 self.close(why, steps);
             }
             Err(Obstacle::Gap) => {
@@ -148,7 +148,7 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
             None if commit.index > view.held() => Ok(StartAction::WaitUntil(commit.index)),
             // The same, but the member has a snapshot that ends before the replicator's log begins: the leader has to send a newer
             // snapshot.
-            Some((_, contents)) if contents.place.index < position.log_begins_after() => {
+            Some((_, contents)) if contents.position.index < position.log_begins_after() => {
                 Ok(StartAction::WaitUntil(commit.index))
             }
             _ => restore(view),
@@ -190,20 +190,20 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
 fn restore(view: View<'_>) -> Result<StartAction, Obstacle> {
     let (_, contents) = view.snapshot.ok_or(Obstacle::NoSnapshot)?;
     Ok(StartAction::Restore(StateSnapshot {
-        place: contents.place,
+        position: contents.position,
         size: contents.state_bytes,
     }))
 }
 
-fn compare_position(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> Comparison {
-    if place.index < view.start.operation_index {
+fn compare_position(position: OperationPosition, view: View<'_>, read_back: &ReadBack) -> Comparison {
+    if position.index < view.start.operation_index {
         return Comparison::Compacted;
     }
-    let is_equal = match known_end(place.index, view) {
+    let is_equal = match known_end(position.index, view) {
         // The running hash includes the term.
-        Some(end) => place.running_hash == end.running_hash,
-        None => match entry_with(place.index, view, read_back) {
-            Ok(entry) => entry.and_then(|entry| position_in(entry, place.index)) == Some(place),
+        Some(end) => position.running_hash == end.running_hash,
+        None => match entry_with(position.index, view, read_back) {
+            Ok(entry) => entry.and_then(|entry| position_in(entry, position.index)) == Some(position),
             Err(index) => return Comparison::Unread(index),
         },
     };
@@ -259,16 +259,16 @@ fn position_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition
 }
 
 /// The reason for closing the stream to a replicator that has committed another operation at this position than the cluster.
-fn difference(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> String {
-    let index = place.index;
+fn difference(position: OperationPosition, view: View<'_>, read_back: &ReadBack) -> String {
+    let index = position.index;
     let entry = entry_with(index, view, read_back).ok().flatten();
     let end = known_end(index, view).unwrap_or(*view.log.base());
     let (name, theirs, own) = match entry.and_then(|entry| position_in(entry, index)) {
-        Some(own) if own.running_hash == place.running_hash => {
-            ("attributes", place.attributes_hash, own.attributes_hash)
+        Some(own) if own.running_hash == position.running_hash => {
+            ("attributes", position.attributes_hash, own.attributes_hash)
         }
-        Some(own) => ("running", place.running_hash, own.running_hash),
-        None => ("running", place.running_hash, end.running_hash),
+        Some(own) => ("running", position.running_hash, own.running_hash),
+        None => ("running", position.running_hash, end.running_hash),
     };
     format!(
         "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \

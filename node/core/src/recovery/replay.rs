@@ -3,6 +3,7 @@
 //! Records up to the base are skipped. They may have diverged from the entries that the snapshot covers and have been given up since, so
 //! records after the base count only once the log has reached the base's own entry.
 
+use anyhow::{anyhow, bail};
 use raftlog_application::consensus::Log;
 use raftlog_application::entry::Entry;
 use raftlog_raft::durability::HardState;
@@ -44,11 +45,11 @@ impl Replay {
     }
 
     /// Takes the next part of the log on disk. On an error the storage adds the file and the offset.
-    pub(super) fn visit(&mut self, visit: Visit<Entry>) -> Result<(), String> {
+    pub(super) fn visit(&mut self, visit: Visit<Entry>) -> anyhow::Result<()> {
         match visit {
             Visit::State(bytes) => {
                 self.hard_state =
-                    HardState::decode(bytes).map_err(|error| format!("the hard state is {error}"))?;
+                    HardState::decode(bytes).map_err(|error| anyhow!("the hard state is {error}"))?;
                 let log = &mut self.log;
                 log.commit_to(self.hard_state.commit.min(log.last().index).max(log.committed()));
                 log.evict(log.last().index);
@@ -79,12 +80,10 @@ impl Replay {
             .is_some_and(|newest| !self.has_base_entry || self.log.term_at(newest.index) != Some(newest.term))
     }
 
-    fn truncate(&mut self, from: LogIndex) -> Result<(), String> {
+    fn truncate(&mut self, from: LogIndex) -> anyhow::Result<()> {
         let committed = self.log.committed();
         if from <= committed && committed > self.base.index {
-            return Err(format!(
-                "the log is truncated from entry {from}, but was committed up to {committed}"
-            ));
+            bail!("the log is truncated from entry {from}, but was committed up to {committed}");
         }
         if from <= self.base.index {
             self.has_base_entry = false;
@@ -113,23 +112,26 @@ impl Replay {
         });
     }
 
-    fn append(&mut self, entry: Entry) -> Result<(), String> {
+    fn append(&mut self, entry: Entry) -> anyhow::Result<()> {
         if !self.has_base_entry || self.mismatch.is_some() {
             return Ok(());
         }
         let last = self.log.last();
         let appended = if entry.log_index != last.index + 1 || entry.term < last.term {
-            Err(format!(
+            Err(anyhow!(
                 "entry {} of term {} follows entry {} of term {}",
-                entry.log_index, entry.term, last.index, last.term
+                entry.log_index,
+                entry.term,
+                last.index,
+                last.term
             ))
         } else {
             self.log_size.push(&entry);
-            self.log.append(entry).map_err(|mismatch| mismatch.to_string())
+            self.log.append(entry).map_err(anyhow::Error::from)
         };
         match appended {
             Err(problem) if last == self.base && self.base.index > LogIndex(0) => {
-                self.mismatch = Some(problem);
+                self.mismatch = Some(problem.to_string());
                 Ok(())
             }
             appended => appended,
@@ -308,12 +310,12 @@ mod tests {
         for case in cases() {
             let name = case.name;
             let mut replay = replay_over(7, case.compacted);
-            let result: Result<(), String> = case
+            let result = case
                 .visits
                 .into_iter()
                 .flatten()
                 .try_for_each(|visit| replay.visit(visit));
-            assert_eq!(result, Ok(()), "{name}");
+            assert!(result.is_ok(), "{name}: {result:?}");
             assert_eq!(
                 (
                     replay.has_base_entry,
@@ -363,7 +365,7 @@ mod tests {
         ];
         for (name, visits, accepted) in cases {
             let mut replay = replay_over(0, LogIndex(0));
-            let result: Result<(), String> = visits.into_iter().try_for_each(|visit| replay.visit(visit));
+            let result = visits.into_iter().try_for_each(|visit| replay.visit(visit));
             assert_eq!(result.is_ok(), accepted, "{name}: {result:?}");
         }
     }

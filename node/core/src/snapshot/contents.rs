@@ -34,7 +34,7 @@ pub(crate) struct Origin {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Contents {
     /// The last operation in the snapshot.
-    pub(crate) place: OperationPosition,
+    pub(crate) position: OperationPosition,
     /// Length of the replicator's state. The rest of the data is the replicated state.
     pub(crate) state_bytes: u64,
     pub(crate) origin: Origin,
@@ -43,20 +43,20 @@ pub(crate) struct Contents {
 impl Contents {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(CONTENTS_BYTES);
-        let has_attributes = self.place.attributes_hash != 0;
+        let has_attributes = self.position.attributes_hash != 0;
         out.put_u8(if has_attributes {
             CONTENTS_VERSION_WITH_ATTRIBUTES
         } else {
             CONTENTS_VERSION
         });
-        out.put_u64_le(self.place.index.0);
-        out.put_u64_le(self.place.term.0);
-        out.put_u64_le(self.place.running_hash);
+        out.put_u64_le(self.position.index.0);
+        out.put_u64_le(self.position.term.0);
+        out.put_u64_le(self.position.running_hash);
         out.put_u64_le(self.state_bytes);
         out.put_u64_le(self.origin.cluster.get());
         out.put_u64_le(self.origin.member.get());
         if has_attributes {
-            out.put_u64_le(self.place.attributes_hash);
+            out.put_u64_le(self.position.attributes_hash);
         }
         out.into()
     }
@@ -70,7 +70,7 @@ impl Contents {
         if !has_attributes && (length, version) != (CONTENTS_BYTES, Some(CONTENTS_VERSION)) {
             bail!("its metadata are of another version");
         }
-        let mut place = OperationPosition {
+        let mut position = OperationPosition {
             index: OperationIndex(from.get_u64_le()),
             term: Term(from.get_u64_le()),
             running_hash: from.get_u64_le(),
@@ -86,7 +86,7 @@ impl Contents {
         };
         let origin = Origin { cluster, member };
         if has_attributes {
-            place.attributes_hash = from.get_u64_le();
+            position.attributes_hash = from.get_u64_le();
         }
         if manifest.index > INDEX_MAX {
             bail!(
@@ -96,11 +96,14 @@ impl Contents {
         }
         let per_entry = if has_attributes { OPERATIONS_MAX as u64 } else { 1 };
         let operations_max = manifest.index.0.saturating_mul(per_entry).min(INDEX_MAX.0);
-        if place.index == OperationIndex(0) || place.index.0 > operations_max || place.term > manifest.term {
+        if position.index == OperationIndex(0)
+            || position.index.0 > operations_max
+            || position.term > manifest.term
+        {
             bail!(
                 "its metadata name operation {} of term {}, which a log up to entry {} of term {} does not hold",
-                place.index,
-                place.term,
+                position.index,
+                position.term,
                 manifest.index,
                 manifest.term
             );
@@ -112,7 +115,7 @@ impl Contents {
             );
         }
         Ok(Self {
-            place,
+            position,
             state_bytes,
             origin,
         })
@@ -131,7 +134,7 @@ pub(crate) fn position(manifest: &Manifest) -> LogPosition {
 pub(crate) fn base(manifest: &Manifest) -> anyhow::Result<Base> {
     let OperationPosition {
         index, running_hash, ..
-    } = Contents::of(manifest)?.place;
+    } = Contents::of(manifest)?.position;
     Ok(Base {
         position: position(manifest),
         operation_index: index,
@@ -163,7 +166,7 @@ pub(super) mod tests {
 
     fn contents() -> Contents {
         Contents {
-            place: OperationPosition {
+            position: OperationPosition {
                 index: OperationIndex(7),
                 term: Term(2),
                 running_hash: 11,
@@ -177,7 +180,7 @@ pub(super) mod tests {
     #[test]
     fn metadata_that_contradict_the_manifest_are_refused() {
         let valid = contents();
-        let with = |place| Contents { place, ..valid };
+        let with = |position| Contents { position, ..valid };
         let cases = [
             ("valid", valid, 4, true),
             ("state longer than the snapshot", valid, 3, false),
@@ -185,7 +188,7 @@ pub(super) mod tests {
                 "no operation",
                 with(OperationPosition {
                     index: OperationIndex(0),
-                    ..valid.place
+                    ..valid.position
                 }),
                 4,
                 false,
@@ -194,7 +197,7 @@ pub(super) mod tests {
                 "more operations than entries",
                 with(OperationPosition {
                     index: OperationIndex(10),
-                    ..valid.place
+                    ..valid.position
                 }),
                 4,
                 false,
@@ -203,7 +206,7 @@ pub(super) mod tests {
                 "later term than the last entry",
                 with(OperationPosition {
                     term: Term(4),
-                    ..valid.place
+                    ..valid.position
                 }),
                 4,
                 false,

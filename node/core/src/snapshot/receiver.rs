@@ -353,23 +353,23 @@ impl SnapshotReceiver {
 
 /// Checks that a leader's snapshot agrees with the entries that are committed here.
 fn check(manifest: &Manifest, contents: &Contents, raft: &Replica) -> anyhow::Result<()> {
-    let (log, last, place) = (raft.log(), manifest.index, contents.place);
+    let (log, last, position) = (raft.log(), manifest.index, contents.position);
     let (base, commit) = (log.base().position.index, raft.commit());
     if last > commit {
         return Ok(());
     }
     let differs = last <= base
         || log.term_at(last) != Some(manifest.term)
-        || log.operation_index_at(last) != place.index
+        || log.operation_index_at(last) != position.index
         || log
             .running_hash_at(last)
-            .is_some_and(|hash| hash != place.running_hash);
+            .is_some_and(|hash| hash != position.running_hash);
     if differs {
         bail!(
             "it ends with entry {last} of term {} and operation {}, running hash {:016x}, which differs from this node's committed log",
             manifest.term,
-            place.index,
-            place.running_hash
+            position.index,
+            position.running_hash
         );
     }
     Ok(())

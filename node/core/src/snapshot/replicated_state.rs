@@ -34,7 +34,7 @@ pub(crate) fn decoded(
     decoder: Decoder,
     supports: Supports,
 ) -> Result<ReplicatedState, ReplicatedStateError> {
-    let place = Contents::of(manifest)?.place;
+    let position = Contents::of(manifest)?.position;
     let check_level = |level| supports.check(level).map_err(ReplicatedStateError::Unsupported);
     let replicated_state = match decoder.finish() {
         Ok(replicated_state) => replicated_state,
@@ -48,17 +48,21 @@ pub(crate) fn decoded(
         }
     };
     check_level(replicated_state.feature_level)?;
-    if (replicated_state.operation_index, replicated_state.running_hash) != (place.index, place.running_hash)
+    if (replicated_state.operation_index, replicated_state.running_hash)
+        != (position.index, position.running_hash)
     {
         return Err(ReplicatedStateError::Corrupt(format!(
             "its replicated state ends with operation {} and running hash {:016x}, its metadata name operation {} and {:016x}",
-            replicated_state.operation_index, replicated_state.running_hash, place.index, place.running_hash
+            replicated_state.operation_index,
+            replicated_state.running_hash,
+            position.index,
+            position.running_hash
         )));
     }
-    if replicated_state.attributes_hash != place.attributes_hash {
+    if replicated_state.attributes_hash != position.attributes_hash {
         return Err(ReplicatedStateError::Corrupt(format!(
             "its replicated state has attributes hash {:016x}, and its metadata have {:016x}",
-            replicated_state.attributes_hash, place.attributes_hash
+            replicated_state.attributes_hash, position.attributes_hash
         )));
     }
     Ok(replicated_state)
@@ -114,14 +118,14 @@ mod tests {
         let mut bytes = Vec::new();
         replicated_state.encode(&mut bytes);
         for (index, accepted) in [(7, true), (6, false)] {
-            let place = OperationPosition {
+            let position = OperationPosition {
                 index: OperationIndex(index),
                 term: Term(2),
                 running_hash: 11,
                 attributes_hash: 0,
             };
             let contents = Contents {
-                place,
+                position,
                 state_bytes: 0,
                 origin: origin(),
             };

@@ -113,10 +113,10 @@ fn no_marks_where_every_replicator_executes() {
     assert_eq!(mark(&node), 0);
 }
 
-/// The committed sets since the last call, each with its turn and confirmed version.
+/// The committed sets since the last call, each with its epoch and confirmed version.
 fn parking_messages(node: &mut TestNode) -> Vec<(usize, u64, u64)> {
     let parking = |message: ToReplicator| match message {
-        ToReplicator::Parking(it) => Some((it.set?.parked_count(), it.turn, it.confirmed)),
+        ToReplicator::Parking(it) => Some((it.set?.parked_count(), it.epoch, it.confirmed)),
         _ => None,
     };
     let messages = std::mem::take(&mut node.to_replicator);
@@ -128,7 +128,7 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
     let mut node = node_with_replicator(true);
     let term = node.status().term;
     assert_eq!(parking_messages(&mut node), [(0, 1, 0)]);
-    let report = |node: &mut TestNode, (turn, version), state| {
+    let report = |node: &mut TestNode, (epoch, version), state| {
         let mut set = ParkedSet::default();
         set.set(OperationIndex(2), Some(state));
         let progress = Progress {
@@ -140,14 +140,14 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
         node.run(Duration::from_secs(1));
         assert_eq!(entries(node), before, "a mark waits for its set");
         let set = set.into();
-        node.replicator_message(FromReplicator::Parking(ParkingReport { set, turn, version }));
+        node.replicator_message(FromReplicator::Parking(ParkingReport { set, epoch, version }));
         node.run(Duration::from_secs(1));
         (entries(node) - before, mark(node), parking_messages(node).pop())
     };
     assert_eq!(
         report(&mut node, (0, 1), OperationState::GivenUp),
         (0, 0, None),
-        "an earlier turn"
+        "an earlier epoch"
     );
     assert_eq!(
         report(&mut node, (1, 2), OperationState::GivenUp),

@@ -217,8 +217,8 @@ fn replicator_continues_anywhere_in_the_history() {
         pod.settle();
         positions.push(pod.replicator.last);
     }
-    for place in positions {
-        pod.replicator = TestReplicator::at(place);
+    for position in positions {
+        pod.replicator = TestReplicator::at(position);
         pod.replicator.retain_all = true;
         pod.connect();
         pod.node.run(STEP);
@@ -231,7 +231,7 @@ fn replicator_continues_anywhere_in_the_history() {
                 replicator.closed.len()
             ),
             (60, 0, 0),
-            "from {place:?}"
+            "from {position:?}"
         );
     }
 }

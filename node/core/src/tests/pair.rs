@@ -93,7 +93,7 @@ pub(super) fn manifest(
     whole: Whole,
 ) -> Manifest {
     let contents = Contents {
-        place: OperationPosition {
+        position: OperationPosition {
             index: replicated_state.operation_index,
             term: last.term,
             running_hash: replicated_state.running_hash,

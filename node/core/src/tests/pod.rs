@@ -54,11 +54,11 @@ impl TestReplicator {
         }
     }
 
-    /// Holds and has executed the operations up to this place.
-    pub(super) fn at(place: OperationPosition) -> Self {
+    /// Holds and has executed the operations up to this position.
+    pub(super) fn at(position: OperationPosition) -> Self {
         Self {
-            last: place,
-            executed: place,
+            last: position,
+            executed: position,
             ..Self::default()
         }
     }
@@ -154,7 +154,7 @@ impl TestReplicator {
     pub(super) fn snapshot(&self, id: u64) -> Vec<FromReplicator> {
         let state = self.state(self.executed.index.0);
         let snapshot = StateSnapshot {
-            place: self.executed,
+            position: self.executed,
             size: state.len() as u64,
         };
         let chunks: Vec<&[u8]> = if state.is_empty() {
@@ -182,15 +182,15 @@ impl TestReplicator {
         state.extend_from_slice(data);
         let mut messages = Vec::new();
         if state.len() as u64 == snapshot.size {
-            let (place, state) = (snapshot.place, std::mem::take(state));
+            let (position, state) = (snapshot.position, std::mem::take(state));
             assert!(
-                state == self.state(place.index.0),
+                state == self.state(position.index.0),
                 "wrong state for operation {}",
-                place.index
+                position.index
             );
-            (self.last, self.executed) = (place, place);
+            (self.last, self.executed) = (position, position);
             if !std::mem::take(&mut self.needs_state) {
-                self.begins_after = place.index.0;
+                self.begins_after = position.index.0;
             }
             self.restoring = None;
             self.restored += 1;

@@ -77,12 +77,12 @@ fn request_takes_a_snapshot_unless_the_newest_snapshot_is_current() {
     );
     pod.submit_many(5);
     let first = pod.take();
-    assert_eq!(first.place.index, OperationIndex(5));
+    assert_eq!(first.position.index, OperationIndex(5));
     assert_eq!(pod.status().kept.snapshot_index, OperationIndex(5));
     assert_eq!(pod.take(), first, "no operation was executed since");
     for count in 6..=8 {
         pod.submit_many(1);
-        assert_eq!(pod.take().place.index, OperationIndex(count));
+        assert_eq!(pod.take().position.index, OperationIndex(count));
     }
     assert_eq!(
         pod.status().kept.first_index,
@@ -108,7 +108,7 @@ fn snapshot_contains_operations_that_were_executed_but_not_durable_at_the_reques
     pod.send(FromReplicator::Progress(executed_through(5, None)));
     pod.settle();
     let taken = pod.response().unwrap().unwrap();
-    assert_eq!(taken.place.index, OperationIndex(5));
+    assert_eq!(taken.position.index, OperationIndex(5));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn snapshot_contains_operations_whose_report_to_the_replicator_was_delayed() {
     assert_eq!(pod.request(Duration::from_secs(10)), None);
     pod.node.run(Duration::from_millis(10));
     pod.settle();
-    assert_eq!(pod.response().unwrap().unwrap().place.index, OperationIndex(2));
+    assert_eq!(pod.response().unwrap().unwrap().position.index, OperationIndex(2));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn request_is_refused_with_the_reason() {
     );
     pod.replicator.ignores_orders = false;
     pod.connect();
-    assert_eq!(pod.take().place.index, OperationIndex(1));
+    assert_eq!(pod.take().position.index, OperationIndex(1));
     pod.replicator.ignores_orders = true;
     pod.submit_many(1);
     let refused = (0..100).find_map(|_| pod.request(Duration::from_hours(1)));
@@ -183,7 +183,7 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
         pod.submit(b"first".to_vec(), Some(stamp(1))).unwrap();
         pod.submit_many(6);
         let taken = pod.save(&path);
-        let (before, hash) = (pod.status(), taken.place.running_hash);
+        let (before, hash) = (pod.status(), taken.position.running_hash);
         pod.submit_many(3);
         let mut seen = 0;
         let saved = SavedSnapshot::open(&path, &mut |bytes| seen = bytes).unwrap();
@@ -192,7 +192,7 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
             (Some(saved.cluster), saved.member, saved.parent),
             (before.cluster_id, before.member_id, None)
         );
-        assert_eq!((saved.place, saved.sessions), (taken.place, 1));
+        assert_eq!((saved.position, saved.sessions), (taken.position, 1));
         assert_eq!(saved.configuration, *before.configuration);
         assert_eq!(saved.state_bytes, state_bytes as u64);
 
@@ -229,7 +229,7 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
         );
         let own = restored.save(&path);
         let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
-        assert_eq!((saved.cluster, saved.place), (voter.cluster, own.place));
+        assert_eq!((saved.cluster, saved.position), (voter.cluster, own.position));
         assert_eq!(saved.parent, Some(parent));
         assert!(restored.restart().is_ok());
     }
@@ -251,7 +251,7 @@ fn first_snapshot_after_a_restore_belongs_to_the_new_cluster() {
     restored.save(&path);
     let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
     assert_eq!(
-        (saved.cluster, saved.place.index),
+        (saved.cluster, saved.position.index),
         (voter.cluster, OperationIndex(3))
     );
     assert_eq!(saved.configuration.members()[0].id, voter.member);

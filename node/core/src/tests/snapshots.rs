@@ -258,17 +258,17 @@ fn invalid_snapshot_of_the_replicator_closes_the_stream_and_is_not_stored() {
         ("no description", |chunk| chunk.snapshot = None, true),
         (
             "beyond the last operation",
-            |chunk| chunk.snapshot.as_mut().unwrap().place.index += 1,
+            |chunk| chunk.snapshot.as_mut().unwrap().position.index += 1,
             true,
         ),
         (
             "other term",
-            |chunk| chunk.snapshot.as_mut().unwrap().place.term += 1,
+            |chunk| chunk.snapshot.as_mut().unwrap().position.term += 1,
             true,
         ),
         (
             "other hash",
-            |chunk| chunk.snapshot.as_mut().unwrap().place.running_hash += 1,
+            |chunk| chunk.snapshot.as_mut().unwrap().position.running_hash += 1,
             true,
         ),
         (

@@ -179,7 +179,7 @@ fn follower_refuses_invalid_offers() {
     pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
     let term = raft(&pair.learner).term();
     let contents = Contents {
-        place: OperationPosition {
+        position: OperationPosition {
             index: OperationIndex(50),
             term: Term(1),
             running_hash: 0,

@@ -393,7 +393,7 @@ impl Parking {
             set: Arc::clone(&set),
             shown: ParkedSet::clone(&set),
             undecided: Vec::new(),
-            reports_to: node.and_then(|node| Some((node.stream, node.parking.as_ref()?.turn))),
+            reports_to: node.and_then(|node| Some((node.stream, node.parking.as_ref()?.epoch))),
             reported: None,
             may_park: takeover.may_park,
         });
@@ -426,11 +426,7 @@ impl Parking {
             let (epoch, version) = (*epoch, self.version);
             effects.push(ExecutionEffect::Parking(
                 *stream,
-                ParkingReport {
-                    set,
-                    turn: epoch,
-                    version,
-                },
+                ParkingReport { set, epoch, version },
             ));
         }
     }

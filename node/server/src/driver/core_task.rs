@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use anyhow::bail;
 use raftlog_application::Replica;
 use raftlog_application::consensus::{Body, Message};
 use raftlog_process::clock;
@@ -127,7 +128,7 @@ impl Core {
         mut commands: mpsc::Receiver<Command>,
         mut completions: mpsc::Receiver<Completion>,
         stop: CancellationToken,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let mut done = Vec::new();
         let mut batch = Vec::new();
         let now = self.report_wall_clock(clock::now());
@@ -139,7 +140,7 @@ impl Core {
                 () = stop.cancelled() => return Ok(()),
                 count = completions.recv_many(&mut done, BATCH_INPUTS_MAX) => {
                     if count == 0 {
-                        return Err("the disk thread ended; see the lines before".into());
+                        bail!("the disk thread ended; see the lines before");
                     }
                 }
                 count = commands.recv_many(&mut batch, BATCH_INPUTS_MAX) => {
@@ -172,7 +173,7 @@ impl Core {
             }
             self.carry_out(now);
             if let Some(why) = self.stop_reason.take() {
-                return Err(why);
+                bail!(why);
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::membership::Member;
@@ -95,26 +96,26 @@ impl Formation {
 }
 
 /// Connects to a node that is not known yet. So nothing could tell if another node had its last address by now.
-async fn connect(dialer: &Dialer, address: &str) -> Result<Channel, String> {
+async fn connect(dialer: &Dialer, address: &str) -> anyhow::Result<Channel> {
     let connection = dialer.open(address, CALL_TIMEOUT).await?;
     if connection.is_remembered {
-        return Err("its name cannot be resolved".to_owned());
+        bail!("its name cannot be resolved");
     }
     Ok(connection.channel)
 }
 
-async fn status_of(dialer: &Dialer, address: &str) -> Result<PeerReport, String> {
+async fn status_of(dialer: &Dialer, address: &str) -> anyhow::Result<PeerReport> {
     let channel = connect(dialer, address).await?;
     let status = reach::status(channel).await?;
-    wire::peer_report(status).map_err(|error| error.to_string())
+    Ok(wire::peer_report(status)?)
 }
 
-async fn send_bootstrap(dialer: &Dialer, address: &str, request: v1::BootstrapRequest) -> Result<(), String> {
+async fn send_bootstrap(dialer: &Dialer, address: &str, request: v1::BootstrapRequest) -> anyhow::Result<()> {
     let channel = connect(dialer, address).await?;
     let mut client = ClusterClient::new(channel);
     client
         .bootstrap(request)
         .await
-        .map_err(|status| status.message().to_owned())?;
+        .map_err(|status| anyhow!("{}", status.message()))?;
     Ok(())
 }

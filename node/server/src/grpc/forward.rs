@@ -177,7 +177,7 @@ impl Forwarder {
         }
         let address = self.address(leader);
         let connection = self.connections.to(leader.member_id, &address, |_| false);
-        connection.map_err(|why| unreachable(&address, &why))
+        connection.map_err(|why| unreachable(&address, &why.to_string()))
     }
 
     /// The leader's port for members, unless the leader is of the first released version, which serves clients only at its other port.

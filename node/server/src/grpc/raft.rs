@@ -319,7 +319,7 @@ impl Raft for RaftService {
                 self.timeout,
             )
             .await
-            .map_err(Status::failed_precondition)?;
+            .map_err(|why| Status::failed_precondition(why.to_string()))?;
             let wire::Announced {
                 peer_address,
                 client_address,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anyhow::anyhow;
 use raftlog_access::{Guard, GuardLayer};
 use raftlog_http_api::{Api, ApiLayer};
 use raftlog_net::listener::{self, BoundedListener};
@@ -51,7 +52,7 @@ pub(crate) async fn serve(
     clients: BoundedListener,
     peers: Option<BoundedListener>,
     drain: CancellationToken,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let names: &[&str] = if peers.is_some() {
         &[OPERATIONS, OPERATION_LOG]
     } else {
@@ -98,7 +99,7 @@ fn limited(operations: Arc<OperationsService>) -> OperationsServer<OperationsSer
 }
 
 /// A router with health and reflection, which lists the services `names`.
-fn base(health: &HealthReporter, names: &[&str]) -> Result<Routes, String> {
+fn base(health: &HealthReporter, names: &[&str]) -> anyhow::Result<Routes> {
     let reflection = || {
         let reflection = Reflection::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)
@@ -109,7 +110,7 @@ fn base(health: &HealthReporter, names: &[&str]) -> Result<Routes, String> {
             .fold(reflection, |reflection, name| reflection.with_service_name(*name))
     };
     let broken = |error: tonic_reflection::server::Error| {
-        format!("the descriptors for reflection are broken: {error}")
+        anyhow!("the descriptors for reflection are broken: {error}")
     };
     Ok(Routes::default()
         .add_service(

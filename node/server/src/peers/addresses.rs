@@ -99,8 +99,8 @@ impl Addresses {
     }
 
     /// The name in a member's address was resolved, or not.
-    pub(crate) fn resolved(&self, member: &Member, result: Result<(), String>) {
-        let failure = result.err().map(|why| unreachable(member, &why));
+    pub(crate) fn resolved(&self, member: &Member, result: anyhow::Result<()>) {
+        let failure = result.err().map(|why| unreachable(member, &why.to_string()));
         self.set(member.id, |known| known.name = failure);
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow};
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
@@ -12,7 +13,7 @@ use crate::wire;
 use raftlog_core::Input;
 
 /// The inputs for the core that follow from a call, or the reason why the connection is broken.
-pub(super) type CallResult = Result<Vec<Input>, String>;
+pub(super) type CallResult = anyhow::Result<Vec<Input>>;
 
 pub(super) async fn request_vote(
     mut client: RaftClient<Channel>,
@@ -27,8 +28,8 @@ pub(super) async fn request_vote(
         Ok(Ok(response)) => response.into_inner(),
     };
     let (from, to) =
-        parties(&request_header, response.header.as_ref()).ok_or("a vote of another member or cluster")?;
-    let vote = wire::vote_from_wire(from, to, &response).map_err(|error| error.to_string())?;
+        parties(&request_header, response.header.as_ref()).context("a vote of another member or cluster")?;
+    let vote = wire::vote_from_wire(from, to, &response)?;
     let mut inputs = vec![Input::Message(vote)];
     if response.removed_by > 0 {
         let version = LogIndex(response.removed_by);
@@ -61,8 +62,8 @@ pub(super) async fn compare_hash(
         Ok(Ok(response)) => response.into_inner(),
     };
     let (from, to) =
-        parties(&request_header, response.header.as_ref()).ok_or("a hash of another member or cluster")?;
-    let compared = wire::compared_from_wire(from, to, &response).map_err(|error| error.to_string())?;
+        parties(&request_header, response.header.as_ref()).context("a hash of another member or cluster")?;
+    let compared = wire::compared_from_wire(from, to, &response)?;
     Ok(vec![Input::Message(compared)])
 }
 
@@ -87,7 +88,7 @@ fn failed(status: &tonic::Status) -> CallResult {
     .map(Some)
     .contains(&reason.as_deref());
     if status.source().is_some() || is_useless {
-        Err(raftlog_text::root_cause(status))
+        Err(anyhow!(raftlog_text::root_cause(status)))
     } else {
         Ok(Vec::new())
     }

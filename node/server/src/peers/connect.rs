@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow};
 use raftlog_net::names::{Connection, Names, Socket};
 use raftlog_text::root_cause;
 use raftlog_time::Backoff;
@@ -52,13 +53,13 @@ impl Dialer {
     }
 
     /// Connects to `HOST:PORT` or to a URL. A name is resolved at every connect; if that fails, its last address is used.
-    pub(crate) async fn connect(&self, address: &str, timeout: Duration) -> Result<Channel, String> {
+    pub(crate) async fn connect(&self, address: &str, timeout: Duration) -> anyhow::Result<Channel> {
         let connection = self.open(address, timeout).await;
         connection.map(|connection| connection.channel)
     }
 
     /// Like [`Dialer::connect`], and tells whether the name could not be resolved.
-    pub(crate) async fn open(&self, address: &str, timeout: Duration) -> Result<Connection, String> {
+    pub(crate) async fn open(&self, address: &str, timeout: Duration) -> anyhow::Result<Connection> {
         open(address, self.security.current().to_members().cloned(), timeout).await
     }
 
@@ -78,7 +79,7 @@ impl Dialer {
         url: &str,
         requires: bool,
         timeout: Duration,
-    ) -> Result<Connection, String> {
+    ) -> anyhow::Result<Connection> {
         let (address, tls) = self.to_replicator(url, requires)?;
         open(address, tls, timeout).await
     }
@@ -89,38 +90,38 @@ impl Dialer {
         replicator: &str,
         requires: bool,
         timeout: Duration,
-    ) -> Result<Box<dyn Socket>, String> {
+    ) -> anyhow::Result<Box<dyn Socket>> {
         let (address, tls) = self.to_replicator(replicator, requires)?;
         let socket = Names::of_process()
             .connect_socket(&url(address), tls, timeout)
             .await;
-        socket.map_err(|error| root_cause(&*error))
+        socket.map_err(|error| anyhow!(root_cause(&*error)))
     }
 
-    fn to_replicator<'a>(&self, url: &'a str, requires: bool) -> Result<(&'a str, Option<Client>), String> {
+    fn to_replicator<'a>(&self, url: &'a str, requires: bool) -> anyhow::Result<(&'a str, Option<Client>)> {
         let Some(address) = self.secured(url, requires) else {
             return Ok((url, None));
         };
         let settings = self.security.current();
-        let client = settings.client().ok_or("the replicator requires TLS, which needs a certificate and the peer CA: give --tls-cert, --tls-key and --tls-ca")?;
+        let client = settings.client().context("the replicator requires TLS, which needs a certificate and the peer CA: give --tls-cert, --tls-key and --tls-ca")?;
         Ok((address, Some(client.clone())))
     }
 }
 
 /// A connection to a member at `HOST:PORT` that opens on first use, and again whenever it broke.
-pub(crate) fn connect_lazy(address: &str, tls: &Settings, timeout: Duration) -> Result<Channel, String> {
+pub(crate) fn connect_lazy(address: &str, tls: &Settings, timeout: Duration) -> anyhow::Result<Channel> {
     let tls = tls.to_members().cloned();
     let channel = Names::of_process().connect_lazy(&url(address), tls, timeout, settings(timeout));
-    channel.map_err(|error| root_cause(&error))
+    channel.map_err(|error| anyhow!(root_cause(&error)))
 }
 
-async fn open(address: &str, tls: Option<Client>, timeout: Duration) -> Result<Connection, String> {
+async fn open(address: &str, tls: Option<Client>, timeout: Duration) -> anyhow::Result<Connection> {
     let url = url(address);
     let connecting = Names::of_process().connect(&url, tls, timeout, settings(timeout));
     match tokio::time::timeout(timeout, connecting).await {
         Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(root_cause(&error)),
-        Err(_) => Err(format!("no connection within {timeout:?}")),
+        Ok(Err(error)) => Err(anyhow!(root_cause(&error))),
+        Err(_) => Err(anyhow!("no connection within {timeout:?}")),
     }
 }
 

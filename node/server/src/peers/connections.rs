@@ -46,7 +46,7 @@ impl Connections {
         member: MemberId,
         address: &str,
         needed: impl Fn(MemberId) -> bool,
-    ) -> Result<Connection, String> {
+    ) -> anyhow::Result<Connection> {
         let (settings, mut by_member) = (self.dialer.settings(), self.lock());
         by_member.retain(|&id, known| {
             let is_current = if id == member {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::membership::Member;
@@ -93,7 +94,7 @@ impl Link {
                         () = dialer.distrusts(settings), if uses_tls => End::Moved,
                     }
                 }
-                Err(why) => End::Broken(why),
+                Err(why) => End::Broken(why.to_string()),
             };
             let why = match end {
                 End::Idle => continue,
@@ -176,7 +177,7 @@ impl Link {
                     if stream.is_none() {
                         match self.open(client.clone()).await {
                             Ok(opened) => stream = Some(opened),
-                            Err(why) => return End::Broken(why),
+                            Err(why) => return End::Broken(why.to_string()),
                         }
                         request.bootstrap = self.bootstrap();
                     }
@@ -192,7 +193,7 @@ impl Link {
                         wire::unpack(&mut request);
                     }
                     if let Err(why) = self.append(requests, responses, request, backoff).await {
-                        return End::Broken(why);
+                        return End::Broken(why.to_string());
                     }
                 }
                 Some(Outgoing::InstallSnapshot(request)) => self.send_snapshot(&mut snapshots, request),
@@ -206,7 +207,7 @@ impl Link {
                 },
                 response = receive(&mut stream) => {
                     if let Err(why) = self.handle_response(response, backoff).await {
-                        return End::Broken(why);
+                        return End::Broken(why.to_string());
                     }
                 }
                 Some(call) = calls.join_next() => match call {
@@ -216,7 +217,7 @@ impl Link {
                             self.core.input(input).await;
                         }
                     }
-                    Ok(Err(why)) => return End::Broken(why),
+                    Ok(Err(why)) => return End::Broken(why.to_string()),
                     Err(error) => return End::Broken(error.to_string()),
                 },
                 () = tokio::time::sleep(self.timeout * IDLE_TIMEOUTS), if !self.stays_open() => return End::Idle,
@@ -261,7 +262,7 @@ impl Link {
         bootstrap.map_or_else(Vec::new, |bootstrap| wire::members_to_wire(bootstrap.members()))
     }
 
-    async fn open(&self, mut client: RaftClient<Channel>) -> Result<AppendStream, String> {
+    async fn open(&self, mut client: RaftClient<Channel>) -> anyhow::Result<AppendStream> {
         let (requests, outgoing) = mpsc::channel(1);
         let opening = client.append_entries(Request::new(ReceiverStream::new(outgoing)));
         match tokio::time::timeout(self.timeout, opening).await {
@@ -270,8 +271,8 @@ impl Link {
                 accepts_packed: response.metadata().contains_key(wire::ACCEPTS_PACKED),
                 responses: response.into_inner(),
             }),
-            Ok(Err(status)) => Err(super::connect::describe(&status)),
-            Err(_) => Err(format!("no stream within {:?}", self.timeout)),
+            Ok(Err(status)) => Err(anyhow!(super::connect::describe(&status))),
+            Err(_) => Err(anyhow!("no stream within {:?}", self.timeout)),
         }
     }
 
@@ -282,11 +283,11 @@ impl Link {
         responses: &mut Streaming<v1::AppendEntriesResponse>,
         request: v1::AppendEntriesRequest,
         backoff: &mut Backoff,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         loop {
             tokio::select! {
                 permit = requests.reserve() => {
-                    permit.map_err(|_| "the stream ended".to_owned())?.send(request);
+                    permit.map_err(|_| anyhow!("the stream ended"))?.send(request);
                     return Ok(());
                 }
                 response = responses.message() => self.handle_response(response, backoff).await?,
@@ -298,22 +299,20 @@ impl Link {
         &self,
         response: Result<Option<v1::AppendEntriesResponse>, tonic::Status>,
         backoff: &mut Backoff,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let response = match response {
             Ok(Some(response)) => response,
-            Ok(None) => return Err("the stream ended".into()),
-            Err(status) => return Err(super::connect::describe(&status)),
+            Ok(None) => bail!("the stream ended"),
+            Err(status) => bail!(super::connect::describe(&status)),
         };
         let own = self.core.published();
         let from = header::check(response.header.as_ref(), own.cluster_id, own.member_id)
             .ok()
             .filter(|&from| from == self.peer.id)
-            .ok_or("a response of another member or cluster")?;
+            .context("a response of another member or cluster")?;
         let message = wire::append_response_from_wire(from, own.member_id, response);
         self.responded(backoff);
-        self.core
-            .input(Input::Message(message.map_err(|error| error.to_string())?))
-            .await;
+        self.core.input(Input::Message(message?)).await;
         Ok(())
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use raftlog_net::names::{Names, name_in};
 use raftlog_raft::membership::Member;
 use tokio::task::JoinSet;
@@ -73,18 +74,18 @@ async fn look_up_all(status: &Status, addresses: &Addresses) -> bool {
     all_resolved
 }
 
-async fn look_up(host: &str) -> Result<(), String> {
+async fn look_up(host: &str) -> anyhow::Result<()> {
     match Names::of_process().resolve(host, ANSWER_MAX).await {
         Ok(resolved) => match resolved.failure {
             None => Ok(()),
             Some(why) => {
                 let last = resolved.addresses.first().map(|address| address.ip().to_string());
-                Err(format!(
+                Err(anyhow!(
                     "the name cannot be resolved, and its last address {} is used: {why}",
                     last.unwrap_or_default()
                 ))
             }
         },
-        Err(error) => Err(format!("the name cannot be resolved: {error}")),
+        Err(error) => Err(anyhow!("the name cannot be resolved: {error}")),
     }
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use raftlog_net::names::Connection;
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
 use raftlog_raft::ids::ClusterId;
@@ -25,16 +26,16 @@ pub(crate) async fn reach(
     addresses: &Addresses,
     member: &Member,
     timeout: Duration,
-) -> Result<(Channel, String), String> {
+) -> anyhow::Result<(Channel, String)> {
     let candidates = addresses.candidates(member);
     let (connection, address) = match &candidates[..] {
         [address] => (addresses.dialer.open(address, timeout).await?, address.clone()),
         _ => find_first(core, &addresses.dialer, member, candidates, timeout).await?,
     };
     if address == member.peer_address {
-        let unresolved = "the name cannot be resolved, and its last address is used".to_owned();
+        let unresolved = "the name cannot be resolved, and its last address is used";
         let is_resolved = !connection.is_remembered;
-        addresses.resolved(member, is_resolved.then_some(()).ok_or(unresolved));
+        addresses.resolved(member, is_resolved.then_some(()).context(unresolved));
     }
     Ok((connection.channel, address))
 }
@@ -46,7 +47,7 @@ async fn find_first(
     member: &Member,
     candidates: Vec<String>,
     timeout: Duration,
-) -> Result<(Connection, String), String> {
+) -> anyhow::Result<(Connection, String)> {
     let mut attempts = JoinSet::new();
     let mut delay = Duration::ZERO;
     for address in candidates {
@@ -62,12 +63,12 @@ async fn find_first(
     while let Some(attempt) = attempts.join_next().await {
         match attempt {
             Ok((address, Ok(connection))) => return Ok((connection, address)),
-            Ok((address, Err(why))) if address == member.peer_address => failure = why,
+            Ok((address, Err(why))) if address == member.peer_address => failure = why.to_string(),
             Ok((address, Err(why))) => others.push_str(&format!(", at {address}: {why}")),
             Err(error) => others.push_str(&format!(", {error}")),
         }
     }
-    Err(failure + &others)
+    bail!("{failure}{others}")
 }
 
 async fn find(
@@ -76,7 +77,7 @@ async fn find(
     member: &Member,
     address: &str,
     timeout: Duration,
-) -> Result<Connection, String> {
+) -> anyhow::Result<Connection> {
     let connection = dialer.open(address, timeout).await?;
     let found = status_within(connection.channel.clone(), timeout).await?;
     check(&found, &core.published(), member, address)?;
@@ -90,7 +91,7 @@ pub(crate) async fn verify(
     member: &Member,
     announced: &Announced,
     timeout: Duration,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let status_at = async |address: &str| {
         let channel = dialer.connect(address, timeout).await?;
         status_within(channel, timeout).await
@@ -99,7 +100,7 @@ pub(crate) async fn verify(
         status_at(&member.peer_address),
         status_at(&announced.peer_address)
     );
-    let now = now.map_err(|why| format!("it cannot be reached at {}: {why}", announced.peer_address))?;
+    let now = now.map_err(|why| anyhow!("it cannot be reached at {}: {why}", announced.peer_address))?;
     judge(before.ok().as_ref(), &now, &core.published(), member, announced)
 }
 
@@ -111,39 +112,39 @@ fn judge(
     own: &Status,
     member: &Member,
     announced: &Announced,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let address = &announced.peer_address;
-    check(now, own, member, address).map_err(|why| format!("it is not at {address}: {why}"))?;
+    check(now, own, member, address).map_err(|why| anyhow!("it is not at {address}: {why}"))?;
     let advertises = |status: &v1::NodeStatus| {
         status.peer_address == announced.peer_address && status.client_address == announced.client_address
     };
     if !advertises(now) {
-        return Err(format!("the node at {address} advertises other addresses"));
+        bail!("the node at {address} advertises other addresses");
     }
     // Both addresses may lead to the same process.
     let is_another = |status: &v1::NodeStatus| status.member_id == now.member_id && !advertises(status);
     if before.is_some_and(is_another) {
-        return Err(format!(
+        bail!(
             "another process runs as the same member at {}: stop the process whose data are older",
             member.peer_address
-        ));
+        );
     }
     Ok(())
 }
 
 /// Why the process with the status `found` at `address` is not the member that this node looks for.
-fn check(found: &v1::NodeStatus, own: &Status, member: &Member, address: &str) -> Result<(), String> {
+fn check(found: &v1::NodeStatus, own: &Status, member: &Member, address: &str) -> anyhow::Result<()> {
     let is_member = found.member_id == member.id.get();
     // A new member learns of its cluster from the leader.
     let is_elsewhere = found.cluster_id != 0 && found.cluster_id != own.cluster_id.map_or(0, ClusterId::get);
     if !is_member || is_elsewhere {
-        return Err(format!("another member answers, node {}", found.node));
+        bail!("another member answers, node {}", found.node);
     }
     if address != member.peer_address && has_old_data(found, &own.configuration, member) {
-        return Err(format!(
+        bail!(
             "a process with older data answers; if it is the member itself, start it at {} until it has caught up",
             member.peer_address
-        ));
+        );
     }
     Ok(())
 }
@@ -159,24 +160,24 @@ fn has_old_data(found: &v1::NodeStatus, configuration: &Configuration, member: &
     })
 }
 
-async fn status_within(channel: Channel, timeout: Duration) -> Result<v1::NodeStatus, String> {
+async fn status_within(channel: Channel, timeout: Duration) -> anyhow::Result<v1::NodeStatus> {
     let answer = tokio::time::timeout(timeout, status(channel)).await;
-    answer.unwrap_or_else(|_| Err(format!("no answer within {timeout:?}")))
+    answer.unwrap_or_else(|_| Err(anyhow!("no answer within {timeout:?}")))
 }
 
 /// The status of the node that `channel` is connected to.
-pub(crate) async fn status(channel: Channel) -> Result<v1::NodeStatus, String> {
+pub(crate) async fn status(channel: Channel) -> anyhow::Result<v1::NodeStatus> {
     let request = v1::WatchStatusRequest::default();
     let watch = ClusterClient::new(channel).watch_status(request).await;
     let mut statuses = watch
-        .map_err(|status| super::connect::describe(&status))?
+        .map_err(|status| anyhow!(super::connect::describe(&status)))?
         .into_inner();
     let first = statuses
         .message()
         .await
-        .map_err(|status| super::connect::describe(&status))?;
+        .map_err(|status| anyhow!(super::connect::describe(&status)))?;
     let status = first.and_then(|response| response.status);
-    status.ok_or_else(|| "no status".to_owned())
+    status.context("no status")
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::ids::MemberId;
@@ -101,26 +102,25 @@ impl Receiver {
         mut client: RaftClient<Channel>,
         outgoing: mpsc::Receiver<v1::InstallSnapshotRequest>,
         timeout: Duration,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let opening = client.install_snapshot(Request::new(ReceiverStream::new(outgoing)));
         let mut responses = match tokio::time::timeout(timeout, opening).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return Err(super::connect::describe(&status)),
-            Err(_) => return Err(format!("no stream within {timeout:?}")),
+            Ok(Err(status)) => bail!(super::connect::describe(&status)),
+            Err(_) => bail!("no stream within {timeout:?}"),
         };
         loop {
             let response = responses
                 .message()
                 .await
-                .map_err(|status| super::connect::describe(&status))?;
-            let response = response.ok_or("the stream ended")?;
+                .map_err(|status| anyhow!(super::connect::describe(&status)))?;
+            let response = response.context("the stream ended")?;
             let own = self.core.published();
             let from = header::check(response.header.as_ref(), own.cluster_id, own.member_id)
                 .ok()
                 .filter(|&from| from == self.peer)
-                .ok_or("a response of another member or cluster")?;
-            let response = wire::snapshot_response_from_wire(from, own.member_id, response)
-                .map_err(|error| error.to_string())?;
+                .context("a response of another member or cluster")?;
+            let response = wire::snapshot_response_from_wire(from, own.member_id, response)?;
             self.core.input(Input::InstallSnapshotResponse(response)).await;
         }
     }

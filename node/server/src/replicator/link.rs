@@ -126,7 +126,7 @@ impl ReplicatorLink {
                 return End::Broken(why.into());
             }
             Ok(connection) => connection.channel,
-            Err(why) => return End::Broken(why),
+            Err(why) => return End::Broken(why.to_string()),
         };
         let mut client = ReplicatorClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -221,7 +221,7 @@ impl ReplicatorLink {
                         }
                         match self.handle_response(response).await {
                             Ok(untaken) => chunk = untaken,
-                            Err(why) => return End::Broken(why),
+                            Err(why) => return End::Broken(why.to_string()),
                         }
                     }
                     Ok(None) => return End::Broken("the stream ended".into()),
@@ -251,8 +251,8 @@ impl ReplicatorLink {
     async fn handle_response(
         &self,
         response: v1::ReplicateLogResponse,
-    ) -> Result<Option<oneshot::Receiver<()>>, String> {
-        let message = FromReplicator::decode(response).map_err(|error| error.to_string())?;
+    ) -> anyhow::Result<Option<oneshot::Receiver<()>>> {
+        let message = FromReplicator::decode(response)?;
         match message {
             FromReplicator::Results(results) => {
                 for OperationResult {

@@ -232,7 +232,7 @@ impl Cluster {
         let mut state = state.freeze();
         let second = state.split_off(self.random.random_range(1..state.len()));
         let of = StateSnapshot {
-            place: snapshot.position,
+            position: snapshot.position,
             size: *bytes,
         };
         let first_bytes = state.len() as u64;

@@ -472,7 +472,7 @@ impl Cluster {
             ToReplicator::Start {
                 action: StartAction::Restore(of),
                 ..
-            } => of.place.attributes_hash != 0,
+            } => of.position.attributes_hash != 0,
             _ => false,
         };
         let pod = &self.pods[&number];
@@ -493,9 +493,9 @@ impl Cluster {
             ..
         } = &message
         {
-            let verdict = self.invariants.restores(number, of.place.index);
+            let verdict = self.invariants.restores(number, of.position.index);
             self.judge(verdict);
-            self.judge_snapshot(of.place);
+            self.judge_snapshot(of.position);
         }
         self.judge_version(number, &message);
         match &message {

@@ -318,7 +318,7 @@ impl Cluster {
         };
         let mut offset = 0;
         let mut description = Some(StateSnapshot {
-            place: snapshot.position,
+            position: snapshot.position,
             size: state.len() as u64,
         });
         while !state.is_empty() {

@@ -82,10 +82,10 @@ impl SnapshotView {
                 .configuration
                 .member(saved.member)
                 .map_or(0, |member| member.node),
-            index: saved.place.index.0,
-            term: saved.place.term.0,
-            running_hash: format!("{:016x}", saved.place.running_hash),
-            attributes_hash: format!("{:016x}", saved.place.attributes_hash),
+            index: saved.position.index.0,
+            term: saved.position.term.0,
+            running_hash: format!("{:016x}", saved.position.running_hash),
+            attributes_hash: format!("{:016x}", saved.position.attributes_hash),
             time: attributes::time(saved.time.0),
             feature_level: saved.feature_level.get(),
             last_log_index: saved.last.index.0,

@@ -81,8 +81,8 @@ pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Fa
         node: arguments.id,
         member_id: alone.member.to_string(),
         cluster_id: alone.cluster.to_string(),
-        index: saved.place.index.0,
-        running_hash: format!("{:016x}", saved.place.running_hash),
+        index: saved.position.index.0,
+        running_hash: format!("{:016x}", saved.position.running_hash),
     };
     view.print(
         common.output,
@@ -96,7 +96,7 @@ fn plan(arguments: &RestoreArgs, saved: &SavedSnapshot, node: &Member) -> String
     let RestoreArgs { file, data_dir, .. } = arguments;
     let SavedSnapshot {
         cluster,
-        place,
+        position,
         last,
         sessions,
         ..
@@ -121,12 +121,12 @@ fn plan(arguments: &RestoreArgs, saved: &SavedSnapshot, node: &Member) -> String
          To be done: {} becomes the data directory of node {number}, at {peer_address} and for clients at {client_address}, the \
          only voter of a new cluster, which continues with operation {}.",
         file.display(),
-        place.index,
+        position.index,
         last.index,
         last.term,
-        place.index,
+        position.index,
         left_behind.join(", "),
         data_dir.display(),
-        place.index + 1,
+        position.index + 1,
     )
 }

@@ -16,7 +16,7 @@ use crate::snapshot::{Contents, Origin};
 /// The contents of a snapshot up to this operation.
 fn contents(log: &Log, index: u64) -> Contents {
     Contents {
-        place: operation_at(log, OperationIndex(index)),
+        position: operation_at(log, OperationIndex(index)),
         state_bytes: 4,
         origin: Origin {
             cluster: cluster(1),
@@ -128,7 +128,7 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     let view_with_snapshot = view_with_snapshot(&log, 3);
     let mut feed = connected(lost);
     let restore = StartAction::Restore(StateSnapshot {
-        place: operation_at(&log, OperationIndex(3)),
+        position: operation_at(&log, OperationIndex(3)),
         size: 4,
     });
     assert_eq!(start_action(&feed.poll(view_with_snapshot)), Some(restore));

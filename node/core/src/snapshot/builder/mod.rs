@@ -132,11 +132,11 @@ impl SnapshotBuilder {
         snapshots: &Snapshots,
     ) -> Vec<(RequestId, Result<TakenSnapshot, SnapshotRefusal>)> {
         let newest = snapshots.newest().and_then(|manifest| {
-            let Contents { place, origin, .. } = Contents::of(manifest).ok()?;
+            let Contents { position, origin, .. } = Contents::of(manifest).ok()?;
             // After a recovery, the newest snapshot may still belong to the old cluster.
             (origin.cluster == self.origin.cluster).then(|| TakenSnapshot {
                 manifest: manifest.clone(),
-                place,
+                position,
             })
         });
         self.requests.responses(newest.as_ref())
@@ -330,35 +330,36 @@ impl SnapshotBuilder {
         snapshots: &mut Snapshots,
         now: Time,
     ) -> anyhow::Result<()> {
-        let (log, place) = (progress.log, state.place);
+        let (log, position) = (progress.log, state.position);
         let held = log.replicated_state().operation_index;
-        if place.index > held {
+        if position.index > held {
             bail!(
                 "its snapshot holds operation {}, but this node's log ends with operation {held}",
-                place.index
+                position.index
             );
         }
         let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
-        let last = progress.last_covered(place.index);
-        let is_useful = progress.has_committed(place.index) && last > newest && last >= self.applied_through;
-        let Some(term) = progress.term_of(place).filter(|_| is_useful) else {
+        let last = progress.last_covered(position.index);
+        let is_useful =
+            progress.has_committed(position.index) && last > newest && last >= self.applied_through;
+        let Some(term) = progress.term_of(position).filter(|_| is_useful) else {
             // The replicator went back, the leader's newer snapshot arrived meanwhile, or this node has restarted and does not know yet
             // that all of it is committed.
             self.failures.interrupted(NOT_COMMITTED);
             self.retry_later(snapshots, now, NOT_COMMITTED);
             return Ok(());
         };
-        if term != place.term {
+        if term != position.term {
             bail!(
                 "its snapshot is at operation {} of term {}, which has term {term} in this node's log",
-                place.index,
-                place.term
+                position.index,
+                position.term
             );
         }
-        if !log.ends_entry(place.index) {
+        if !log.ends_entry(position.index) {
             bail!(
                 "its snapshot ends with operation {}, inside a submission",
-                place.index
+                position.index
             );
         }
         let last = LogPosition {
@@ -366,7 +367,7 @@ impl SnapshotBuilder {
             term: log.term_at(last).unwrap_or(term),
         };
         let contents = Contents {
-            place,
+            position,
             state_bytes: state.size,
             origin: self.origin,
         };

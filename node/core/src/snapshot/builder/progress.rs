@@ -30,14 +30,14 @@ impl Progress<'_> {
         next.map_or(self.committed, |next| (next - 1).min(self.committed))
     }
 
-    /// The term that the log has for the operation at that place. Where the log begins after the operation, the running hashes are
+    /// The term that the log has for the operation at that position. Where the log begins after the operation, the running hashes are
     /// compared instead, as they include the term.
-    pub(super) fn term_of(&self, place: OperationPosition) -> Option<Term> {
+    pub(super) fn term_of(&self, position: OperationPosition) -> Option<Term> {
         let base = self.log.base();
-        match self.log.log_index_of(place.index) {
+        match self.log.log_index_of(position.index) {
             Some(at) => self.log.term_at(at),
-            None => (place.index == base.operation_index && place.running_hash == base.running_hash)
-                .then_some(place.term),
+            None => (position.index == base.operation_index && position.running_hash == base.running_hash)
+                .then_some(position.term),
         }
     }
 }

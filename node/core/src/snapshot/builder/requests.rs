@@ -66,7 +66,7 @@ impl SnapshotRequests {
         if let Some(newest) = newest {
             let satisfied = self
                 .pending
-                .extract_if(.., |request| request.executed <= newest.place.index);
+                .extract_if(.., |request| request.executed <= newest.position.index);
             responses.extend(satisfied.map(|request| (request.id, Ok(newest.clone()))));
         }
         responses

@@ -108,17 +108,17 @@ impl SnapshotWriter {
         replicated_state: &ReplicatedState,
         applied_through: LogIndex,
     ) -> anyhow::Result<()> {
-        let place = self.contents.place;
+        let position = self.contents.position;
         assert_eq!(
             (applied_through, replicated_state.operation_index),
-            (self.last.index, place.index),
+            (self.last.index, position.index),
             "the replicated state is at the operation of the replicator's state"
         );
         let hashes = [
-            ("running", place.running_hash, replicated_state.running_hash),
+            ("running", position.running_hash, replicated_state.running_hash),
             (
                 "attributes",
-                place.attributes_hash,
+                position.attributes_hash,
                 replicated_state.attributes_hash,
             ),
         ];
@@ -126,7 +126,7 @@ impl SnapshotWriter {
             None => Ok(()),
             Some((name, theirs, own)) => Err(anyhow!(
                 "it has executed other operations up to index {} than are committed here ({name} hash {theirs:016x}, here {own:016x})",
-                place.index
+                position.index
             )),
         }
     }
@@ -157,6 +157,6 @@ impl SnapshotWriter {
     /// If this is the snapshot that was saved: its last operation, and how long it took.
     pub(super) fn saved(&self, index: LogIndex, now: Time) -> Option<(OperationIndex, Duration)> {
         let is_own = self.is_finished && self.last.index == index;
-        is_own.then(|| (self.contents.place.index, now - self.started))
+        is_own.then(|| (self.contents.position.index, now - self.started))
     }
 }

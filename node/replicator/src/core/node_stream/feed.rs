@@ -33,7 +33,7 @@ pub(super) fn agree(
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
         StartAction::WaitUntil(_) => Ok((Some(commit), None)),
-        StartAction::Restore(StateSnapshot { place: position, .. })
+        StartAction::Restore(StateSnapshot { position, .. })
             if config.log.retain_all && position.index > commit && commit > log.base().index =>
         {
             Err(Rejected::Protocol(anyhow!(
@@ -42,10 +42,7 @@ pub(super) fn agree(
                 position.index
             )))
         }
-        StartAction::Restore(StateSnapshot {
-            place: position,
-            size,
-        }) => {
+        StartAction::Restore(StateSnapshot { position, size }) => {
             let lacks_from = needs_state.then_some(log.base().index);
             check_position(position, commit, lacks_from)
                 .and_then(|()| IncomingSnapshot::new(position, size, config.execution.executor))

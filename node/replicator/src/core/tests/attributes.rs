@@ -53,10 +53,7 @@ fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node()
     let mut rig = Rig::new();
     let stream = rig.opened();
     let start = ToReplicator::Start {
-        action: StartAction::Restore(StateSnapshot {
-            place: position,
-            size: 2,
-        }),
+        action: StartAction::Restore(StateSnapshot { position, size: 2 }),
         commit: position.index,
         attributes_from: OperationIndex(3),
     };

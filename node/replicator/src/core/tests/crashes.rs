@@ -108,7 +108,7 @@ impl Cluster {
                 sent: 0,
             });
             StartAction::Restore(StateSnapshot {
-                place: self.position(index),
+                position: self.position(index),
                 size: STATE.len() as u64,
             })
         };

@@ -328,13 +328,7 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
     assert!(rig.core.position().needs_state);
     // The node has a snapshot up to 40. The replicator's log ends at 50.
     let position = ours[39].position();
-    let stream = rig.started(
-        StartAction::Restore(StateSnapshot {
-            place: position,
-            size: 12,
-        }),
-        50,
-    );
+    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 12 }), 50);
     chunk(&mut rig, stream, 0, &[1, 4, 7, 7]);
     rig.handle(Event::Executor(ExecutorEvent::RestoreTaken {
         restore: 1,
@@ -397,10 +391,7 @@ fn executor_that_disconnects_during_a_restore_ends_the_stream() {
     );
     // With a restore announced, the stream stays open.
     let position = ours[39].position();
-    let action = StartAction::Restore(StateSnapshot {
-        place: position,
-        size: 12,
-    });
+    let action = StartAction::Restore(StateSnapshot { position, size: 12 });
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
@@ -440,13 +431,7 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
         attributes_hash: 0,
     };
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(
-        StartAction::Restore(StateSnapshot {
-            place: position,
-            size: 5,
-        }),
-        8,
-    );
+    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
     assert!(!rig.core.takes_feed(), "no state machine is connected to take it");
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
@@ -468,24 +453,12 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     assert_eq!(rig.printed, [9]);
     // After a power failure directly after the executor's answer, the executor is ahead.
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(
-        StartAction::Restore(StateSnapshot {
-            place: position,
-            size: 5,
-        }),
-        8,
-    );
+    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
     rig.restart(true);
     attach(&mut rig, 8, Some(cluster(1)));
-    let stream = rig.started(
-        StartAction::Restore(StateSnapshot {
-            place: position,
-            size: 5,
-        }),
-        8,
-    );
+    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
     rig.others.clear();
     attach(&mut rig, 8, Some(cluster(1)));
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
@@ -539,13 +512,7 @@ fn interrupted_restore_is_aborted_and_repeated() {
     for (name, breaks, aborts) in breaks {
         let mut rig = Rig::with(state_machine(), 1);
         attach(&mut rig, 0, None);
-        let stream = rig.started(
-            StartAction::Restore(StateSnapshot {
-                place: position,
-                size: 5,
-            }),
-            8,
-        );
+        let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
         attach(&mut rig, 0, None);
         chunk(&mut rig, stream, 0, &[1, 4, 9]);
         restores(&mut rig);
@@ -559,13 +526,7 @@ fn interrupted_restore_is_aborted_and_repeated() {
         }));
         rig.settle();
         assert_eq!(rig.core.position().last.index, OperationIndex(0), "{name}");
-        let stream = rig.started(
-            StartAction::Restore(StateSnapshot {
-                place: position,
-                size: 4,
-            }),
-            8,
-        );
+        let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 4 }), 8);
         attach(&mut rig, 0, None);
         restores(&mut rig);
         chunk(&mut rig, stream, 0, &[1, 4, 9, 9]);
@@ -589,13 +550,7 @@ fn slow_executor_delays_the_chunks_of_a_snapshot() {
     };
     let mut rig = Rig::with(state_machine(), 1);
     let size = 2 + 40 * (1 << 20);
-    let stream = rig.started(
-        StartAction::Restore(StateSnapshot {
-            place: position,
-            size,
-        }),
-        8,
-    );
+    let stream = rig.started(StartAction::Restore(StateSnapshot { position, size }), 8);
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4]);
     let mut untaken = 0;

@@ -87,13 +87,7 @@ fn snapshot_that_would_leave_a_gap_is_refused() {
     let position = ours[7].position();
     for held in [0, 3] {
         let (mut rig, _) = filled(config(), &ours[..held]);
-        rig.started(
-            StartAction::Restore(StateSnapshot {
-                place: position,
-                size: 2,
-            }),
-            8,
-        );
+        rig.started(StartAction::Restore(StateSnapshot { position, size: 2 }), 8);
         let is_refusal = |effect: &Effect| matches!(effect, Effect::Close(_, Refusal::Protocol { .. }));
         assert_eq!(rig.others.iter().any(is_refusal), held > 0);
     }

@@ -260,13 +260,7 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
     for length in [state.len() - 1, state.len()] {
         let mut rig = Rig::with(config(ExecuteOn::Leader), 2);
         let (position, size) = (snapshot.position, length as u64);
-        let stream = rig.started(
-            StartAction::Restore(StateSnapshot {
-                place: position,
-                size,
-            }),
-            4,
-        );
+        let stream = rig.started(StartAction::Restore(StateSnapshot { position, size }), 4);
         for offset in 0..length {
             assert!(rig.core.takes_feed());
             let (offset, data) = (offset as u64, state.slice(offset..=offset));
@@ -456,7 +450,7 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
     };
     let committed = CommittedParking {
         set: Some(report.set),
-        turn: report.turn,
+        epoch: report.epoch,
         confirmed: report.version,
     };
     announce(&mut rig, stream, (Some(1), 1), committed);

@@ -23,7 +23,7 @@ const POSITION_8: OperationPosition = OperationPosition {
 
 fn restore(position: OperationPosition) -> StartAction {
     StartAction::Restore(StateSnapshot {
-        place: position,
+        position,
         size: STATE.len() as u64,
     })
 }
@@ -334,13 +334,13 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
     type Chunks = &'static [(u64, &'static [u8])];
     let size = |size| {
         StartAction::Restore(StateSnapshot {
-            place: POSITION_8,
+            position: POSITION_8,
             size,
         })
     };
     let at = |index| {
         StartAction::Restore(StateSnapshot {
-            place: OperationPosition { index, ..POSITION_8 },
+            position: OperationPosition { index, ..POSITION_8 },
             size: 2,
         })
     };

@@ -63,10 +63,7 @@ async fn send_all(
         .saturating_add(offset);
     let first = SnapshotChunk {
         id,
-        snapshot: Some(StateSnapshot {
-            place: position,
-            size,
-        }),
+        snapshot: Some(StateSnapshot { position, size }),
         offset: 0,
         data: head,
     };

@@ -250,13 +250,13 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::TakeSnapshotResponse>, Status> {
         let within = deadline::of(request.metadata()).unwrap_or(SNAPSHOT_WITHIN_MAX);
         let taken = self.core.take_snapshot(within.min(SNAPSHOT_WITHIN_MAX)).await;
-        let TakenSnapshot { manifest, place } = taken.map_err(refusal::snapshot)?;
+        let TakenSnapshot { manifest, position } = taken.map_err(refusal::snapshot)?;
         Ok(Response::new(v1::TakeSnapshotResponse {
             snapshot: Some(wire::manifest_to_wire(manifest)),
-            index: place.index.0,
-            term: place.term.0,
-            running_hash: place.running_hash,
-            attributes_hash: place.attributes_hash,
+            index: position.index.0,
+            term: position.term.0,
+            running_hash: position.running_hash,
+            attributes_hash: position.attributes_hash,
         }))
     }
 
