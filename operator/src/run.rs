@@ -140,7 +140,7 @@ fn serve_http(
     process::register(&mut registry);
     let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));
     connections.register(&mut registry);
-    let bound = http::bind("--http-listen", flags.http_listen).map_err(anyhow::Error::msg)?;
+    let bound = http::bind("--http-listen", flags.http_listen)?;
     let probe = OperatorProbe { registry, leadership };
     Ok(http::serve(connections.bound("http", bound), Arc::new(probe)))
 }

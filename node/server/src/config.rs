@@ -197,35 +197,29 @@ pub(crate) fn is_address(address: &str) -> bool {
     check_address("", address).is_ok()
 }
 
-/// Parses the values of a flag that may be repeated. An empty variable has none.
-fn parse_list<T: FromStr<Err = &'static str>>(flag: &str, given: &[String]) -> anyhow::Result<Vec<T>> {
+/// The values of a flag that may be repeated. An empty variable has none. If one has a user or password, the error gives only the `advice`.
+fn entries<'a>(flag: &str, given: &'a [String], advice: &str) -> anyhow::Result<Vec<&'a str>> {
     // A password may contain a comma, so that no entry shows what it is.
     if given.iter().any(|entry| entry.contains('@')) {
-        bail!("{flag} has a user or password: leave them out");
+        bail!("{flag} has a user or password: {advice}");
     }
-    let entries = given
-        .iter()
-        .map(|entry| entry.trim())
-        .filter(|entry| !entry.is_empty());
+    let trimmed = given.iter().map(|entry| entry.trim());
+    Ok(trimmed.filter(|entry| !entry.is_empty()).collect())
+}
+
+fn parse_list<T: FromStr<Err = &'static str>>(flag: &str, given: &[String]) -> anyhow::Result<Vec<T>> {
     let parse = |entry: &str| {
         entry
             .parse()
             .map_err(|why| anyhow!("{flag} '{}' {why}", shown_value(entry)))
     };
-    entries.map(parse).collect()
+    let entries = entries(flag, given, "leave them out")?;
+    entries.into_iter().map(parse).collect()
 }
 
 fn parse_peers(given: &[String]) -> anyhow::Result<BTreeMap<NodeNumber, String>> {
-    // A password may contain a comma, so that no entry shows what it is.
-    if given.iter().any(|entry| entry.contains('@')) {
-        bail!("--peer has a user or password: give N=HOST:PORT, for example 1=node1:5001");
-    }
     let mut peers = BTreeMap::new();
-    for entry in given
-        .iter()
-        .map(|entry| entry.trim())
-        .filter(|entry| !entry.is_empty())
-    {
+    for entry in entries("--peer", given, "give N=HOST:PORT, for example 1=node1:5001")? {
         let (node, address) = entry.split_once('=').ok_or_else(|| {
             anyhow!(
                 "--peer '{}' is not N=HOST:PORT, for example 1=node1:5001",

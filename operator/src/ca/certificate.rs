@@ -60,7 +60,7 @@ impl Certified {
     /// A new CA with that name.
     pub fn new_ca(name: &str, now: Seconds) -> anyhow::Result<Self> {
         // Nodes tell CAs apart by their names, so each has its own.
-        let ca = Ca::create(&format!("{name} {now}"), time(now)).map_err(anyhow::Error::msg)?;
+        let ca = Ca::create(&format!("{name} {now}"), time(now))?;
         Self::new(ca.pair().clone())
     }
 
@@ -72,11 +72,8 @@ impl Certified {
         names: &[String],
         now: Seconds,
     ) -> anyhow::Result<Self> {
-        let ca = Ca::open(self.pair.clone()).map_err(anyhow::Error::msg)?;
-        Self::new(
-            ca.issue(name, names, purpose, time(now))
-                .map_err(anyhow::Error::msg)?,
-        )
+        let ca = Ca::open(self.pair.clone())?;
+        Self::new(ca.issue(name, names, purpose, time(now))?)
     }
 
     /// The certificate without its key.

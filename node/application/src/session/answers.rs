@@ -129,10 +129,10 @@ impl Answers {
         let after = self.blocks.partition_point(|block| block.first <= sequence);
         let at = after.checked_sub(1)?;
         let mut runs = self.runs_of(at);
-        let place = runs
+        let position = runs
             .partition_point(|run| run.sequence <= sequence)
             .checked_sub(1)?;
-        let run = *runs.get(place)?;
+        let run = *runs.get(position)?;
         let index = run.index_of(sequence)?;
         let before = sequence - run.sequence;
         let lower = Run { count: before, ..run };
@@ -143,7 +143,7 @@ impl Answers {
             count,
         });
         let rest = (before > 0).then_some(lower).into_iter().chain(higher);
-        runs.splice(place..=place, rest);
+        runs.splice(position..=position, rest);
         self.count -= 1;
         self.replace(at, &runs);
         Some(index)
@@ -199,7 +199,7 @@ impl Answers {
         runs
     }
 
-    /// Replaces the block at that place, if any, by blocks of these runs.
+    /// Replaces the block at that position, if any, by blocks of these runs.
     fn replace(&mut self, at: usize, runs: &[Run]) {
         // Sequences mostly ascend, which leaves full blocks behind.
         let is_last = at + 1 >= self.blocks.len();

@@ -74,7 +74,7 @@ impl CatchingUp {
         // Only a leader knows any progress.
         for (id, progress) in raft.progress() {
             let before = self.members.get(&id).copied();
-            let need = match (seen(now, raft, (id, progress), sender.sending(id)), before) {
+            let need = match (seen(now, raft, id, progress, sender.sending(id)), before) {
                 (Seen::At(reached), Some(before)) if reached <= before.reached => before,
                 (Seen::At(reached), _) => Need {
                     reached,
@@ -134,7 +134,7 @@ fn absent_max(raft: &Replica) -> Duration {
     ABSENT_MAX.max(raft.config().election_timeout_max * 3)
 }
 
-fn seen(now: Time, raft: &Replica, (id, progress): (MemberId, &Progress), sending: Option<Sending>) -> Seen {
+fn seen(now: Time, raft: &Replica, id: MemberId, progress: &Progress, sending: Option<Sending>) -> Seen {
     match sending {
         _ if raft.sends_history_to(id) => Seen::Nothing,
         Some(Sending::Refused) => Seen::Nothing,

@@ -8,8 +8,8 @@ use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
-use super::replicator::ReplicatorLink;
 use crate::api::Progress;
+use crate::feed::Feed;
 
 /// The replicator and its executor have this long to start. Until they have worked, a failure counts only after that.
 const START_MAX: Duration = Duration::from_mins(1);
@@ -96,12 +96,9 @@ impl ExecutionHealth {
         self.standstill
             .is_some_and(|(_, since)| now >= since + STANDSTILL_MAX)
     }
-}
 
-impl ReplicatorLink {
     /// Since when the replicator cannot execute; `None` while it can.
-    pub(super) fn execution_fails_since(&mut self, now: Time, raft: &Replica) -> Option<Time> {
-        let feed = &self.feed;
+    pub(super) fn observe(&mut self, now: Time, feed: &Feed, raft: &Replica) -> Option<Time> {
         let leading_term = feed.reported_progress().leading_term;
         let for_all = || ForAll {
             executes: leading_term.is_some() && raft.executes_in() == leading_term,
@@ -113,7 +110,7 @@ impl ReplicatorLink {
             executor: feed.executor_status(),
             for_all: feed.is_on_leader().then(for_all),
         };
-        self.health.update(now, reports)
+        self.update(now, reports)
     }
 }
 

@@ -253,7 +253,8 @@ impl ClusterMember {
             self.schedule_disk_retry(now, store);
         }
         while self.flush_once(now, store, outputs)? {}
-        let execution_fails_since = self.replicator.execution_fails_since(now, &self.raft);
+        let replicator = &mut self.replicator;
+        let execution_fails_since = replicator.health.observe(now, &replicator.feed, &self.raft);
         self.raft.set_execution_failure(execution_fails_since);
         self.retain_log(now, store, outputs);
         self.retain_history(store);

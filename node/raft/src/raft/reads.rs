@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use raftlog_planted::Bug;
 use raftlog_time::Time;
 
-use super::{LeaderState, Raft, Role};
+use super::{Raft, Role};
 use crate::application::Application;
 use crate::effect::Effect;
 use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId};
@@ -166,8 +166,7 @@ impl<A: Application> Raft<A> {
 
     /// Answers the reads whose round a quorum has acknowledged.
     fn confirm_reads(&mut self) {
-        let waits = |leader_state: &&LeaderState| !leader_state.reads.confirming.is_empty();
-        let Some(leader_state) = self.leader_state().filter(waits) else {
+        let Some(leader_state) = self.leader_state().filter(|it| !it.reads.confirming.is_empty()) else {
             return;
         };
         let acknowledged = if self.has(Bug::ReadWithoutQuorum) {

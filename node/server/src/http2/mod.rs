@@ -37,6 +37,8 @@ const STREAMS_MAX: u32 = relay::CALLS_MAX + 128;
 /// which a few hundred short messages would exceed in a narrow one.
 const SHORT_FRAMES_BYTES_MAX: usize = 4 << 20;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// The window of a stream without a grant.
+const NARROW_BYTES: u32 = 16 << 10;
 /// A connection reconsiders its windows at this interval.
 const PERIOD: Duration = Duration::from_secs(10);
 /// A client gets a ping after this many periods without a request.
@@ -81,7 +83,7 @@ where
         .max_local_error_reset_streams(Some(STRAY_FRAMES_MAX))
         .data_frame_budget(SHORT_FRAMES_BYTES_MAX)
         .max_header_list_size(HEADER_BYTES_MAX)
-        .initial_window_size(windows::NARROW_BYTES)
+        .initial_window_size(NARROW_BYTES)
         .initial_connection_window_size(windows::BASE_BYTES)
         .handshake::<_, Bytes>(socket);
     // Boxed, because the task would keep the memory of the handshake.

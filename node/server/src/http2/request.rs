@@ -15,7 +15,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tonic::codegen::http::header::CONTENT_LENGTH;
 
-use super::windows::NARROW_BYTES;
+use super::NARROW_BYTES;
 
 /// What the requests of a connection tell its task. A request with a body has it in its extensions.
 #[derive(Debug)]

@@ -10,12 +10,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use raftlog_net::listener::Connection;
 
-use super::Demand;
+use super::{Demand, NARROW_BYTES};
 use crate::peers::connect::STREAM_WINDOW_BYTES;
 use crate::telemetry::metrics::Level;
 
-/// The window of a stream without a grant.
-pub(super) const NARROW_BYTES: u32 = 16 << 10;
 /// The window of a connection without a grant. A stream may take 64 KiB of it before the client has read the settings.
 pub(super) const BASE_BYTES: u32 = 128 << 10;
 /// The sum of all grants. A grant is the window of a stream, and adds twice as much to that of its connection.

@@ -87,7 +87,7 @@ mod tests {
     use crate::log_size::LogSize;
 
     /// Appends operations up to that index, with a copy after every tenth.
-    fn append(checkpoints: &mut Checkpoints, log: &mut Log, (through, term): (u64, u64), executed: u64) {
+    fn append(checkpoints: &mut Checkpoints, log: &mut Log, through: u64, term: Term, executed: u64) {
         let interval = SnapshotInterval {
             entries: 9 * PER_SNAPSHOT,
             bytes: u64::MAX,
@@ -97,7 +97,7 @@ mod tests {
                 data: "op".into(),
                 session: None,
             });
-            log.push(log.replicated_state().next_entry(index, Term(term), operation));
+            log.push(log.replicated_state().next_entry(index, term, operation));
             let progress = Progress {
                 log,
                 log_size: &LogSize::new(LogIndex(0), 1),
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn copies_stay_near_the_executed_operation() {
         let (mut checkpoints, mut log) = (Checkpoints::default(), Log::new(ReplicatedState::default(), 0));
-        append(&mut checkpoints, &mut log, (200, 1), 55);
+        append(&mut checkpoints, &mut log, 200, Term(1), 55);
         assert!(
             checkpoints
                 .0
@@ -139,16 +139,16 @@ mod tests {
         }
         // A copy that stands for the last of those while the sessions were few.
         checkpoints.0.push_back((log.last(), ReplicatedState::default()));
-        append(&mut checkpoints, &mut log, (390, 1), 0);
+        append(&mut checkpoints, &mut log, 390, Term(1), 0);
         assert!(checkpoints.0.iter().map(|(at, _)| at.index.0).eq([200, 280]));
     }
 
     #[test]
     fn copy_of_a_truncated_entry_is_not_used() {
         let (mut checkpoints, mut log) = (Checkpoints::default(), Log::new(ReplicatedState::default(), 0));
-        append(&mut checkpoints, &mut log, (25, 1), 0);
+        append(&mut checkpoints, &mut log, 25, Term(1), 0);
         log.truncate(LogIndex(15));
-        append(&mut checkpoints, &mut log, (25, 2), 0);
+        append(&mut checkpoints, &mut log, 25, Term(2), 0);
         assert_eq!(checkpoints.take(LogIndex(25), &log).unwrap().0, LogIndex(10));
     }
 }
