@@ -188,7 +188,7 @@ mod tests {
             lines.collect()
         };
         addresses.resolved(&member(1), Ok(()));
-        addresses.resolved(&member(2), Err("no such name".to_owned()));
+        addresses.resolved(&member(2), Err(anyhow::anyhow!("no such name")));
         assert_eq!(told(), ["2: no such name"]);
         addresses.failed(&member(2), "refused\nby a stranger");
         assert_eq!(told(), ["2: refused by a stranger"]);
