@@ -14,8 +14,8 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_raft::membership::Configuration;
 use raftlog_replicator::core::Operation;
-use raftlog_replicator_log::subjects::fuzzing::subject_file_seed;
 use raftlog_replicator_log::OperationRecord;
+use raftlog_replicator_log::subjects::fuzzing::subject_file_seed;
 use raftlog_storage::Record;
 use raftlog_time::UnixMicros;
 
