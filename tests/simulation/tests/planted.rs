@@ -1,5 +1,6 @@
 //! The simulation has to find every planted bug. A bug that it misses shows a gap in the tests.
 
+use std::cmp::Reverse;
 use std::fmt::Write as _;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,10 +18,18 @@ const KNOWN_GAPS: &[Bug] = &[];
 /// For each bug, its name and the seed that found it last. A change of the simulator outdates them, which only makes the test slower.
 const LAST_SEEDS: &str = include_str!("planted-seeds.txt");
 
-fn last_seed(bug: Bug) -> Option<u64> {
-    let mut lines = LAST_SEEDS.lines().filter_map(|line| line.split_once(' '));
-    let (_, seed) = lines.find(|(name, _)| *name == bug.name())?;
-    seed.parse().ok()
+/// The seeds in the order in which they are tried: the bug's last, those that have found the most other bugs, and the rest.
+fn seeds(bug: Bug) -> Vec<u64> {
+    let lines = LAST_SEEDS.lines().filter_map(|line| line.split_once(' '));
+    let found: Vec<(&str, u64)> = lines
+        .filter_map(|(name, seed)| Some((name, seed.parse().ok()?)))
+        .collect();
+    let mut seeds: Vec<u64> = (0..SEEDS_MAX).collect();
+    seeds.sort_by_cached_key(|&seed| {
+        let finds = found.iter().filter(|(_, other)| *other == seed).count();
+        Reverse((found.contains(&(bug.name(), seed)), finds))
+    });
+    seeds
 }
 
 /// Finds a seed that detects a bug, and describes it.
@@ -28,7 +37,7 @@ fn find(bug: Bug) -> Option<String> {
     let started = Instant::now();
     let mut variation = Variation::default();
     variation.plant(bug).expect("this build can plant bugs");
-    last_seed(bug).into_iter().chain(0..SEEDS_MAX).find_map(|seed| {
+    seeds(bug).into_iter().find_map(|seed| {
         let result = run_seed(&variation.options(seed), false);
         let violation = result.map_or_else(Some, |outcome| outcome.violation)?;
         let elapsed = started.elapsed();
