@@ -62,7 +62,7 @@ pub const RESULT_TOO_LONG: &str = "RESULT_TOO_LONG";
 pub const NO_REPLICATOR: &str = "NO_REPLICATOR";
 /// The message contradicts itself or the protocol. Nothing was changed.
 pub const INVALID_REQUEST: &str = "INVALID_REQUEST";
-/// A newer stream or request of the same caller has replaced it.
+/// A newer stream or request of the same caller took its place.
 pub const REPLACED: &str = "REPLACED";
 /// The process is stopping: try again later, or call another process.
 pub const STOPPING: &str = "STOPPING";
