@@ -132,7 +132,10 @@ impl Mock {
             let (selection, following) = (Selection::of(&request).unwrap(), Gauge::default());
             let follower = follow::start(selection, calls, &self.groups, &following).await;
             let (follower, (mut outlet, body)) = (follower.unwrap().unwrap(), Outlet::open(None));
-            slot.spawn(async move { drop(follower.run(&mut outlet).await) });
+            slot.spawn(async move {
+                drop(follower.run(&mut outlet).await);
+                outlet.ready().await;
+            });
             streams.push(Stream(body, String::new()));
         }
         self.commit.send_modify(|commit| *commit = (*commit).max(1));
