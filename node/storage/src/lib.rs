@@ -2,7 +2,7 @@
 //! returns [`Op`]s for a [`Disk`], and takes their results. Only [`FileDisk`] accesses real files.
 //!
 //! ```
-//! use raftlog_raft::entry::{Entry, Payload};
+//! use raftlog_application::entry::{Entry, Payload};
 //! use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 //! use raftlog_storage::{Append, Disk, FileDisk, Visit, Wal, WalEvent, WalOptions};
 //!
