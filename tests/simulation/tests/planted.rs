@@ -38,8 +38,16 @@ fn find(bug: Bug) -> Option<String> {
     let mut variation = Variation::default();
     variation.plant(bug).expect("this build can plant bugs");
     seeds(bug).into_iter().find_map(|seed| {
-        let result = run_seed(&variation.options(seed), false);
-        let violation = result.map_or_else(Some, |outcome| outcome.violation)?;
+        let run = |variation: &Variation| {
+            run_seed(&variation.options(seed), false).map_or_else(Some, |outcome| outcome.violation)
+        };
+        let violation = run(&variation)?;
+        if let Some(other) = run(&Variation::default()) {
+            panic!(
+                "seed {seed} violates '{}' without a planted bug: run it with --seed",
+                other.invariant
+            );
+        }
         let elapsed = started.elapsed();
         Some(format!("seed {seed:<4} {elapsed:>8.1?}  {}", violation.invariant))
     })

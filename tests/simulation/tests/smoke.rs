@@ -55,7 +55,8 @@ fn clusters_keep_all_invariants_under_faults() {
 #[test]
 fn delivery_keeps_its_rules_under_faults() {
     let full_disk_at_the_last_skip = 93_445_046;
-    for seed in (0..40).chain([full_disk_at_the_last_skip]) {
+    let skip_without_space_to_park = 832;
+    for seed in (0..40).chain([full_disk_at_the_last_skip, skip_without_space_to_park]) {
         if let Err(violation) = run_delivery(seed, Planted::default(), true) {
             panic!("seed {seed} violates {violation}");
         }

@@ -234,7 +234,10 @@ impl<'a> Rules<'a> {
         };
         let what = || format!("{notice:?}");
         let is_rejected = self.scenario.poison(failure.index) == Some(Poison::Rejected);
-        let is_innocent = failure.failed.kind == Kind::Never && !is_rejected;
+        // Where failures are parked, only a user skips, and may also skip an operation for which there is no space.
+        let parks = self.scenario.config.policy.on_failure == OnFailure::Park;
+        let is_commanded = parks && matches!(notice, Notice::Skipped(_));
+        let is_innocent = failure.failed.kind == Kind::Never && !is_rejected && !is_commanded;
         demand(
             !is_innocent,
             "only the rejected operations of a batch are given up",
