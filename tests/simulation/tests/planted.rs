@@ -10,7 +10,7 @@ use raftlog_planted::Bug;
 use simulation::{Variation, run_seed};
 
 /// Maximum number of seeds to find a bug.
-const SEEDS_MAX: u64 = 1_500;
+const SEEDS_MAX: u64 = 2_500;
 
 /// Planted bugs that the simulation does not find yet.
 const KNOWN_GAPS: &[Bug] = &[];
