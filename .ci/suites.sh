@@ -11,10 +11,10 @@ suites=(
   "kubernetes_security 15 $members $on_kubernetes"
   "kubernetes_others   13 raft-operator,raftctl,key-value $on_kubernetes|sdk/(python|examples/ledger)/"
   'platform             5 - (charts|deploy|tests/platform)/'
-  'macos                5 raftctl sdk/rust/'
+  'macos                6 raftctl sdk/rust/'
   'guides               4 state-machine docs/guides/(rust|python)\.md|sdk/python/|tests/documentation/tests/manual/.*_guide'
   'benchmark            6 benchmark tests/benchmark/|tests/processes/tests/memory/'
-  'planted             12 simulation tests/simulation/'
+  'planted             20 simulation tests/simulation/'
   'fuzz                18 raft-node,raft-replicator,raftlog-archive tests/fuzz/'
   'docs                 4 raftctl,raft-operator,state-machine sdk/rust/'
   'instructions        12 raft-node node/server/benches/'
