@@ -52,7 +52,7 @@ const KILL_AGAIN: Duration = Duration::from_millis(2);
 /// The guard stops waiting for processes that cannot be killed within this time.
 const KILL_MAX: Duration = Duration::from_secs(10);
 
-/// `arguments` are the number of bytes of stdin that are for the command, or [`ALL`], and the command line.
+/// `arguments` are the number of bytes of stdin that are for the command, or `ALL`, and the command line.
 /// Exits as the command does.
 pub fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let input = arguments.next();
