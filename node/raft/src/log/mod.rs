@@ -335,11 +335,16 @@ impl<S: State> Log<S> {
     }
 
     fn span_of(&self, index: LogIndex) -> Option<&Span> {
-        let after = self.spans.partition_point(|span| span.first <= index);
         if index > self.last.index {
-            None
-        } else {
-            self.spans.get(after.checked_sub(1)?)
+            return None;
+        }
+        match self.spans.last() {
+            // Most lookups are for the latest entries.
+            Some(last) if last.first <= index => Some(last),
+            _ => {
+                let after = self.spans.partition_point(|span| span.first <= index);
+                self.spans.get(after.checked_sub(1)?)
+            }
         }
     }
 
