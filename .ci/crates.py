@@ -1,33 +1,21 @@
-"""Usage: python3 .ci/crates.py PACKAGE...
+"""Usage: python3 .ci/crates.py
 
-Prints the directories of these packages of the workspace, and of those that they are built from.
+Prints a line for each package of the workspace: its name, and the directories of the packages that it is built from, its own included.
 """
 
 import json
 import subprocess
-import sys
 from pathlib import Path
+from typing import Any
 
 
-def directories(names: list[str]) -> set[Path]:
-    command = ["cargo", "metadata", "--no-deps", "--offline", "--format-version=1"]
-    workspace = json.loads(
-        subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout
-    )
-    packages = {package["name"]: package for package in workspace["packages"]}
-    found: set[Path] = set()
-    pending = list(names)
+def built_from(name: str, packages: dict[str, Any]) -> set[str]:
+    found: set[str] = set()
+    pending = [name]
     while pending:
         name = pending.pop()
-        if name not in packages:
-            sys.exit(
-                f".ci/crates.py: the workspace has no package {name}; correct .ci/suites.sh"
-            )
-        directory = Path(packages[name]["manifest_path"]).parent.relative_to(
-            workspace["workspace_root"]
-        )
-        if directory not in found:
-            found.add(directory)
+        if name not in found:
+            found.add(name)
             pending += [
                 it["name"]
                 for it in packages[name]["dependencies"]
@@ -36,5 +24,17 @@ def directories(names: list[str]) -> set[Path]:
     return found
 
 
+def main() -> None:
+    command = ["cargo", "metadata", "--no-deps", "--offline", "--format-version=1"]
+    workspace = json.loads(
+        subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout
+    )
+    packages = {package["name"]: package for package in workspace["packages"]}
+    root = workspace["workspace_root"]
+    for name in packages:
+        manifests = (packages[it]["manifest_path"] for it in built_from(name, packages))
+        print(name, *sorted(Path(it).parent.relative_to(root) for it in manifests))
+
+
 if __name__ == "__main__":
-    print(*sorted(directories(sys.argv[1:])), sep="\n")
+    main()

@@ -12,8 +12,10 @@ changed_files() { # BASE
 
 # Prints the suites that the files on stdin select: first those whose own paths have changed, then those that are built from a changed
 # crate. The seed shuffles both groups, so that no suite is always too late to fit.
-suites_for() { # SEED
-  local files sources row name packages paths directories group
+suites_for() { # SEED OUTPUT_OF_CRATES_PY
+  local files sources row name packages package paths directories group
+  local -A built_from
+  while read -r package directories; do built_from[$package]=${directories// /|}; done <<<"$2"
   files=$(cat)
   # The tests and pages of a crate are not part of its binaries.
   sources=$(grep -vE '.+/(tests|benches)/|/tests\.rs$|\.md$' <<<"$files" || true)
@@ -25,9 +27,11 @@ suites_for() { # SEED
     elif [[ $packages == - ]]; then
       continue
     else
-      # shellcheck disable=SC2086
-      directories=$(python3 .ci/crates.py ${packages//,/ }) || exit
-      grep -qE "^(Cargo\.(toml|lock)$|(${directories//$'\n'/|})/)" <<<"$sources" || continue
+      directories=''
+      for package in ${packages//,/ }; do
+        directories+=${directories:+|}${built_from[$package]?the workspace has no package $package; correct .ci/suites.sh}
+      done
+      grep -qE "^(Cargo\.(toml|lock)$|($directories)/)" <<<"$sources" || continue
       group=2
     fi
     echo "$group $(md5sum <<<"$1 $name" | cut -c -32) $name"
@@ -36,17 +40,19 @@ suites_for() { # SEED
 
 # The base is the seed, so a change that is corrected after a failure meets the same suites again.
 selected_suites() {
-  local base
+  local base crates
   base=$(base_commit)
-  changed_files "$base" | suites_for "$base"
+  crates=$(python3 .ci/crates.py) || exit
+  changed_files "$base" | suites_for "$base" "$crates"
 }
 
 # Tests the selection. A row has a changed file, a suite that it has to select, and one that it must not select; * is any suite.
 step_selection() {
-  local file wanted unwanted selected
+  local file wanted unwanted selected crates
+  crates=$(python3 .ci/crates.py)
   while read -r file wanted unwanted; do
     [ -e "$file" ] || fail "step_selection names $file, which is gone: name another file"
-    selected=$(suites_for seed <<<"$file")
+    selected=$(suites_for seed "$crates" <<<"$file")
     [[ $wanted == - ]] || grep -qx "$wanted" <<<"$selected" || fail "$file does not select $wanted: see .ci/suites.sh"
     ! grep -qxE "${unwanted/\*/.+}" <<<"$selected" || fail "$file selects ${selected//$'\n'/ }, but should not select $unwanted: see .ci/suites.sh"
   done <<'END'
