@@ -20,7 +20,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum State {
-    /// No node that knows the log answers.
+    /// No member that answers has it, and those that do not answer may have committed it.
     Unknown,
     NotAppended,
     /// In the log of a node, and not committed.
@@ -233,8 +233,8 @@ pub(crate) fn locate(
         (Some(commit), _) if commit >= index && not_executed.is_empty() => State::Executed,
         (Some(commit), _) if commit >= index => State::PartlyExecuted,
         (_, Some(last)) if last >= index => State::Appended,
-        (_, Some(_)) => State::NotAppended,
-        (_, None) => State::Unknown,
+        _ if sees_all_commits(situation) => State::NotAppended,
+        _ => State::Unknown,
     };
     let kept = (!logs.is_empty()).then(|| logs.iter().any(|log| (1..=index).contains(&log.first_index)));
     let mut location = Location {
@@ -266,6 +266,11 @@ pub(crate) fn locate(
     };
     location.text = describe(&location, situation, last.unwrap_or(0));
     location
+}
+
+/// Whether every committed operation is in a log that is known here: the leader and every majority have them all.
+fn sees_all_commits(situation: &Situation<'_>) -> bool {
+    situation.leader.is_some() || situation.voters_here().count() >= situation.majority()
 }
 
 /// What the replicator of a node has done with an operation; `None` until the executed index has reached it.
@@ -323,15 +328,25 @@ fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String
     let index = location.index;
     let mut sentences = Vec::new();
     match location.state {
-        State::Unknown => sentences.push(format!("Nothing is known about operation {index}, as no member answers.")),
+        State::Unknown if !situation.has_members() => sentences.push(format!("Nothing is known about operation {index}, as no member answers.")),
+        State::Unknown => sentences.push(format!(
+            "It is unknown whether operation {index} was appended: the members that answer have operations up to index {last}, and are no majority."
+        )),
         State::NotAppended => sentences.push(format!(
             "Operation {index} has not been appended: the last operation of the cluster has index {last}."
         )),
         State::Appended => sentences.push(format!(
-            "Operation {index} is appended, and not committed: {} of {} voters hold it on disk as far as known, and it needs {}.",
+            "Operation {index} is appended, and {}: {} of {} voters hold it on disk as far as known, and it needs {}.",
+            if sees_all_commits(situation) { "not committed" } else { "not known to be committed" },
             location.persisted_on.len(),
             situation.voters,
             situation.majority()
+        )),
+        State::Committed if !situation.has_members() => sentences.push(format!(
+            "Operation {index} is committed, and it is unknown whether it was executed, as no member answers."
+        )),
+        State::Committed if situation.members.len() < situation.configuration.len() => sentences.push(format!(
+            "Operation {index} is committed, and no member that answers has executed it."
         )),
         State::Committed => sentences.push(format!("Operation {index} is committed, and no replicator has executed it.")),
         State::Executed | State::PartlyExecuted if location.executed_on.is_empty() => sentences.push(format!(

@@ -1,7 +1,9 @@
 use raftlog_proto::v1::{ExecutionOutcomes, OutcomeRun};
 
 use super::*;
-use crate::fixture::{changed, executor, failure, replicator, with};
+use crate::fixture::{
+    changed, executor, failure, leaderless, leaderless_with, replicator, unreachable, with,
+};
 
 #[test]
 fn operation_is_found() {
@@ -93,6 +95,49 @@ fn operation_is_found() {
         for word in words {
             assert!(location.text.contains(word), "{}", location.text);
         }
+    }
+}
+
+#[test]
+fn members_that_do_not_answer_may_know_more() {
+    let down = |nodes: std::ops::RangeInclusive<u32>| nodes.map(unreachable);
+    let minority = |last_index| {
+        let behind = leaderless_with(1, |view| view.last_index = last_index);
+        with(down(2..=5).chain([behind]))
+    };
+    let majority = with(down(4..=5).chain((1..=3).map(leaderless)));
+    let logs = [GetLogStatusResponse {
+        cluster_id: 0xc1,
+        first_index: 1,
+        commit_index: 10,
+        ..GetLogStatusResponse::default()
+    }];
+    for (index, nodes, state, words) in [
+        (
+            11,
+            minority(10),
+            State::Unknown,
+            "up to index 10, and are no majority",
+        ),
+        (11, minority(11), State::Appended, "not known to be committed"),
+        (11, majority, State::NotAppended, "has not been appended"),
+        (11, with(down(1..=5)), State::Unknown, "Nothing is known"),
+        (
+            3,
+            with(down(1..=5)),
+            State::Committed,
+            "unknown whether it was executed",
+        ),
+        (
+            10,
+            with(down(5..=5)),
+            State::Committed,
+            "no member that answers has executed",
+        ),
+    ] {
+        let location = locate(index, &Situation::new(&nodes), &logs, None);
+        assert_eq!(location.state, state, "{location:?}");
+        assert!(location.text.contains(words), "{location:?}");
     }
 }
 
