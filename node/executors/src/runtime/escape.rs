@@ -2,9 +2,37 @@
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
+use std::sync::LazyLock;
 
 /// Maximum number of an operation's bytes in a line.
 const SHOWN_BYTES_MAX: usize = 256;
+/// The length of `\xNN`. No character is longer.
+const ESCAPE_BYTES: usize = 4;
+
+/// How each byte is printed unless it is part of a longer character: padded, and with its length.
+static FORMS: LazyLock<[([u8; ESCAPE_BYTES], u8); 256]> = LazyLock::new(|| {
+    let digit = |value: u8| {
+        if value < 10 {
+            b'0' + value
+        } else {
+            b'a' + value - 10
+        }
+    };
+    let mut forms = [([0; ESCAPE_BYTES], 0); 256];
+    for (form, byte) in forms.iter_mut().zip(0..=u8::MAX) {
+        *form = if is_special(byte) {
+            ([b'\\', b'x', digit(byte >> 4), digit(byte & 0xf)], 4)
+        } else {
+            ([byte, 0, 0, 0], 1)
+        };
+    }
+    forms
+});
+
+/// Whether the byte is anything but an ASCII character that is printed as it is.
+fn is_special(byte: u8) -> bool {
+    !(b' '..=b'~').contains(&byte) || byte == b'\\'
+}
 
 /// Valid UTF-8 is printed as it is; control characters, backslashes and invalid bytes as `\xNN`. After 256
 /// bytes of the operation, the number of remaining bytes follows: `…(+N bytes)`. A character that does not
@@ -13,10 +41,9 @@ pub(crate) fn shown(data: &[u8]) -> Cow<'_, str> {
     let cut = cut(data);
     let (kept, rest) = data.split_at_checked(cut).unwrap_or((data, &[]));
     // Without an early exit, the compiler checks many bytes at a time.
-    let is_special = |&byte: &u8| u8::from(!(b' '..=b'~').contains(&byte) || byte == b'\\');
-    let is_plain = kept.iter().map(is_special).fold(0, |any, special| any | special) == 0;
-    let mut text = match str::from_utf8(kept) {
-        Ok(plain) if is_plain => Cow::Borrowed(plain),
+    let is_plain = kept.iter().fold(0, |any, &byte| any | u8::from(is_special(byte))) == 0;
+    let mut text = match is_plain.then(|| str::from_utf8(kept)) {
+        Some(Ok(plain)) => Cow::Borrowed(plain),
         _ => Cow::Owned(with_escapes(kept)),
     };
     if !rest.is_empty() {
@@ -26,31 +53,49 @@ pub(crate) fn shown(data: &[u8]) -> Cow<'_, str> {
     text
 }
 
+/// Binary data has escapes at random places, and a wrongly predicted branch costs more than all other work on a byte. So each byte is
+/// looked up and written in the same way. Only what may begin a longer character takes a branch.
 fn with_escapes(kept: &[u8]) -> String {
-    let mut text = String::with_capacity(kept.len() + 16);
-    for chunk in kept.utf8_chunks() {
-        let mut plain = chunk.valid();
-        while let Some((at, character)) = plain.char_indices().find(|(_, c)| c.is_control() || *c == '\\') {
-            let (before, from) = plain.split_at(at);
-            let (escaped, after) = from.split_at(character.len_utf8());
-            text.push_str(before);
-            escape(escaped.as_bytes(), &mut text);
-            plain = after;
+    let forms = &*FORMS;
+    let mut text = vec![0; kept.len() * ESCAPE_BYTES];
+    let (mut rest, mut end) = (kept, 0);
+    while let Some((&byte, after)) = rest.split_first() {
+        let room = text.get_mut(end..).and_then(<[u8]>::first_chunk_mut);
+        let room: &mut [u8; ESCAPE_BYTES] = room.expect("there is room to escape every byte");
+        let pair = rest.first_chunk().map_or(0, |pair| u16::from_be_bytes(*pair));
+        if pair & 0xc0c0 == 0xc080
+            && let Some((character, length)) = printable_character(rest)
+        {
+            *room = character;
+            (rest, end) = (rest.get(length..).unwrap_or_default(), end + length);
+        } else {
+            let (form, length) = forms.get(usize::from(byte)).expect("every byte has a form");
+            *room = *form;
+            (rest, end) = (after, end + usize::from(*length));
         }
-        text.push_str(plain);
-        escape(chunk.invalid(), &mut text);
     }
-    text
+    text.truncate(end);
+    String::from_utf8(text).expect("only whole characters are kept")
 }
 
-fn escape(bytes: &[u8], text: &mut String) {
-    for byte in bytes {
-        text.push_str("\\x");
-        text.extend(
-            [byte >> 4, byte & 0xf]
-                .into_iter()
-                .filter_map(|digit| char::from_digit(digit.into(), 16)),
-        );
+/// The character of several bytes that `data` begins with, padded, and its length. `None` for a control character and for invalid UTF-8:
+/// see table 3-7 of the Unicode standard.
+fn printable_character(data: &[u8]) -> Option<([u8; ESCAPE_BYTES], usize)> {
+    match *data {
+        [0xc2 | 0xe0, 0x80..=0x9f, ..]
+        | [0xed, 0xa0..=0xbf, ..]
+        | [0xf0, 0x80..=0x8f, ..]
+        | [0xf4, 0x90..=0xbf, ..] => None,
+        [a @ 0xc2..=0xdf, b @ 0x80..=0xbf, ..] => Some(([a, b, 0, 0], 2)),
+        [a @ 0xe0..=0xef, b @ 0x80..=0xbf, c @ 0x80..=0xbf, ..] => Some(([a, b, c, 0], 3)),
+        [
+            a @ 0xf0..=0xf4,
+            b @ 0x80..=0xbf,
+            c @ 0x80..=0xbf,
+            d @ 0x80..=0xbf,
+            ..,
+        ] => Some(([a, b, c, d], 4)),
+        _ => None,
     }
 }
 
@@ -80,7 +125,78 @@ fn cut(data: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    /// What [`with_escapes`] has to return, by the standard library's rules for characters.
+    fn with_simple_escapes(data: &[u8]) -> String {
+        let mut text = String::new();
+        let escape = |bytes: &[u8], text: &mut String| {
+            for byte in bytes {
+                write!(text, "\\x{byte:02x}").unwrap();
+            }
+        };
+        for chunk in data.utf8_chunks() {
+            for character in chunk.valid().chars() {
+                if character.is_control() || character == '\\' {
+                    escape(character.to_string().as_bytes(), &mut text);
+                } else {
+                    text.push(character);
+                }
+            }
+            escape(chunk.invalid(), &mut text);
+        }
+        text
+    }
+
+    /// A byte, a character, or the beginning of a character.
+    fn piece() -> impl Strategy<Value = Vec<u8>> {
+        prop_oneof![
+            any::<u8>().prop_map(|byte| vec![byte]),
+            (any::<char>(), 1..=6_usize).prop_map(|(character, length)| character
+                .to_string()
+                .bytes()
+                .take(length)
+                .collect()),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn any_data_is_shown_as_by_the_simple_rules(pieces in prop::collection::vec(piece(), 0..300)) {
+            let data = pieces.concat();
+            let (kept, rest) = data.split_at(cut(&data));
+            let mut expected = with_simple_escapes(kept);
+            if !rest.is_empty() {
+                write!(expected, "…(+{} bytes)", rest.len()).unwrap();
+            }
+            prop_assert_eq!(shown(&data), expected);
+        }
+    }
+
+    /// Only the first two bytes of a character have more rules than that they continue it.
+    #[test]
+    fn every_beginning_of_a_character_follows_the_simple_rules() {
+        for pair in (0..=u16::MAX).map(u16::to_be_bytes) {
+            let ends: &[&[u8]] = match pair {
+                [0xe0..=0xff, _] => &[
+                    b"",
+                    b"\x7f\x80",
+                    b"\xc0\x80",
+                    b"\x80",
+                    b"\x80\x7f",
+                    b"\x80\xc0",
+                    b"\x80\x80",
+                    b"\xbf\xbf",
+                ],
+                _ => &[b""],
+            };
+            for data in ends.iter().map(|end| [&pair, *end].concat()) {
+                assert_eq!(with_escapes(&data), with_simple_escapes(&data), "{data:x?}");
+            }
+        }
+    }
 
     #[test]
     fn bytes_are_shown_on_one_line() {
