@@ -11,7 +11,7 @@
 //! The first two belong to the replicator's core, which gives them a view of its log. They return [`ExecutionEffect`]s.
 //!
 //! [`Executor`] is the runtime. It runs one of `log`, `http`, `exec` and `state-machine` as a task, carries out [`Order`]s, answers with
-//! [`ExecutorEvent`]s, and keeps the results that clients wait for.
+//! [`ExecutorEvent`]s, and keeps the results that clients wait for. The executor `none` needs no task.
 
 mod config;
 mod effect;

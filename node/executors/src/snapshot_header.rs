@@ -18,6 +18,8 @@ const VERSION: u8 = STATE_WITHOUT_PARKED;
 pub enum ExecutorKind {
     /// Prints each operation as a line on stdout
     Log,
+    /// Counts each operation as executed, and prints none
+    None,
     /// Posts each operation to a URL
     Http,
     /// Runs a command for each operation, or sends all operations to one process, a line each
@@ -27,12 +29,13 @@ pub enum ExecutorKind {
 }
 
 impl ExecutorKind {
-    const ALL: [Self; 4] = [Self::Log, Self::Http, Self::Exec, Self::StateMachine];
+    const ALL: [Self; 5] = [Self::Log, Self::None, Self::Http, Self::Exec, Self::StateMachine];
 
     /// The name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Log => "log",
+            Self::None => "none",
             Self::Http => "http",
             Self::Exec => "exec",
             Self::StateMachine => "state-machine",
@@ -41,7 +44,8 @@ impl ExecutorKind {
 
     fn byte(self) -> u8 {
         match self {
-            Self::Log => 1,
+            // Version 0.2.0 refuses a byte that it does not know.
+            Self::Log | Self::None => 1,
             Self::Http => 2,
             Self::Exec => 3,
             Self::StateMachine => 4,
@@ -113,6 +117,11 @@ mod tests {
     use super::*;
 
     #[test]
+    fn released_versions_take_a_state_of_none_for_one_of_log() {
+        assert_eq!(ExecutorKind::None.header(), [1, 1]);
+    }
+
+    #[test]
     fn only_states_of_this_executor_and_version_are_accepted() {
         for kind in ExecutorKind::ALL {
             let state = kind.empty_state();
@@ -142,6 +151,12 @@ mod tests {
         for (kind, header, is_taken) in [
             (ExecutorKind::Http, ExecutorKind::Log.header(), true),
             (ExecutorKind::Log, ExecutorKind::Exec.header(), true),
+            (ExecutorKind::None, ExecutorKind::Log.header(), true),
+            (ExecutorKind::None, ExecutorKind::Http.header(), true),
+            (ExecutorKind::None, ExecutorKind::Exec.header(), true),
+            (ExecutorKind::Exec, ExecutorKind::None.header(), true),
+            (ExecutorKind::None, ExecutorKind::StateMachine.header(), false),
+            (ExecutorKind::StateMachine, ExecutorKind::None.header(), false),
             (ExecutorKind::Http, ExecutorKind::StateMachine.header(), false),
             (ExecutorKind::StateMachine, ExecutorKind::Log.header(), false),
         ] {

@@ -7,6 +7,8 @@ mod leadership;
 mod outstanding;
 mod submission_end;
 
+use std::ops::Range;
+
 use anyhow::bail;
 use raftlog_application::replicated_state::Parent;
 use raftlog_planted::Bug;
@@ -18,7 +20,7 @@ use replicate_log::{Leading, Operation, OperationPosition};
 use super::config::ExecutionConfig;
 use super::effect::{NeedsState, SnapshotState};
 use crate::effect::{Effects, Order, Run};
-use crate::snapshot_header::STATE_HEADER_BYTES;
+use crate::snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};
 use attachment::Attachment;
 use copying::Copying;
 use leadership::Leadership;
@@ -43,6 +45,8 @@ pub struct Execution {
     held: Option<OperationPosition>,
     /// The node's snapshots cover the operations up to here.
     covered: OperationIndex,
+    /// See [`Execution::take_counted`].
+    counted: Option<Range<OperationIndex>>,
 }
 
 impl Execution {
@@ -63,6 +67,7 @@ impl Execution {
             executed_by_parent: OperationIndex(0),
             held: None,
             covered: OperationIndex(0),
+            counted: None,
             config,
         }
     }
@@ -195,6 +200,9 @@ impl Execution {
 
     /// Hands out committed operations while the executor has room.
     pub fn execute_more(&mut self, log: &mut Reader<'_>, effects: &mut dyn Effects) {
+        if self.config.executor == ExecutorKind::None {
+            return self.count_as_executed(log);
+        }
         let last = if self.config.planted.has(Bug::ExecutedUncommitted) {
             log.last()
         } else {
@@ -216,6 +224,24 @@ impl Execution {
                 None => self.outstanding.begin_read(),
             }
         }
+    }
+
+    /// All that the executor `none` does. It reads no operation, so it takes the same time for any number of them.
+    fn count_as_executed(&mut self, log: &Reader<'_>) {
+        let (before, commit) = (self.executed(), log.commit());
+        if before.index < commit && self.may_execute(commit) {
+            let position = log.known_position(commit, before);
+            self.outstanding
+                .continue_after(position.expect("there is always the commit position"));
+            let continued = self.counted.take().filter(|counted| counted.end == before.index);
+            self.counted = Some(continued.map_or(before.index, |counted| counted.start)..commit);
+        }
+    }
+
+    /// From where to where the executor `none` has moved the executed index since the last call. If a mark or a snapshot has moved it in
+    /// between, only the part after that.
+    pub fn take_counted(&mut self) -> Option<Range<OperationIndex>> {
+        self.counted.take()
     }
 
     /// Takes the next run from disk. If execution `is_paused`, the run is read again later.

@@ -25,6 +25,8 @@ const DEAD_LETTERS_BYTES_MAX: u64 = 16 << 20;
 pub enum ExecutorConfig {
     /// Prints operations.
     Log,
+    /// Does nothing with operations.
+    None,
     /// Posts operations to a URL.
     Http {
         /// The value of `--http-url`.
@@ -63,6 +65,7 @@ impl ExecutorConfig {
     pub fn kind(&self) -> ExecutorKind {
         match self {
             Self::Log => ExecutorKind::Log,
+            Self::None => ExecutorKind::None,
             Self::Http { .. } => ExecutorKind::Http,
             Self::Exec { .. } => ExecutorKind::Exec,
             Self::StateMachine { .. } => ExecutorKind::StateMachine,
@@ -72,7 +75,7 @@ impl ExecutorConfig {
     /// The settings of the scheduler, for the executors that have one.
     pub(super) fn schedule(&self) -> Option<&scheduler::Config> {
         match self {
-            Self::Log | Self::StateMachine { .. } => None,
+            Self::Log | Self::None | Self::StateMachine { .. } => None,
             Self::Http { calling, .. } | Self::Exec { calling, .. } => Some(&calling.schedule),
         }
     }
@@ -102,6 +105,7 @@ impl ExecutorConfig {
         refuse_flags_without_effect(&flags)?;
         Ok(match flags.executor {
             ExecutorKind::Log => Self::Log,
+            ExecutorKind::None => Self::None,
             ExecutorKind::StateMachine => Self::StateMachine {
                 url: flags.state_machine.map_or_else(local_state_machine, |url| url.0),
             },
@@ -243,6 +247,7 @@ mod tests {
     #[test]
     fn defaults_are_as_documented() {
         assert_eq!(config(""), Ok(ExecutorConfig::Log));
+        assert_eq!(config("--executor none"), Ok(ExecutorConfig::None));
         assert_eq!(
             config("--executor state-machine"),
             Ok(ExecutorConfig::StateMachine {
@@ -324,6 +329,8 @@ mod tests {
             ("--executor exec --exec-command do", "--exec-command"),
             (r#"--executor exec --exec-command [""]"#, "--exec-command"),
             ("--executor log --http-url http://h", "--executor http"),
+            ("--executor none --http-url http://h", "--executor http"),
+            ("--executor none --on-failure park", "--executor http or exec"),
             ("--http-url http://h", "--executor http"),
             ("--http-idempotency-key quoted", "--executor http"),
             ("--http-content-type text/plain", "--executor http"),

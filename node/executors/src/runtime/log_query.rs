@@ -1,4 +1,4 @@
-//! Queries of the executor `log`, whose state is the list of the operations that it has executed:
+//! Queries of the executors `log` and `none`, whose state is the list of the operations that they have executed:
 //!
 //! | query | result |
 //! | --- | --- |
@@ -19,11 +19,12 @@ use tokio::sync::mpsc;
 use super::link::Source;
 use super::query::refusal;
 use crate::runtime::query::Query;
+use crate::snapshot_header::ExecutorKind;
 
 /// Answers queries, one after the other, until the channel closes. A delayed execution does not delay them.
-pub(super) async fn run(source: Arc<dyn Source>, mut queries: mpsc::Receiver<Query>) {
+pub(super) async fn run(kind: ExecutorKind, source: Arc<dyn Source>, mut queries: mpsc::Receiver<Query>) {
     while let Some(query) = queries.recv().await {
-        let result = match requested_index(&query.text, query.executed.index) {
+        let result = match requested_index(kind, &query.text, query.executed.index) {
             Err(refused) => Err(refused),
             Ok(OperationIndex(0)) => Ok(Bytes::new()),
             Ok(index) => match source.read(index, index, 1).await {
@@ -37,7 +38,11 @@ pub(super) async fn run(source: Arc<dyn Source>, mut queries: mpsc::Receiver<Que
 }
 
 /// The index of the requested operation; 0 for `last` before the first execution.
-fn requested_index(text: &[u8], executed: OperationIndex) -> Result<OperationIndex, QueryRefused> {
+fn requested_index(
+    kind: ExecutorKind,
+    text: &[u8],
+    executed: OperationIndex,
+) -> Result<OperationIndex, QueryRefused> {
     if text == b"last" {
         return Ok(executed);
     }
@@ -47,7 +52,7 @@ fn requested_index(text: &[u8], executed: OperationIndex) -> Result<OperationInd
     match digits.and_then(|digits| digits.parse().ok()) {
         None | Some(0) => Err(refusal(
             WhyRefused::Invalid,
-            "unknown query: the executor log answers 'last' and operation indexes from 1 on",
+            format!("unknown query: the executor {kind} answers 'last' and operation indexes from 1 on"),
         )),
         Some(index) if index > executed.0 => Err(refusal(
             WhyRefused::OutOfRange,
@@ -117,7 +122,8 @@ mod tests {
             (b" 7", 7, Err("invalid")),
             (b"\xff", 7, Err("invalid")),
         ] {
-            let found = requested_index(text, OperationIndex(executed)).map_err(|refused| match refused {
+            let found = requested_index(ExecutorKind::Log, text, OperationIndex(executed));
+            let found = found.map_err(|refused| match refused {
                 QueryRefused {
                     why: WhyRefused::Invalid,
                     message: why,

@@ -1,5 +1,7 @@
 //! Routes events to the parts of the replicator, and coordinates those parts.
 
+use std::ops::Range;
+
 use anyhow::anyhow;
 use bytes::Bytes;
 use raftlog_planted::Planted;
@@ -799,6 +801,10 @@ impl Core for Replicator {
 
     fn executed(&self) -> OperationIndex {
         self.execution.executed().index
+    }
+
+    fn take_counted(&mut self) -> Option<Range<OperationIndex>> {
+        self.execution.take_counted()
     }
 
     fn parking(&self) -> &Parking {

@@ -7,7 +7,7 @@ use serde::Serialize;
 /// The executor's part of `/status`.
 #[derive(Debug, Serialize)]
 pub(super) struct ExecutorBody {
-    /// `log`, `http`, `exec` or `state-machine`.
+    /// `log`, `none`, `http`, `exec` or `state-machine`.
     kind: String,
     /// Whether it can take operations.
     connected: bool,

@@ -12,6 +12,7 @@ mod http_executor;
 mod mock_endpoint;
 mod mock_machine;
 mod mock_node;
+mod none_executor;
 mod on_leader;
 mod program;
 mod queries;

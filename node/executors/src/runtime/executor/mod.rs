@@ -6,6 +6,7 @@ mod outcomes;
 mod start;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use anyhow::{Context as _, anyhow, bail};
 use prometheus_client::metrics::counter::Counter;
@@ -38,6 +39,8 @@ pub trait Core {
     fn report(&mut self, event: ExecutorEvent);
     /// The executed index.
     fn executed(&self) -> OperationIndex;
+    /// See [`Execution::take_counted`](crate::Execution::take_counted).
+    fn take_counted(&mut self) -> Option<Range<OperationIndex>>;
     /// The operations that the executor has passed without executing them.
     fn parking(&self) -> &Parking;
     /// Absent until the replicator has met a node.
@@ -62,6 +65,8 @@ enum Task {
         /// The last executed operation whose effects outlive a kill of this process.
         executed: watch::Receiver<OperationIndex>,
     },
+    /// The executor `none` gets no operations: the core counts them as executed.
+    None,
     /// The executors `http` and `exec`.
     Calling(Calling),
     Machine(Machine),
@@ -82,6 +87,7 @@ impl Task {
                 let through = *executed.borrow_and_update();
                 Some(FromTask::Event(ExecutorEvent::Executed { through }))
             }
+            Self::None => None,
             Self::Calling(calling) => calling.reports.recv().await.map(FromTask::Event),
             Self::Machine(machine) => machine.from.recv().await.map(FromTask::Machine),
         }
@@ -179,8 +185,13 @@ impl Executor {
         self.spans.executed(through);
         let before = core.executed();
         core.report(ExecutorEvent::Executed { through });
-        self.outcomes.completed(before, core.executed());
-        self.metrics.operations_executed.inc_by(core.executed() - before);
+        self.note_executed(before..core.executed());
+    }
+
+    /// The executor has moved the executed index from the start of the range to its end.
+    fn note_executed(&mut self, moved: Range<OperationIndex>) {
+        self.outcomes.completed(moved.start, moved.end);
+        self.metrics.operations_executed.inc_by(moved.end - moved.start);
     }
 
     fn take_from_machine(&mut self, message: FromMachine, core: &mut impl Core) {
@@ -275,6 +286,7 @@ impl Executor {
                 .try_send(run)
                 .map_err(|error| anyhow!("the executor takes no operations: {error}")),
             Task::Machine(_) => self.give_to_machine(Work::Apply(run)),
+            Task::None => unreachable!("the core knows its executor"),
         }
     }
 

@@ -59,7 +59,10 @@ impl Executor {
 
     /// Brings the outcomes up to the executed index. Returns whether the status has changed since the last call: a node must have it before
     /// that index.
-    pub fn has_new_status(&mut self, core: &impl Core) -> bool {
+    pub fn has_new_status(&mut self, core: &mut impl Core) -> bool {
+        if let Some(counted) = core.take_counted() {
+            self.note_executed(counted);
+        }
         let parking = core.parking();
         self.outcomes.passed(core.executed());
         // A later leader's replicator may have executed or dropped operations that this replicator has parked.

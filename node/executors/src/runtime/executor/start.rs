@@ -89,8 +89,12 @@ impl Executor {
                     status: link.status,
                 };
                 tokio::spawn(executor.run(queue, printed));
-                tokio::spawn(log_query::run(link.host.source, link.queries));
+                tokio::spawn(log_query::run(kind, link.host.source, link.queries));
                 Task::Log { runs, executed }
+            }
+            ExecutorConfig::None => {
+                tokio::spawn(log_query::run(kind, link.host.source, link.queries));
+                Task::None
             }
             ExecutorConfig::Http { url, http, calling } => Task::Calling(calling::start(
                 Http::new((**url).clone(), http)?,
@@ -123,7 +127,7 @@ impl Executor {
         Ok(Self {
             ended: match &task {
                 Task::Calling(calling) => Some(calling.ended.clone()),
-                Task::Log { .. } | Task::Machine(_) => None,
+                Task::Log { .. } | Task::None | Task::Machine(_) => None,
             },
             task,
             held_runs: HeldRuns::default(),

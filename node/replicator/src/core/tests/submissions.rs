@@ -97,6 +97,24 @@ fn an_executor_without_state_rounds_down_from_memory_and_from_disk() {
 }
 
 #[test]
+fn none_takes_over_a_backlog_without_reading_it_and_rounds_its_snapshot_down() {
+    let ours = submissions(&[3, 100, 2], 10);
+    let mut rig = Rig::with(config(ExecutorKind::Log, 0), 1);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    rig.feed(stream, &ours, 104);
+    write(&mut rig);
+    assert_eq!(rig.core.status().executed.index, OperationIndex(0));
+    rig.config = config(ExecutorKind::None, 0);
+    rig.restart(false);
+    assert_eq!(rig.core.status().executed, ours[103].position());
+    assert!(rig.runs.is_empty());
+    write(&mut rig);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(106)), 104);
+    tell(&mut rig, stream, ToReplicator::TakeSnapshot { id: 1 });
+    assert_eq!(snapshot(&mut rig), Some(ours[102].position()));
+}
+
+#[test]
 fn a_mark_inside_a_submission_is_rounded_down() {
     let ours = submissions(&[2, 50], 10);
     let config = Config {

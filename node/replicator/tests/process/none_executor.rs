@@ -1,0 +1,108 @@
+//! The executor `none`.
+
+use std::net::TcpListener;
+use std::path::Path;
+
+use raftlog_proto::v1::replicate_log_request::Message;
+use raftlog_proto::v1::{ExecutionOutcome, ExecutorStatus, Leading};
+
+use crate::mock_node::{Log, MockNode, NODE_1};
+use crate::program::{Program, command, executed};
+
+fn start(directory: &Path, flags: &str) -> Program {
+    let mut command = command(directory);
+    command.args(flags.split(' '));
+    Program::spawn(command)
+}
+
+fn outcome(status: &ExecutorStatus, index: u64) -> Option<ExecutionOutcome> {
+    Some(status.outcomes.as_ref()?.of(index))
+}
+
+fn assert_metric(program: &Program, line: &str) {
+    let metrics = program.get("/metrics").1;
+    assert!(metrics.lines().any(|found| found == line), "{line}: {metrics}");
+}
+
+#[test_support::test]
+async fn committed_operations_count_as_executed_and_are_not_printed() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut program = start(directory.path(), "--executor none");
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    let log = Log::numbered(5);
+    node.feed(&log.0, 4).await;
+    node.progress(|progress| progress.durable_executed_index == 4)
+        .await;
+    let status = node.executor(|status| status.kind == "none").await;
+    assert!(status.connected);
+    assert_eq!(outcome(&status, 4), Some(ExecutionOutcome::Executed));
+    let results = node.results(&[4]).await;
+    assert_eq!((results[0].result.len(), results[0].skipped), (0, Some(false)));
+    assert_eq!(node.query(1, "last").await.result, "operation-4");
+    let refused = node.query(2, "first").await.refused.unwrap();
+    assert!(refused.message.contains("executor none"), "{refused:?}");
+    assert_metric(&program, "raft_replicator_operations_executed_total 4");
+    assert!(program.terminate().success());
+    assert_eq!(executed(&program.lines.all()), [0; 0]);
+
+    // Another executor continues after them.
+    let program = Program::start(directory.path());
+    let _node = MockNode::start_with(program.clients, &log).await;
+    let lines = program
+        .lines
+        .wait("an executes line", |lines| !executed(lines).is_empty());
+    assert_eq!(executed(&lines), [5]);
+}
+
+#[test_support::test]
+async fn on_the_leader_it_counts_only_the_operations_after_the_mark() {
+    let leading = |leads, execute_after| {
+        Message::Leading(Leading {
+            leads,
+            term: if leads { 2 } else { 0 },
+            execute_after,
+        })
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let program = start(directory.path(), "--executor none --execute-on leader");
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    node.feed(&Log::numbered(9).0, 9).await;
+    node.say(leading(false, 3)).await;
+    let progress = node
+        .progress(|progress| progress.durable_executed_index == 3)
+        .await;
+    assert_eq!(progress.executed_index, 3);
+    node.say(leading(true, 5)).await;
+    node.progress(|progress| progress.durable_executed_index == 9)
+        .await;
+    let status = node
+        .executor(|status| outcome(status, 6) == Some(ExecutionOutcome::Executed))
+        .await;
+    assert_eq!(outcome(&status, 5), Some(ExecutionOutcome::Elsewhere));
+    assert_metric(&program, "raft_replicator_operations_executed_total 4");
+}
+
+#[test_support::test]
+async fn snapshots_pass_between_it_and_the_other_executors_without_a_state() {
+    let log = Log::numbered(3);
+    let first = tempfile::tempdir().unwrap();
+    let program = start(first.path(), "--executor none");
+    let mut node = MockNode::start_with(program.clients, &log).await;
+    node.progress(|progress| progress.durable_executed_index == 3)
+        .await;
+    let mut chunk = node.take_snapshot(1).await;
+    let endpoint = TcpListener::bind("127.0.0.1:0").unwrap();
+    let http = format!("http --http-url http://{}", endpoint.local_addr().unwrap());
+    // Each restores the snapshot of the one before, and is given no operation.
+    for executor in ["log", "none", "exec -- true", "none", &http, "none"] {
+        let directory = tempfile::tempdir().unwrap();
+        let program = start(directory.path(), &format!("--executor {executor}"));
+        let mut node = MockNode::open(program.clients, NODE_1).await;
+        node.position().await;
+        node.restore(chunk.snapshot.unwrap(), &chunk.data, chunk.data.len())
+            .await;
+        node.progress(|progress| progress.durable_executed_index == 3)
+            .await;
+        chunk = node.take_snapshot(1).await;
+    }
+}
