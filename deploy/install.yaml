@@ -1875,8 +1875,8 @@ spec:
                     - leader
                     type: string
                   executor:
-                    description: 'The executor: exactly one of log, http, exec and
-                      stateMachine. The default is log.'
+                    description: 'The executor: exactly one of log, none, http, exec
+                      and stateMachine. The default is log.'
                     properties:
                       exec:
                         description: Runs a command in the replicator's container.
@@ -2166,6 +2166,11 @@ spec:
                         type: object
                       log:
                         description: Prints each operation to the replicator's log.
+                        type: object
+                      none:
+                        description: 'Counts each operation as executed, and prints
+                          none: for an event store. Replicators of version 0.2.0 refuse
+                          to start with it.'
                         type: object
                       stateMachine:
                         description: Applies each operation to a state machine in
@@ -2944,11 +2949,11 @@ spec:
                     x-kubernetes-map-type: atomic
                     x-kubernetes-validations:
                     - message: 'replicator.executor must name exactly one executor:
-                        keep one of log, http, exec and stateMachine, and remove the
-                        others (in a merge patch by null); for log, write log: {},
-                        or leave executor out'
-                      rule: '[has(self.log), has(self.http), has(self.exec), has(self.stateMachine)].filter(given,
-                        given).size() == 1'
+                        keep one of log, http, exec and stateMachine, or none: {},
+                        and remove the others (in a merge patch by null); for log,
+                        write log: {}, or leave executor out'
+                      rule: '[has(self.log), has(self.none), has(self.http), has(self.exec),
+                        has(self.stateMachine)].filter(given, given).size() == 1'
                   retention:
                     description: |-
                       How many executed operations replicators retain for clients that watch the log. The limit that is reached first applies.
@@ -4344,8 +4349,8 @@ spec:
                           type: object
                         kind:
                           default: ""
-                          description: log, http, exec or state-machine; empty if
-                            the replicator does not report it.
+                          description: log, none, http, exec or state-machine; empty
+                            if the replicator does not report it.
                           type: string
                         skippedOperations:
                           default: 0

@@ -6,6 +6,8 @@ metadata:
 spec:
   replicas: 3
   replicator:
+    # The default executor would print every operation to the log of every pod.
+    executor: {none: {}}
     # Set this from the start: operations that were dropped before do not come back.
     retention: {all: true}
   storage:

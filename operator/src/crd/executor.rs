@@ -12,10 +12,10 @@ use super::state_machine::StateMachine;
 // The API server stores no defaults of its fields, see `manifest`: rules may not rely on them, and descriptions have to name them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = Rule::new(
-    "[has(self.log), has(self.http), has(self.exec), has(self.stateMachine)].filter(given, given).size() == 1"
+    "[has(self.log), has(self.none), has(self.http), has(self.exec), has(self.stateMachine)].filter(given, given).size() == 1"
 ).message(
-    "replicator.executor must name exactly one executor: keep one of log, http, exec and stateMachine, and remove the others (in a \
-     merge patch by null); for log, write log: {}, or leave executor out"
+    "replicator.executor must name exactly one executor: keep one of log, http, exec and stateMachine, or none: {}, and remove the \
+     others (in a merge patch by null); for log, write log: {}, or leave executor out"
 ))]
 #[serde(rename_all = "camelCase")]
 // `schemars(with)` keeps the fields from being nullable.
@@ -24,6 +24,10 @@ pub struct Executor {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "LogExecutor")]
     pub log: Option<LogExecutor>,
+    /// Counts each operation as executed, and prints none: for an event store. Replicators of version 0.2.0 refuse to start with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "NoneExecutor")]
+    pub none: Option<NoneExecutor>,
     /// Sends each operation to an HTTP endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "HttpExecutor")]
@@ -41,6 +45,10 @@ pub struct Executor {
 /// Prints each operation to the replicator's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogExecutor {}
+
+/// Counts each operation as executed, and prints none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NoneExecutor {}
 
 /// Sends operations to an endpoint, by default in order and each by a POST request of its own: the body is the operation, and the header
 /// Idempotency-Key consists of cluster ID and index. A 2xx response completes the operation.

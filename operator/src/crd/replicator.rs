@@ -17,7 +17,7 @@ use super::executor::{Executor, LogExecutor};
 ))]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicatorSpec {
-    /// The executor: exactly one of log, http, exec and stateMachine. The default is log.
+    /// The executor: exactly one of log, none, http, exec and stateMachine. The default is log.
     // The schema has no default: the API server would store it, and it would stay next to the executor of a later `kubectl apply`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Executor", extend("x-kubernetes-map-type" = "atomic"))]

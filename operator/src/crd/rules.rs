@@ -52,6 +52,7 @@ fn valid_specs_are_accepted() {
         "storage: {replaceLostAfter: 5m}",
         "replicator: {}",
         "replicator: {executor: {log: {}}}",
+        "replicator: {executor: {none: {}}, executeOn: leader}",
         "replicator: {executor: {http: {url: 'http://a'}}}",
         "replicator: {executor: {http: {url: 'https://a-b.c:8443/d/?e=f&g=$h', timeout: 1h, retry: {maxAttempts: 1, onFailure: Skip}}}}",
         "replicator: {executor: {http: {url: 'http://[fd00::1]:80/'}}, executeOn: leader}",
@@ -179,6 +180,7 @@ fn invalid_specs_are_refused_with_advice() {
             "write 1536Mi instead of 1.5Gi",
         ),
         ("replicator: {executor: {}}", "must name exactly one executor"),
+        ("replicator: {executor: {log: {}, none: {}}}", "or none: {}"),
         (
             "replicator: {executor: {log: {}, http: {url: 'http://a'}}}",
             "keep one of log, http, exec and stateMachine",

@@ -184,7 +184,7 @@ pub struct DiskStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExecutorState {
-    /// log, http, exec or state-machine; empty if the replicator does not report it.
+    /// log, none, http, exec or state-machine; empty if the replicator does not report it.
     #[serde(default)]
     pub kind: String,
     /// Whether it has given up at operation failure.index. It executes nothing until its replicator restarts.

@@ -70,6 +70,10 @@ fn executor_variables(executor: &Executor) -> Vec<Value> {
         environment.extend(attempt_variables(&http.timeout, &http.retry));
         return environment;
     }
+    // A replicator that is too old refuses this value, as it would an unknown flag.
+    if executor.none.is_some() {
+        return vec![kind("none")];
+    }
     vec![kind("log")]
 }
 
@@ -197,6 +201,10 @@ mod tests {
     fn each_executor_has_its_own_variables_only() {
         for (spec, expected) in [
             ("replicas: 3", &[("REPLICATOR_EXECUTOR", "log")][..]),
+            (
+                "replicator: {executor: {none: {}}}",
+                &[("REPLICATOR_EXECUTOR", "none")],
+            ),
             (
                 "archive: {url: 's3://backups'}\nreplicator: {retention: {operations: 5, age: 1h, bytes: 1Gi}}",
                 &[

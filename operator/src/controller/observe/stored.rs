@@ -22,7 +22,8 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    fn invalid_spec(message: String) -> Self {
+    /// The spec breaks a rule of the CRD.
+    pub fn invalid_spec(message: String) -> Self {
         Self {
             reason: "InvalidSpec",
             message,

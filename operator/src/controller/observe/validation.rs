@@ -68,13 +68,15 @@ fn validate_replicator(spec: &ReplicatorSpec) -> anyhow::Result<()> {
     let executor = spec.executor();
     let named = [
         executor.log.is_some(),
+        executor.none.is_some(),
         executor.http.is_some(),
         executor.exec.is_some(),
         executor.state_machine.is_some(),
     ];
-    if named.into_iter().filter(|named| *named).count() != 1 {
+    // An older CRD may have pruned the only one: see `plan::fields::restore_executor`.
+    if named.into_iter().filter(|named| *named).count() > 1 {
         bail!(
-            "spec.replicator.executor must name exactly one of log, http, exec and stateMachine: remove the others"
+            "spec.replicator.executor must name exactly one of log, none, http, exec and stateMachine: remove the others"
         );
     }
     if executor.state_machine.is_some() && spec.execute_on == ExecuteOn::Leader {
@@ -120,7 +122,8 @@ mod tests {
                 "at most 8784h",
             ),
             ("archive: {url: 's3://bbb/../x'}", "spec.archive.url"),
-            ("replicator: {executor: {}}", "exactly one"),
+            ("replicator: {executor: {none: {}}}", ""),
+            ("replicator: {executor: {log: {}, none: {}}}", "exactly one"),
             (
                 "replicator: {executor: {log: {}, http: {url: 'http://a'}}}",
                 "exactly one",

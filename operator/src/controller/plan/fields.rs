@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::ensure;
 use kube::ResourceExt as _;
 use raftlog_health::Raft;
 use serde_json::{Value, json};
@@ -13,6 +14,7 @@ use super::{Desired, Plan, Trouble, labels};
 use crate::controller::view::Observed;
 use crate::controller::view::stateful_set::Origin;
 use crate::crd::RaftCluster;
+use crate::crd::executor::{Executor, NoneExecutor};
 use crate::resources::fields::FieldRecord;
 use crate::resources::meta::{CONFIRM_LOST_FIELDS, digest};
 use crate::resources::pod::RETAIN_ALL_VARIABLES;
@@ -23,9 +25,10 @@ pub const FIELDS_LOST: &str = "FieldsLost";
 /// The field that makes a cluster keep every operation.
 pub const RETAIN_ALL: &str = "replicator.retention.all";
 const RETENTION: &str = "replicator.retention";
+const EXECUTOR_NONE: &str = "replicator.executor.none";
 
 /// The fields that the CRD of some release lacks. Add every new field. `bootstrap` could not be given again, and `console` has a default.
-pub(super) const PRUNABLE: [&str; 28] = [
+pub(super) const PRUNABLE: [&str; 29] = [
     "access",
     "archive",
     "env",
@@ -44,6 +47,7 @@ pub(super) const PRUNABLE: [&str; 28] = [
     "replicator.executor.http.retry.parkedMax",
     "replicator.executor.http.signingSecretName",
     "replicator.executor.http.tokenSecretName",
+    EXECUTOR_NONE,
     RETAIN_ALL,
     "resources.archive",
     "resources.console",
@@ -107,6 +111,21 @@ pub fn of_released(
         retains_all: has_flag("--retain-all").then_some(true),
         ..FieldRecord::default()
     }
+}
+
+/// Gives an empty `executor` the `none` that it had last. Every CRD refuses an empty one, so it was pruned, and `none` has no settings that
+/// could be lost. Fails if it had another executor: to guess one could count operations as executed that were to be delivered.
+pub fn restore_executor(cluster: &mut RaftCluster, last: &FieldRecord) -> anyhow::Result<()> {
+    let executor = cluster.spec.replicator.executor.as_mut();
+    if let Some(executor) = executor.filter(|executor| **executor == Executor::default()) {
+        ensure!(
+            last.present.contains_key(EXECUTOR_NONE),
+            "spec.replicator.executor must name exactly one executor, but is empty, as happens when a rollback installs an older CRD: \
+             install the CRD of this operator, and apply your manifest again"
+        );
+        executor.none = Some(NoneExecutor {});
+    }
+    Ok(())
 }
 
 /// The fields that have left the spec since `last`, if a user has removed them provided that the CRD has them now. `is_witness`: whether

@@ -60,6 +60,7 @@ impl Task {
             .or_else(|| FieldRecord::parse(stored.as_ref()?))
             .or_else(|| self.fields_of_released(observed))
             .unwrap_or_default();
+        fields::restore_executor(cluster, &last).map_err(|error| Refusal::invalid_spec(error.to_string()))?;
         let mut removed = fields::removed(&last, cluster, self.witness == Witness::Present);
         if !removed.is_empty() && !self.definition_has(&removed).await? {
             removed.clear();

@@ -1,13 +1,16 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::controller::plan::fields::{FIELDS_LOST, PRUNABLE, complete, next, of_released, removed};
+use crate::controller::plan::fields::{
+    FIELDS_LOST, PRUNABLE, complete, next, of_released, removed, restore_executor,
+};
 use crate::resources::fields::FieldRecord;
 use crate::resources::meta::CONFIRM_LOST_FIELDS;
 
 const ALL: &str = "replicator: {retention: {all: true}}";
 const SIGNED: &str = "replicator: {executor: {http: {url: 'http://a', signingSecretName: key}}}";
 const UNSIGNED: &str = "replicator: {executor: {http: {url: 'http://a'}}}";
+const NONE: &str = "replicator: {executor: {none: {}}}";
 const ACCESS: &str = "access: {anonymous: []}";
 
 /// A cluster whose pods run with that spec, at generation 1.
@@ -36,6 +39,7 @@ fn see(world: &mut World, spec: &str, generation: i64, is_witness: bool) {
     world.cluster.metadata.generation = Some(generation);
     world.cluster.metadata.annotations = annotations;
     let last = world.observed.fields.take().unwrap_or_default();
+    restore_executor(&mut world.cluster, &last).unwrap();
     let removed = removed(&last, &world.cluster, is_witness);
     let record = next(&last, &world.cluster, &world.observed, &removed);
     complete(&mut world.cluster, &record);
@@ -83,6 +87,9 @@ fn a_field_is_lost_unless_a_user_is_known_to_have_removed_it() {
         (&with_variable, UNSIGNED, 2, false, &format!("env {SECRET}")),
         // No CRD makes these changes.
         (SIGNED, "replicator: {executor: {log: {}}}", 7, false, ""),
+        (SIGNED, NONE, 7, false, ""),
+        (NONE, UNSIGNED, 7, false, ""),
+        (NONE, "{}", 7, false, ""),
         (ALL, "replicator: {retention: {all: false}}", 7, false, ""),
         (ALL, "replicator: {retention: {age: 1h}}", 7, false, ""),
     ] {
@@ -115,6 +122,22 @@ fn nothing_but_labels_changes_until_the_fields_return() {
     }
     see(&mut world, SIGNED, 3, true);
     assert_eq!((world.plan().trouble, world.next_step()), (None, String::new()));
+}
+
+#[test]
+fn a_pruned_executor_stays_none_and_no_other_is_guessed() {
+    const PRUNED: &str = "replicator: {executor: {}}";
+    let mut world = running(NONE);
+    let before = world.pod(1).revision.clone();
+    for generation in [1, 1, 2] {
+        see(&mut world, PRUNED, generation, false);
+        assert_eq!((world.plan().trouble, &world.plan().revision), (None, &before));
+    }
+    see(&mut world, UNSIGNED, 3, true);
+    assert_ne!(world.plan().revision, before);
+    world.set_spec(PRUNED);
+    let refusal = restore_executor(&mut world.cluster, world.observed.fields.as_ref().unwrap());
+    assert!(refusal.unwrap_err().to_string().contains("exactly one executor"));
 }
 
 #[test]
