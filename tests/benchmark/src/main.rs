@@ -99,6 +99,7 @@ mod tests {
             "speed --duration 2h",
             "speed --rounds 0",
             "speed --cases none",
+            "speed --executor http",
             "speed --min-ratio 0.8",
             "failover --members 2",
             "history --operations 999",

@@ -1,5 +1,5 @@
-//! The executors `log`, `http` and `exec` need no restored operation. The latest operations are restored nevertheless, for clients that
-//! read them.
+//! The executors `log`, `none`, `http` and `exec` need no restored operation. The latest operations are restored nevertheless, for
+//! clients that read them.
 
 use crate::contents::Listed;
 

@@ -4,9 +4,9 @@
 //! appends the first entry of the new cluster. The identity is written last. Until then the directory belongs to no node, and a node that finds
 //! a log in it refuses it.
 //!
-//! State machines get the newest snapshot up to the target, and the operations after it to apply. The executors `log`, `http` and `exec`
-//! have no state of their own, and must not repeat what the restored operations did outside. For them the directory contains the latest
-//! operations, marked as executed, after a snapshot that stands for all earlier operations.
+//! State machines get the newest snapshot up to the target, and the operations after it to apply. The executors `log`, `none`, `http`
+//! and `exec` have no state of their own, and must not repeat what the restored operations did outside. For them the directory contains the
+//! latest operations, marked as executed, after a snapshot that stands for all earlier operations.
 //!
 //! A cluster that retains all operations gets all of them, in a log without a snapshot: its executors never skip operations. If the archive
 //! lacks the first operations, the log begins as early as possible.

@@ -42,7 +42,7 @@ pub struct Manifest {
     pub crc: u32,
     /// CRC-32 of each part.
     pub parts: Vec<u32>,
-    /// The kind of the executor: `log`, `http`, `exec` or `state-machine`.
+    /// The kind of the executor: `log`, `none`, `http`, `exec` or `state-machine`.
     pub executor: String,
     /// The cluster that this cluster was recovered from.
     pub parent: Option<ParentView>,

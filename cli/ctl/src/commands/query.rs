@@ -17,7 +17,7 @@ use crate::{
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct QueryArgs {
-    /// Query for the executor; the executor `log` answers "last" and operation indexes with an operation
+    /// Query for the executor; the executors `log` and `none` answer "last" and operation indexes with an operation
     #[arg(value_name = "QUERY")]
     query: OsString,
     /// Answer from the state of any replicator, which may lag behind the leader

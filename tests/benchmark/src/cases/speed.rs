@@ -43,6 +43,9 @@ pub(crate) struct Flags {
     /// Number of callers, each with one operation at a time
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = value_parser!(u16).range(1..=4096))]
     clients: u16,
+    /// Executor of all cases but executed. Like etcd and JetStream, none prints nothing; version 0.2.0 does not have it
+    #[arg(long, value_name = "EXECUTOR", default_value = "log", value_parser = ["log", "none"])]
+    executor: String,
     /// Fail if the rate of a case is below this share of the baseline's, by the median of the rounds
     #[arg(long, value_name = "RATIO", requires = "baseline")]
     min_ratio: Option<f64>,
@@ -107,7 +110,7 @@ impl Benchmark for Flags {
                 self.go("nats", all).fastest(&mut servers).await
             }
             Case::GoSdk | Case::GoUnary => {
-                let mut cluster = Cluster::start(servers, programs, ServerFlags::default()).await?;
+                let mut cluster = Cluster::start(servers, programs, self.server_flags()).await?;
                 let client = if case == Case::GoSdk {
                     "raftlog"
                 } else {
@@ -124,7 +127,7 @@ impl Benchmark for Flags {
                     .await
             }
             Case::Sdk | Case::Unary => {
-                let cluster = Cluster::start(servers, programs, ServerFlags::default()).await?;
+                let cluster = Cluster::start(servers, programs, self.server_flags()).await?;
                 self.rust(case, cluster).await
             }
         }
@@ -132,6 +135,13 @@ impl Benchmark for Flags {
 }
 
 impl Flags {
+    fn server_flags(&self) -> ServerFlags {
+        ServerFlags {
+            node: Vec::new(),
+            replicators: vec![vec![flag("executor", &self.executor)]; usize::from(self.sizes.members)],
+        }
+    }
+
     fn go(&self, client: &'static str, members: Vec<u16>) -> go::Load {
         let flags = vec![
             flag("callers", self.clients),

@@ -76,6 +76,9 @@ pub(crate) struct DemoArgs {
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           hide_possible_values = true)]
     retain_all: Option<bool>,
+    /// Executor of the replicators: log prints each operation, and none prints nothing
+    #[arg(long, value_name = "EXECUTOR", value_parser = ["log", "none"], conflicts_with = "state_machine")]
+    executor: Option<String>,
     /// Origin of web pages that may use the HTTP API, such as `http://localhost:3000`; may be repeated
     #[arg(long = "cors-origin", value_name = "ORIGIN", value_delimiter = ',')]
     cors_origins: Vec<WebOrigin>,
@@ -118,6 +121,7 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
         interval: arguments.interval,
         operations: arguments.operations,
         retain_all: arguments.retain_all,
+        executor: arguments.executor.as_deref(),
         cors_origins: &arguments.cors_origins,
         certificates: certificates.as_ref(),
     };

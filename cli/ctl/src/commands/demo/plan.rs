@@ -84,9 +84,18 @@ pub(super) struct Options<'a> {
     pub(super) interval: Duration,
     pub(super) operations: Option<u64>,
     pub(super) retain_all: Option<bool>,
+    /// The value of `--executor` for replicators without a state machine.
+    pub(super) executor: Option<&'a str>,
     pub(super) cors_origins: &'a [WebOrigin],
     /// `None` without TLS.
     pub(super) certificates: Option<&'a Certificates>,
+}
+
+impl Options<'_> {
+    /// Whether replicators print a line for each operation that they execute.
+    pub(super) fn prints_operations(&self) -> bool {
+        self.state_machine.is_none() && self.executor != Some("none")
+    }
 }
 
 /// All processes in the order of their start: each before those that connect to it.
@@ -156,6 +165,8 @@ fn replicator(options: &Options<'_>, number: u16) -> Process {
     arguments.extend(member_flags(options, number));
     if let Some(launch) = launch(options, number) {
         arguments.extend(["--executor", "state-machine", "--state-machine", &launch.url()].map(Into::into));
+    } else if let Some(executor) = options.executor {
+        arguments.extend(["--executor", executor].map(Into::into));
     }
     Process {
         name,
@@ -269,6 +280,7 @@ mod tests {
             interval: Duration::from_millis(1500),
             operations: Some(3),
             retain_all: None,
+            executor: None,
             cors_origins: &[],
             certificates: None,
         }
@@ -303,6 +315,16 @@ mod tests {
             line(&processes[4]),
             "raftctl --endpoints 127.0.0.1:5001..5002 client --interval 1s 500ms --client-id demo --count 3"
         );
+    }
+
+    #[test]
+    fn replicators_get_the_executor() {
+        let silent = Options {
+            executor: Some("none"),
+            ..options(1, 5001)
+        };
+        assert!(line(&processes(&silent)[0]).ends_with("/data/q4node1 --executor none"));
+        assert!(!silent.prints_operations() && options(1, 5001).prints_operations());
     }
 
     #[test]

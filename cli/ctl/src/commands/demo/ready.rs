@@ -1,4 +1,4 @@
-//! Waits until a demo offers all features, and until its state machines have executed its operations.
+//! Waits until a demo offers all features, and until its replicators have executed its operations.
 
 use std::time::Duration;
 
@@ -47,10 +47,10 @@ pub(super) async fn wait(options: &plan::Options<'_>) -> String {
     }
 }
 
-/// Returns when all state machines have executed the operation at `index`. Their replicators print no line that says so.
+/// Returns when all replicators have executed the operation at `index`, if they print no line that says so.
 pub(super) async fn executed(options: &plan::Options<'_>, index: u64) {
     let client = page::cluster(options).and_then(|common| common.client(Options::default()));
-    let (Some(_), Ok(client)) = (options.state_machine, client) else {
+    let (false, Ok(client)) = (options.prints_operations(), client) else {
         return std::future::pending().await;
     };
     loop {

@@ -21,7 +21,7 @@ pub(crate) enum SnapshotCommand {
     /// Save a snapshot of the cluster to a file
     ///
     /// A node takes a snapshot after all operations that it has executed, which is then downloaded and checked. The file contains
-    /// the state of the executor, not the operations. The executors log, http and exec have no state: then only the last index,
+    /// the state of the executor, not the operations. The executors log, none, http and exec have no state: then only the last index,
     /// members, sessions and the parked operations of `--execute-on leader` are saved. To copy operations, use `raftctl archive --to URL`.
     Save {
         /// Target file, replaced only after a complete download; `-` writes to standard output, and is complete if the exit code is 0
