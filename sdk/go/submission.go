@@ -64,6 +64,7 @@ func IfUnchanged(subject string, since uint64) AppendOption {
 
 // WithIdempotencyKey makes it safe to repeat the call, also in another process: a repeated key of the same identity returns the first
 // receipt. A key has 1 to 256 bytes. The cluster remembers the last 500,000 keys, for at most 24 hours.
+// It takes up to 8,333 new keys a second, and slows down callers beyond that.
 func WithIdempotencyKey(key string) AppendOption {
 	return func(s *submission) { s.message.IdempotencyKey, s.hasKey = key, true }
 }

@@ -18,6 +18,10 @@ pub const KEYS_PER_SESSION: usize = 5;
 pub const KEY_AGE_MAX: Duration = Duration::from_hours(24);
 /// No key is evicted before this age: a leader refuses new keys instead.
 pub const KEY_AGE_MIN: Duration = Duration::from_mins(1);
+/// A leader divides [`KEY_AGE_MIN`] into this many steps, and holds back space for new keys in each.
+const STEPS: u32 = 600;
+/// The length of a step: a leader that has refused a new key has space again after this time.
+pub const KEY_STEP: Duration = KEY_AGE_MIN.checked_div(STEPS).expect("there are steps");
 
 /// 128 bits of a cryptographic hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -126,9 +130,30 @@ impl Keys {
         self.uses.get(at as usize)
     }
 
-    /// Whether a new key at `time` would evict no key that is younger than [`KEY_AGE_MIN`].
+    /// Whether a leader accepts a new key at `time`. This is no rule of the replicated state.
+    ///
+    /// The new key must evict no key that is younger than [`KEY_AGE_MIN`]. A burst that used up all that space would stop every client
+    /// until its keys are old. So half of the table is held back, in equal shares for the steps to come: the keys of the last `step` steps
+    /// leave one share free for each of the other steps. That refuses neither a burst of half the table, nor an even rate that the table
+    /// can hold. The answer depends on the table alone, so a new leader continues at the same pace.
     pub(crate) fn has_space(&self, time: UnixMicros, limit: usize) -> bool {
-        self.len() < limit || self.oldest().is_some_and(|oldest| time - oldest >= KEY_AGE_MIN)
+        let share = limit / 2 / STEPS as usize;
+        let mut step = 1;
+        while step <= STEPS {
+            let allowed = limit - share * (STEPS - step) as usize;
+            let Some(oldest_allowed) = self.len().checked_sub(allowed).and_then(|at| self.uses.get(at))
+            else {
+                return true;
+            };
+            let age = (time - oldest_allowed.time).as_micros() / KEY_STEP.as_micros();
+            let age = u32::try_from(age).unwrap_or(u32::MAX);
+            if age < step {
+                return false;
+            }
+            // The steps up to this age allow more keys, and so would look at keys that are at least as old.
+            step = age.saturating_add(1);
+        }
+        true
     }
 
     /// Applies a submission at `time`, with the use of its key if it has a key. Returns `None` if nothing has changed.
@@ -260,6 +285,54 @@ mod tests {
         assert_eq!(is_known, [true, false]);
         keys.apply(UnixMicros(end), None, LIMIT);
         assert!(keys.is_empty());
+    }
+
+    /// A table with ten keys in each share.
+    const PACED_LIMIT: usize = 12_000;
+
+    /// Offers so many new keys at the beginning of each step, and returns how many are accepted in each.
+    fn accepted(offers: impl IntoIterator<Item = usize>) -> Vec<usize> {
+        let (mut keys, mut count, mut accepted) = (Keys::default(), 0, Vec::new());
+        for (offered, step) in offers.into_iter().zip(0..) {
+            let time = UnixMicros(step * MINUTE / u64::from(STEPS));
+            let mut taken = 0;
+            while taken < offered && keys.has_space(time, PACED_LIMIT) {
+                (taken, count) = (taken + 1, count + 1);
+                let used = KeyUse {
+                    time,
+                    ..used(count, count, 0)
+                };
+                let undo = keys.apply(time, Some(used), PACED_LIMIT).unwrap();
+                assert!(undo.forgotten().iter().all(|old| time - old.time >= KEY_AGE_MIN));
+            }
+            accepted.push(taken);
+        }
+        accepted
+    }
+
+    #[test]
+    fn overload_gets_half_the_table_at_once_and_the_rest_evenly() {
+        let minute = [vec![6_010], vec![10; 599]].concat();
+        assert_eq!(minute.iter().sum::<usize>(), PACED_LIMIT);
+        assert_eq!(accepted([usize::MAX; 1_800]), minute.repeat(3));
+    }
+
+    #[test]
+    fn even_rate_that_the_table_can_hold_is_never_refused() {
+        let offers = [PACED_LIMIT / 600; 1_800];
+        assert_eq!(accepted(offers), offers);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn every_step_has_space_for_its_share(phases in prop::collection::vec((0..200usize, 1..300usize), 1..8)) {
+            let offers = phases.into_iter().flat_map(|(offered, steps)| vec![offered; steps]);
+            for (offered, accepted) in offers.clone().zip(accepted(offers)) {
+                prop_assert!(accepted >= offered.min(10));
+            }
+        }
     }
 
     proptest! {

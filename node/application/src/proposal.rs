@@ -170,7 +170,7 @@ pub enum Refusal {
     },
     /// The idempotency key was used for other operations, which begin at that index.
     KeyReused(OperationIndex),
-    /// The limit on idempotency keys is reached, and none is old enough to be evicted.
+    /// New idempotency keys arrive faster than old keys may be evicted. There is space again after [`crate::keys::KEY_STEP`].
     KeysFull,
     /// The proposal was appended, and this member lost leadership before it was committed.
     LeadershipLost,

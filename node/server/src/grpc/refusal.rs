@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use raftlog_application::keys::KEY_STEP;
 use raftlog_proto::{ERROR_DOMAIN, error, reason};
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::Cause;
@@ -48,7 +49,11 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
         Refusal::KeysFull => error::status(
             Code::ResourceExhausted,
             reason::BACKPRESSURE,
-            "the cluster keeps as many idempotency keys as it can, and none is a minute old yet; try again later, or use a session",
+            format!(
+                "new idempotency keys arrive faster than the cluster can keep each for a minute; try again in {} ms, put more \
+                 operations into each submission, or use a session",
+                KEY_STEP.as_millis()
+            ),
         ),
         Refusal::DiskFull => error::status(
             Code::ResourceExhausted,
@@ -484,6 +489,7 @@ mod tests {
         let full = proposal(Refusal::KeysFull);
         assert_eq!(error::reason_of(&full).as_deref(), Some(reason::BACKPRESSURE));
         assert!(full.message().contains("idempotency keys"));
+        assert!(full.message().contains("try again in 100 ms"));
     }
 
     #[test]

@@ -88,6 +88,7 @@ impl Append {
 
     /// Makes it safe to repeat the call, also in another process: a repeated key of the same identity returns the index and time of the
     /// first submission. The cluster remembers the last 500,000 keys, for at most 24 hours. A key has 1 to 256 bytes.
+    /// The cluster takes up to 8,333 new keys a second, and slows down callers beyond that.
     pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
         self.submission.idempotency_key = key.into();
         self.has_key = true;
