@@ -6,6 +6,9 @@ use raftlog_storage::{Disk, Op, OpenError, Outcome};
 use super::api::SnapshotPolicy;
 use super::log_size::LogSize;
 
+/// By default, the log between two snapshots is at least this multiple of the first snapshot. So writing the same state again
+/// costs a fixed part of writing the log, however large the state is.
+const LOG_PER_SNAPSHOT_SIZE: u64 = 4;
 /// Upper bound of the default for bytes between two snapshots.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// By default, this fraction of the volume lies between two snapshots. The log reaches back to the older of two snapshots, and the
@@ -18,12 +21,23 @@ const LOG_BYTES_PER_SNAPSHOT: u64 = 3;
 const IN_FLIGHT_PER_SNAPSHOT: u64 = 2;
 /// Marks of the log's size between two snapshots.
 const MARKS_PER_SNAPSHOT: u64 = 16;
+/// Maximum bytes between two marks if the log is compared with the size of a snapshot, which may be far below the limit in bytes.
+const FINE_STRIDE: u64 = 256 << 10;
 
 /// How much is appended between two snapshots. A snapshot is due when either limit is reached.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SnapshotInterval {
     pub(super) entries: u64,
     pub(super) bytes: u64,
+    /// The limit on entries counts only once they take this multiple of the newest snapshot's size. 0 if the user has chosen another limit.
+    pub(super) size_multiple: u64,
+}
+
+impl SnapshotInterval {
+    /// The bytes of log from which the limit on entries counts, after a snapshot of that size.
+    pub(super) fn bytes_min(self, snapshot_bytes: u64) -> u64 {
+        snapshot_bytes.saturating_mul(self.size_multiple)
+    }
 }
 
 /// Limits on the size of the log.
@@ -35,12 +49,18 @@ pub(super) struct LogBudget {
 impl LogBudget {
     pub(super) fn new(policy: SnapshotPolicy, volume_bytes: u64) -> Self {
         let by_volume = SNAPSHOT_BYTES_MAX.min(volume_bytes / SNAPSHOTS_PER_VOLUME);
-        let (entries, bytes) = match policy.every_operations {
-            0 => (u64::MAX, u64::MAX),
-            operations => (operations, policy.every_bytes.unwrap_or(by_volume).max(1)),
+        let bytes = policy.every_bytes.unwrap_or(by_volume).max(1);
+        let (entries, bytes, size_multiple) = match policy.every_operations {
+            0 => (u64::MAX, u64::MAX, 0),
+            SnapshotPolicy::OPERATIONS => (SnapshotPolicy::OPERATIONS, bytes, LOG_PER_SNAPSHOT_SIZE),
+            operations => (operations, bytes, 0),
         };
         Self {
-            snapshot_interval: SnapshotInterval { entries, bytes },
+            snapshot_interval: SnapshotInterval {
+                entries,
+                bytes,
+                size_multiple,
+            },
         }
     }
 
@@ -71,7 +91,11 @@ impl LogBudget {
 
     /// The size of an empty log whose first entry follows `base`.
     pub(super) fn log_size(&self, base: LogIndex) -> LogSize {
-        LogSize::new(base, self.snapshot_interval.bytes / MARKS_PER_SNAPSHOT)
+        let stride = self.snapshot_interval.bytes / MARKS_PER_SNAPSHOT;
+        match self.snapshot_interval.size_multiple {
+            0 => LogSize::new(base, stride),
+            _ => LogSize::new(base, stride.min(FINE_STRIDE)),
+        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! The approximate size on disk of the log between two of its entries. It decides when a snapshot is due and when the log has reached
-//! its limit. Sums at a few marks are accurate enough for both.
+//! its limit. Sums at marks are accurate enough for both.
 //!
 //! The size is the weight of the entries plus the overhead of the batches that they are written in. When small operations are written
 //! one by one, the overhead is the larger part.
@@ -35,7 +35,8 @@ impl LogSize {
 
     pub(super) fn push(&mut self, entry: &Entry) {
         self.total += entry.weight() as u64;
-        if self.total >= self.through(LogIndex::MAX) + self.stride {
+        let marked = self.marks.back().map_or(0, |(_, total)| *total);
+        if self.total >= marked + self.stride {
             self.marks.push_back((entry.log_index, self.total));
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Parser, Subcommand};
+use raftlog_core::SnapshotPolicy;
 use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_tls::{Mode, Version};
@@ -84,12 +85,12 @@ pub(crate) struct Flags {
     pub(crate) heartbeat_interval: Duration,
 
     /// Take a snapshot after this many committed entries or operations, and drop the entries before the previous snapshot unless
-    /// --retain-all is set; 0: take no snapshots
+    /// --retain-all is set; 0: take no snapshots. With the default value, also wait until they take four times the last snapshot's size
     #[arg(
         long,
         env = "RAFT_SNAPSHOT_EVERY_OPERATIONS",
         value_name = "N",
-        default_value_t = 100_000
+        default_value_t = SnapshotPolicy::OPERATIONS
     )]
     pub(crate) snapshot_every_operations: u64,
 

@@ -50,16 +50,22 @@ pub struct NodeConfig {
 /// When a node takes a snapshot: as soon as one of the two limits is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotPolicy {
-    /// Committed entries or operations since the last snapshot; 0 turns snapshots off.
+    /// Committed entries or operations since the last snapshot; 0 turns snapshots off. See [`Self::OPERATIONS`].
     pub every_operations: u64,
     /// Approximate bytes of these entries on disk; `None` for a sixteenth of the volume, at most 1 GiB.
     pub every_bytes: Option<u64>,
 }
 
+impl SnapshotPolicy {
+    /// The default of `every_operations`. Unlike other values, it counts only once the entries take a few times the size of the last
+    /// snapshot. That goes by the value, because the CRD writes its default into every `RaftCluster`, and the operator passes it on.
+    pub const OPERATIONS: u64 = 100_000;
+}
+
 impl Default for SnapshotPolicy {
     fn default() -> Self {
         Self {
-            every_operations: 100_000,
+            every_operations: Self::OPERATIONS,
             every_bytes: None,
         }
     }

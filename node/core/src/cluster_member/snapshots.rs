@@ -96,6 +96,13 @@ impl ClusterMember {
         })
     }
 
+    /// Whether a follower that still answers has requested a snapshot of this leader.
+    fn is_snapshot_wanted(&self, now: Time) -> bool {
+        let silence_max = self.raft.config().election_timeout_max;
+        let mut followers = self.raft.progress();
+        followers.any(|(_, follower)| follower.wants_snapshot && now < follower.acknowledged_at + silence_max)
+    }
+
     /// Continues the snapshot that is being built, or begins a snapshot; whether entries were read from memory, so that there may be more
     /// to do.
     pub(super) fn poll_builder(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
@@ -108,8 +115,10 @@ impl ClusterMember {
         if self.transfers.receiver.is_under_way() {
             return false;
         }
+        let is_nearly_full = self.log_retention.is_nearly_full();
         let progress = Progress {
-            only_requested: self.would_displace_sent_snapshot(store) && !self.log_retention.is_nearly_full(),
+            only_requested: self.would_displace_sent_snapshot(store) && !is_nearly_full,
+            is_needed: is_nearly_full || self.is_snapshot_wanted(now),
             ..builder_progress(&self.raft, &self.log_retention.size, &self.replicator.feed)
         };
         let mut has_read = false;
@@ -147,5 +156,6 @@ pub(super) fn builder_progress<'a>(raft: &'a Replica, log_size: &'a LogSize, fee
         committed: raft.commit().min(raft.persisted_index()),
         executed: feed.executed().map(|executed| whole_submissions(raft, executed)),
         only_requested: false,
+        is_needed: false,
     }
 }

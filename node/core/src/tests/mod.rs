@@ -18,6 +18,7 @@ mod removal;
 mod restore;
 mod saved_snapshot;
 mod sessions;
+mod snapshot_interval;
 mod snapshots;
 mod ticks;
 mod transfer;

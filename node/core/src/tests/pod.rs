@@ -311,7 +311,7 @@ impl Pod {
         self.propose(Proposal::open_session(0))
     }
 
-    fn propose(&mut self, proposed: Proposal) -> Result<Committed, Refusal> {
+    pub(super) fn propose(&mut self, proposed: Proposal) -> Result<Committed, Refusal> {
         self.last_request += 1;
         let proposal = Proposal {
             id: self.last_request,

@@ -25,11 +25,12 @@ const KEYS_MAX: usize = 8_192;
 pub(super) struct Checkpoints(VecDeque<(LogPosition, ReplicatedState)>);
 
 impl Checkpoints {
-    /// Makes a copy if that is due. The builder's own state is at `applied_through`.
+    /// Makes a copy if that is due. The builder's own state is at `applied_through`, and the next snapshot waits for `bytes_min` of log.
     pub(super) fn update(
         &mut self,
         progress: Progress<'_>,
         interval: SnapshotInterval,
+        bytes_min: u64,
         applied_through: LogIndex,
     ) {
         let Progress {
@@ -61,7 +62,11 @@ impl Checkpoints {
                 || log_size.between(after, through) > interval.bytes / PER_SNAPSHOT * parts
         };
         let is_cheap = state.sessions.len() as u64 <= entries && state.sessions.bytes() <= SESSION_BYTES_MAX;
-        let is_near_snapshot = |at| exceed(applied_through, at, PER_SNAPSHOT - 1);
+        let near_bytes_min = bytes_min.min(interval.bytes) / PER_SNAPSHOT * (PER_SNAPSHOT - 1);
+        let is_near_snapshot = |at| {
+            exceed(applied_through, at, PER_SNAPSHOT - 1)
+                && log_size.between(applied_through, at) >= near_bytes_min
+        };
         let is_due = exceed(previous, last.index, 1)
             && (is_cheap || is_near_snapshot(last.index) && !is_near_snapshot(previous));
         if is_due && state.keys.len() <= KEYS_MAX && self.0.len() < KEPT_MAX {
@@ -91,6 +96,7 @@ mod tests {
         let interval = SnapshotInterval {
             entries: 9 * PER_SNAPSHOT,
             bytes: u64::MAX,
+            size_multiple: 0,
         };
         for index in (log.last().index + 1).through(LogIndex(through)) {
             let operation = Payload::Operation(Operation {
@@ -104,8 +110,9 @@ mod tests {
                 committed: LogIndex(0),
                 executed: Some(OperationIndex(executed)),
                 only_requested: false,
+                is_needed: false,
             };
-            checkpoints.update(progress, interval, LogIndex(0));
+            checkpoints.update(progress, interval, 0, LogIndex(0));
         }
     }
 

@@ -167,8 +167,13 @@ impl SnapshotBuilder {
         }
         self.write_held(snapshots, now);
         let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
+        let delaying = snapshots.newest().filter(|_| !progress.is_needed);
+        let bytes_min = delaying.map_or(0, |manifest| self.interval.bytes_min(manifest.whole.bytes));
         let mut steps = Vec::new();
-        if matches!(self.state, State::Idle) && self.not_before.is_none() && self.is_due(progress, newest) {
+        if matches!(self.state, State::Idle)
+            && self.not_before.is_none()
+            && self.is_due(progress, newest, bytes_min)
+        {
             self.last_order += 1;
             self.state = State::Ordered(self.last_order);
             steps.push(Step::Send(ToReplicator::TakeSnapshot { id: self.last_order }));
@@ -187,7 +192,7 @@ impl SnapshotBuilder {
         // The replicator has chosen the operation of a requested snapshot, perhaps long ago: the checkpoint before it has to stay.
         if !matches!(self.state, State::Ordered(_)) {
             self.checkpoints
-                .update(progress, self.interval, self.applied_through);
+                .update(progress, self.interval, bytes_min, self.applied_through);
         }
         if self.applied_through < target {
             if self.reading_from.is_none() {
@@ -200,7 +205,8 @@ impl SnapshotBuilder {
         steps
     }
 
-    fn is_due(&self, progress: Progress<'_>, newest: LogIndex) -> bool {
+    /// The limit on entries counts only once the log after `newest` has `bytes_min`.
+    fn is_due(&self, progress: Progress<'_>, newest: LogIndex, bytes_min: u64) -> bool {
         let Progress { log, log_size, .. } = progress;
         let executed = progress.executed.filter(|&executed| executed > OperationIndex(0));
         let Some(executed) = executed.filter(|&executed| progress.has_committed(executed)) else {
@@ -216,7 +222,8 @@ impl SnapshotBuilder {
         // An entry may have many operations.
         let since = newest.clamp(log.base().position.index, log.last().index);
         let count = entries.max(executed.since(log.operation_index_at(since)));
-        let is_due = count >= self.interval.entries || log_size.between(newest, last) >= self.interval.bytes;
+        let bytes = log_size.between(newest, last);
+        let is_due = count >= self.interval.entries && bytes >= bytes_min || bytes >= self.interval.bytes;
         entries > 0 && (is_requested || is_due && !progress.only_requested)
     }
 

@@ -16,6 +16,8 @@ pub(crate) struct Progress<'a> {
     pub(crate) executed: Option<OperationIndex>,
     /// Take only snapshots that were requested, not those that are due by the interval.
     pub(crate) only_requested: bool,
+    /// A log is short of space, or a member waits for a snapshot: the size of the newest snapshot does not delay the next.
+    pub(crate) is_needed: bool,
 }
 
 impl Progress<'_> {
