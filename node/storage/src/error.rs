@@ -108,6 +108,8 @@ pub(crate) enum Problem {
     BatchCrc,
     #[error("a part of a batch does not match its CRC")]
     ExcerptCrc,
+    #[error("record {0} is not where the map of its segment says")]
+    RecordElsewhere(u64),
     #[error("an item is cut short")]
     ItemCutShort,
     #[error("unknown item kind {0}")]

@@ -94,6 +94,21 @@
 //! | each entry of the index | 8 + 8 + 8 + 8 + 1 | first record; segment, offset and sequence of its batch; 1 if it must not be joined |
 //! | | 4 | CRC-32 of all fields above |
 //!
+//! | `map-` and the sequence of a sealed segment | bytes | |
+//! | --- | --- | --- |
+//! | root | 8 + 8 | `raftlogm`; number of parts. Each page has a 64th of them, rounded up, and at least 32; the last has the rest |
+//! | | 64 × 8 | first record of each page; then zeros |
+//! | | 4 | CRC-32 of owner, segment sequence, sequence and CRC of its last batch, offset of the block (8 bytes each), and the block |
+//! | each part of a page | 8 + 8 | first record; offset in the segment |
+//! | | 4 + 4 + 4 | number of records; at most the length of their bytes; length in the segment |
+//! | | 4 + 1 | the CRC of the first batch and 0 for whole batches, or the CRC-32 of its bytes and 1 for items of one batch |
+//! | end of a page | 4 | CRC-32 as for the root |
+//!
+//! | `verified`, during the verification of a long log | bytes | |
+//! | --- | --- | --- |
+//! | | 8 + 8 + 8 | `raftlogv`; owner; the first segment that is not checked yet |
+//! | | 4 | CRC-32 of all fields above |
+//!
 //! A batch that does not fit into the rest of its segment starts the next segment, and the chain continues across
 //! segments. An [`Append`] is only spread over several batches if it is longer than the maximum length of a batch.
 //!
@@ -204,20 +219,27 @@
 //! A log that is never compacted would take ever longer to open. [`Wal::checkpoint`] gives the index up to which the
 //! caller needs no records for that. From time to time, `checkpoint` is replaced with everything that reading these
 //! records would find out, and opening begins at a batch shortly before the next record. The skipped records can be read
-//! as usual. [`Wal::verify_skipped`] checks their batches while the log is in use.
+//! as usual. [`Wal::verify_in_background`] checks their batches while the log is in use, by reads that a [`Scanner`] executes
+//! at a limited rate. In a long log, the file `verified` lets the next start continue with them. It is removed at the end.
 //!
-//! The file only saves time. It is ignored if it is corrupt, or if the log was compacted since. Versions that do not
+//! The checkpoint only saves time. It is ignored if it is corrupt, or if the log was compacted since. Versions that do not
 //! know it read the whole log.
 //!
 //! # Reading
 //!
-//! [`Wal::read`] finds records by a sparse index with an entry for every 64 KiB of the log. Each batch is checked again
-//! when it is read; a corrupt batch is [`Fatal`]. Truncated records are never returned: a truncation always starts a
+//! [`Wal::read`] finds the segment of a record by a sparse index of limited size. Everything is checked again when it is
+//! read; corruption is [`Fatal`]. Truncated records are never returned: a truncation always starts a
 //! new index entry, and an entry is only valid for indexes below that of the next entry. The first record of a segment
 //! also has its own entry, so that earlier segments can be dropped. Compacted records cannot be read: the answer
 //! contains no records, even if the read had already started.
 //!
-//! A few records of a long batch are read without the rest, once a map in memory has CRCs for the parts of that batch.
+//! Within the segment, its *map* leads to a *part* of about 8 KiB, which can be checked alone: a few short batches, or some
+//! records of a long batch, for which the map has a CRC. So a small record costs less than 48 KiB, however long the log
+//! is. The map of the current segment is in memory. When the next segment begins, the segment is *sealed*, and its map is
+//! written to a file.
+//!
+//! Maps only save time, and versions that do not know them ignore them. Without a valid map, whole batches are read from
+//! the entry of the sparse index on, until [`Wal::verify_in_background`] has built the map.
 
 mod disk;
 mod error;
@@ -238,7 +260,7 @@ pub use quarantine as aside;
 pub use disk::simulated;
 pub use disk::{
     DirectoryLock, Disk, DiskError, DiskErrorKind, FileDisk, FileInfo, FileName, IN_USE_MAX, LOCK_FILE, Op,
-    Outcome,
+    Outcome, Scanner,
 };
 pub use error::{Fatal, FilesLost, OpenError, Refusal};
 pub use record::Record;

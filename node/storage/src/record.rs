@@ -24,10 +24,6 @@ pub trait Record: Clone {
     fn bytes_hint(&self) -> usize {
         0
     }
-    /// Whether it is likely to be read alone. From the first such record on, the log prepares for that when it writes.
-    fn is_read_alone(&self) -> bool {
-        false
-    }
     /// Decodes the output of [`Record::encode`], and may share the buffer.
     fn decode(from: Bytes) -> Result<Self, Self::Error>;
 }

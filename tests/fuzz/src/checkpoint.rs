@@ -39,7 +39,7 @@ fn skipped(change: &[u8]) -> Option<u64> {
     content.extend(crc32fast::hash(&content).to_le_bytes());
     disk.overwrite(file, 0, &content);
     let (mut wal, recovery) = Wal::open(&mut disk, options(), &mut |_| Ok(())).ok()?;
-    wal.verify_skipped();
+    wal.verify_in_background();
     for index in 1..=RECORDS {
         wal.read(index, OperationIndex(index), OperationIndex(index), 1);
         carry_out(&mut wal, &mut disk)?;

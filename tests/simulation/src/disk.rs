@@ -87,7 +87,7 @@ impl QueuedDisk {
         let Some((id, op)) = self.queue.pop_front() else {
             return Completion::Nothing;
         };
-        let changes = !matches!(op, Op::Read { .. } | Op::List | Op::Volume);
+        let changes = !matches!(op, Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume);
         if changes && std::mem::take(&mut self.fails_next) {
             self.has_failed = true;
             self.content.fail(&op, random);

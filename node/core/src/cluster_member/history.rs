@@ -9,12 +9,12 @@ use crate::store::Store;
 impl ClusterMember {
     /// Lets the next start skip the entries that it does not need, and has those checked that this start has skipped.
     pub(super) fn retain_history(&mut self, store: &mut Store) {
+        store.wal.verify_in_background();
         if !self.raft.config().retain_all {
             return;
         }
         let start = store.history_start(self.raft.log());
         self.raft.set_history_start(start);
-        store.wal.verify_skipped();
         // A start begins with the older snapshot, whose last entry it compares with the log.
         let older = store
             .snapshots

@@ -311,8 +311,8 @@ impl Log {
     pub fn start_disk_operations(&mut self, effects: &mut dyn Effects) {
         if self.config.retain_all {
             self.wal.checkpoint(self.writing.durable_commit());
-            self.wal.verify_skipped();
         }
+        self.wal.verify_in_background();
         while let Some((id, op)) = self.wal.next_op() {
             effects.push(LogEffect::Disk(id, op));
         }
@@ -385,7 +385,7 @@ impl Log {
     /// Takes the free space of the volume.
     pub fn free_space_changed(&mut self, free_bytes: u64) {
         self.compaction
-            .free_space_changed(self.wal.bytes_beyond(OperationIndex(0)), free_bytes);
+            .free_space_changed(self.wal.used_bytes(), free_bytes);
     }
 
     /// The node has snapshots on disk, and needs no operation up to `index` from here.

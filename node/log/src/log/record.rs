@@ -40,11 +40,6 @@ impl Record for OperationRecord {
         self.0.weight()
     }
 
-    fn is_read_alone(&self) -> bool {
-        let attributes = self.0.attributes.as_ref();
-        attributes.is_some_and(|attributes| !attributes.envelope.is_empty())
-    }
-
     fn decode(mut from: Bytes) -> Result<Self, String> {
         let mut next = || {
             from.try_get_u64_le()

@@ -10,7 +10,7 @@ use raftlog_raft::ids::OperationIndex;
 use replicate_log::{Operation, OperationPosition};
 use tokio::time::Instant;
 
-use super::batch::{Batch, Draft, Span};
+use super::batch::{BATCH_BYTES, Batch, Draft, Span};
 use super::search::Plan;
 use super::token::Token;
 use super::{Lane, OperationReader};
@@ -256,7 +256,7 @@ impl Cursor {
     async fn gather(&mut self, draft: &mut Draft, to: OperationIndex) -> Result<(), ReadError> {
         let Some(filter) = self.filter.clone() else {
             let last = to.min(self.next.saturating_add(self.left - 1));
-            let operations = self.reader.fetch(self.next, last).await?;
+            let operations = self.reader.fetch(self.next, last, BATCH_BYTES).await?;
             self.seen = operations.last().map(Operation::position);
             self.next += operations.len() as u64;
             self.left -= operations.len() as u64;
@@ -264,7 +264,7 @@ impl Cursor {
             return Ok(());
         };
         for _ in 0..READS_MAX {
-            let Some((first, last)) = self.plan.as_mut().and_then(|plan| plan.range(self.next)) else {
+            let Some(piece) = self.plan.as_mut().and_then(|plan| plan.piece(self.next)) else {
                 self.next = self
                     .plan
                     .take()
@@ -281,7 +281,14 @@ impl Cursor {
             if draft.is_half_full() {
                 break;
             }
-            for operation in self.reader.fetch(first, last).await? {
+            let operations = self
+                .reader
+                .fetch(piece.first, piece.last, piece.bytes_max)
+                .await?;
+            if let Some(plan) = &mut self.plan {
+                plan.fetched(&operations);
+            }
+            for operation in operations {
                 let is_match = filter.matches(operation.subject().as_bytes());
                 if is_match && !draft.fits(&operation) {
                     return Ok(());

@@ -132,8 +132,13 @@ impl OperationReader {
     }
 
     /// The operations for one batch from the committed operation `first` on, at least one.
-    async fn fetch(&self, first: OperationIndex, last: OperationIndex) -> Result<Vec<Operation>, ReadError> {
-        let operations = self.log.fetch(first, last, BATCH_BYTES).await?;
+    async fn fetch(
+        &self,
+        first: OperationIndex,
+        last: OperationIndex,
+        bytes_max: usize,
+    ) -> Result<Vec<Operation>, ReadError> {
+        let operations = self.log.fetch(first, last, bytes_max).await?;
         Some(operations)
             .filter(|it| !it.is_empty())
             .ok_or(ReadError::Stopping)
@@ -151,7 +156,7 @@ impl OperationReader {
         };
         let read = || async {
             let mut draft = self.draft(Lane::Live, cluster).await;
-            draft.extend(self.fetch(index, OperationIndex::MAX).await?);
+            draft.extend(self.fetch(index, OperationIndex::MAX, BATCH_BYTES).await?);
             draft.finish().ok_or(ReadError::Stopping)
         };
         tail.find_or_read(index.0 - 1, read).await

@@ -5,15 +5,20 @@
 use std::collections::VecDeque;
 
 use raftlog_raft::ids::OperationIndex;
+use replicate_log::Operation;
 
+use super::batch::BATCH_BYTES;
 use super::{Lane, OperationReader};
 use crate::committed::ReadError;
 use crate::subjects::{Direction, Filter, Found, SearchRange};
 
 /// Maximum number of matches that a read asks the index for at a time.
 const SEARCHED_MAX: u64 = 512;
-/// Matches that are at most this far apart are read together, with the operations between them.
-const READ_TOGETHER: u64 = 128;
+/// Matches that are at most this far apart are read together, with the operations between them. A small operation that was written
+/// alone takes up to 1 KiB on disk.
+const READ_TOGETHER: u64 = 80;
+/// Matches are only read together as far as that takes this many bytes of operations for each.
+const BYTES_PER_MATCH: usize = 48 << 10;
 /// To go backward, the log is read forward in pieces of this many operations.
 const PIECE_OPERATIONS: u64 = 1_024;
 
@@ -23,20 +28,46 @@ pub(super) struct Plan {
     pub(super) through: OperationIndex,
     /// `None` if any operation may match.
     indexes: Option<VecDeque<OperationIndex>>,
+    /// Matches that are at most this far apart are read together. It shrinks if operations turn out to be large.
+    together: u64,
+}
+
+/// Operations to read at once.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Piece {
+    pub(super) first: OperationIndex,
+    pub(super) last: OperationIndex,
+    pub(super) bytes_max: usize,
 }
 
 impl Plan {
-    /// The first and the last operation to read next. `None` if nothing matches from `next` to the end of the plan.
-    pub(super) fn range(&mut self, next: OperationIndex) -> Option<(OperationIndex, OperationIndex)> {
+    /// The operations to read next. `None` if nothing matches from `next` to the end of the plan.
+    pub(super) fn piece(&mut self, next: OperationIndex) -> Option<Piece> {
         let Some(indexes) = &mut self.indexes else {
-            return (next <= self.through).then_some((next, self.through));
+            return (next <= self.through).then_some(Piece {
+                first: next,
+                last: self.through,
+                bytes_max: BATCH_BYTES,
+            });
         };
         indexes.drain(..indexes.partition_point(|index| *index < next));
         let pairs = indexes.iter().zip(indexes.iter().skip(1));
         let together = pairs
-            .take_while(|(one, other)| other.since(**one) <= READ_TOGETHER)
+            .take_while(|(one, other)| other.since(**one) <= self.together)
             .count();
-        indexes.front().copied().zip(indexes.get(together).copied())
+        Some(Piece {
+            first: *indexes.front()?,
+            last: *indexes.get(together)?,
+            bytes_max: BATCH_BYTES.min((together + 1) * BYTES_PER_MATCH),
+        })
+    }
+
+    /// Learns the size of operations from those that were read.
+    pub(super) fn fetched(&mut self, operations: &[Operation]) {
+        let bytes: usize = operations.iter().map(Operation::weight).sum();
+        if let Some(fitting) = (BYTES_PER_MATCH * operations.len()).checked_div(bytes) {
+            self.together = self.together.min(fitting as u64).max(1);
+        }
     }
 }
 
@@ -52,6 +83,7 @@ impl OperationReader {
         Ok(Plan {
             through: found.reached,
             indexes: found.indexes.map(VecDeque::from),
+            together: READ_TOGETHER,
         })
     }
 
@@ -109,7 +141,7 @@ impl OperationReader {
         let _share = self.draft(lane, None).await;
         let mut indexes = Vec::new();
         while next <= last {
-            for operation in self.fetch(next, last).await? {
+            for operation in self.fetch(next, last, BATCH_BYTES).await? {
                 indexes.extend(
                     filter
                         .matches(operation.subject().as_bytes())
@@ -126,5 +158,46 @@ impl OperationReader {
         let count = usize::try_from(count.min(SEARCHED_MAX)).expect("a few hundred");
         let found = self.index.search(filter, range, count).await;
         found.map_err(|_| ReadError::Stopping)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::Term;
+
+    use super::*;
+
+    /// The bytes of operations and the number of reads for 100 matches at this distance, among operations of this size.
+    fn cost(distance: u64, bytes: usize) -> (usize, usize) {
+        let mut plan = Plan {
+            through: OperationIndex(100 * distance),
+            indexes: Some((1..=100).map(|n| OperationIndex(n * distance)).collect()),
+            together: READ_TOGETHER,
+        };
+        let operation = Operation {
+            index: OperationIndex(0),
+            term: Term(1),
+            running_hash: 0,
+            data: vec![0; bytes].into(),
+            attributes: None,
+        };
+        let (mut next, mut total, mut reads) = (OperationIndex(1), 0, 0);
+        while let Some(piece) = plan.piece(next) {
+            let asked = usize::try_from(piece.last.since(piece.first)).unwrap() + 1;
+            let count = asked.min(piece.bytes_max / bytes).max(1);
+            plan.fetched(&vec![operation.clone(); count]);
+            (next, total, reads) = (piece.first + count as u64, total + count * bytes, reads + 1);
+        }
+        (total, reads)
+    }
+
+    #[test]
+    fn matches_are_read_together_only_if_little_is_between_them() {
+        for (distance, bytes) in [(80, 256), (80, 4 << 10), (10, 16 << 10), (2, 64 << 10)] {
+            let (total, _) = cost(distance, bytes);
+            assert!(total / 100 < 72 << 10, "{total} bytes for {distance} x {bytes}");
+        }
+        assert_eq!(cost(10, 256).1, 1);
+        assert!(cost(1, 64 << 10).1 < 30, "adjacent matches fill their batches");
     }
 }

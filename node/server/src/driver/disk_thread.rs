@@ -1,11 +1,11 @@
-//! The disk thread: owns the disk and executes operations one after the other.
+//! The disk thread: owns the disk and executes operations one after the other. It leaves scans to a thread of their own.
 
 use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use raftlog_storage::{Disk, DiskError, FileDisk, FilesLost, Op, OpId, Outcome};
+use raftlog_storage::{Disk, DiskError, FileDisk, FilesLost, Op, OpId, Outcome, Scanner};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::telemetry::metrics::Metrics;
@@ -32,9 +32,16 @@ pub(crate) fn start(disk: FileDisk, metrics: Metrics) -> io::Result<DiskThread> 
     let (operations, queue) = sync_channel(QUEUED_OPS_MAX);
     let (done, completions) = mpsc::channel(COMPLETIONS_MAX);
     let (report, lost) = oneshot::channel();
+    let scanner = disk.scanner({
+        let (done, metrics) = (done.clone(), metrics.clone());
+        move |id, result| {
+            metrics.queued_disk_ops.dec();
+            let _ = done.blocking_send((id, result));
+        }
+    })?;
     let thread = thread::Builder::new()
         .name("disk".into())
-        .spawn(move || run(disk, &queue, &done, report, &metrics))?;
+        .spawn(move || run(disk, &scanner, &queue, &done, report, &metrics))?;
     Ok(DiskThread {
         operations,
         completions,
@@ -45,6 +52,7 @@ pub(crate) fn start(disk: FileDisk, metrics: Metrics) -> io::Result<DiskThread> 
 
 fn run(
     mut disk: FileDisk,
+    scanner: &Scanner,
     queue: &Receiver<(OpId, Op)>,
     done: &mpsc::Sender<Completion>,
     report: oneshot::Sender<FilesLost>,
@@ -53,6 +61,9 @@ fn run(
     let mut report = Some(report);
     let mut lost = |lost| drop(report.take().map(|report| report.send(lost)));
     while let Some((id, op)) = disk.next_watching(queue, &mut lost) {
+        if scanner.takes(id, &op) {
+            continue;
+        }
         let start = Instant::now();
         let result = disk.execute(&op);
         metrics.observe_disk(name(&op), start.elapsed());
@@ -67,7 +78,7 @@ fn name(op: &Op) -> &'static str {
         Op::Write { .. } => "write",
         Op::Create { .. } => "create",
         Op::Fill { .. } => "fill",
-        Op::Read { .. } => "read",
+        Op::Read { .. } | Op::Scan { .. } => "read",
         Op::Replace { .. } => "replace",
         Op::Rename { .. } => "rename",
         Op::Remove { .. } => "remove",

@@ -15,9 +15,11 @@ use super::in_place;
 use super::page_cache::{self, PageCache};
 use super::presence::Presence;
 use super::reserve::Reserve;
+use super::scanner::Scanner;
 use super::zeros::Zeros;
 use super::{Disk, DiskError, DiskErrorKind, FileInfo, FileName, Op, Outcome};
 use crate::error::{FilesLost, OpenError};
+use crate::wal::OpId;
 
 /// Maximum number of open files. Beyond it, the file with the lowest name is closed.
 const OPEN_FILES_MAX: usize = 64;
@@ -25,7 +27,7 @@ const OPEN_FILES_MAX: usize = 64;
 const COPY_BYTES: usize = 256 * 1024;
 /// Maximum number of buffers in a vectored write (`IOV_MAX` is 1024).
 const SLICES_MAX: usize = 1024;
-/// Time between two checks that all files still exist.
+/// Time between two sweeps, which check that files still exist.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// From this size of a write on, zeros in advance take longer than the metadata that its fsync has to write without them.
 const LONG_WRITE_BYTES: u64 = 128 << 10;
@@ -47,7 +49,7 @@ pub struct FileDisk {
     needs_attribute: bool,
     reserve: Reserve,
     presence: Presence,
-    /// When all files are checked next.
+    /// When the next sweep is due.
     check_at: Instant,
     lock: DirectoryLock,
 }
@@ -124,14 +126,22 @@ impl FileDisk {
         self.lock.clone()
     }
 
-    /// Waits for the next item of a queue; `None` once the queue has ended. Meanwhile checks every second that all files in use still
+    /// Starts the thread that executes scans in this directory, and calls `done` with the result of each.
+    pub fn scanner(
+        &self,
+        done: impl FnMut(OpId, Result<Outcome, DiskError>) + Send + 'static,
+    ) -> io::Result<Scanner> {
+        Scanner::start(self.directory.clone(), done)
+    }
+
+    /// Waits for the next item of a queue; `None` once the queue has ended. Meanwhile checks every second that files in use still
     /// exist, and calls `lost` if not. All later writes fail.
     pub fn next_watching<T>(&mut self, queue: &Receiver<T>, mut lost: impl FnMut(FilesLost)) -> Option<T> {
         loop {
             let now = Instant::now();
             if now >= self.check_at {
                 self.check_at = now + PRESENCE_INTERVAL;
-                self.check_files().unwrap_or_else(&mut lost);
+                self.sweep().unwrap_or_else(&mut lost);
             }
             match queue.recv_timeout(self.check_at - now) {
                 Err(RecvTimeoutError::Timeout) => {}
@@ -140,8 +150,32 @@ impl FileDisk {
         }
     }
 
-    fn check_files(&mut self) -> Result<(), FilesLost> {
-        self.presence.check_all(|file| self.files.contains_key(&file))
+    fn sweep(&mut self) -> Result<(), FilesLost> {
+        self.presence.sweep(|file| self.files.contains_key(&file))
+    }
+
+    /// Checks the files after an operation, so that nothing is acknowledged that was written after a loss.
+    fn check_files(&mut self, op: &Op, is_done: bool) -> Result<(), FilesLost> {
+        let file = match *op {
+            Op::Write { file, .. } if is_done => return self.presence.check(file),
+            Op::Read { .. } | Op::Scan { .. } | Op::Remove { .. } | Op::List | Op::Volume if is_done => {
+                return Ok(());
+            }
+            Op::List | Op::Volume => return self.sweep(),
+            Op::Rename { to, .. } if is_done => to,
+            Op::Write { file, .. }
+            | Op::Create { file, .. }
+            | Op::Fill { file, .. }
+            | Op::Read { file, .. }
+            | Op::Scan { file, .. }
+            | Op::Replace { file, .. }
+            | Op::Rename { file, .. }
+            | Op::Remove { file } => file,
+        };
+        self.presence
+            .check_changed(file, |file| self.files.contains_key(&file))?;
+        // A loss explains a failure best.
+        if is_done { Ok(()) } else { self.sweep() }
     }
 
     fn path(&self, file: FileName) -> PathBuf {
@@ -213,7 +247,10 @@ impl FileDisk {
             let _ = file.set_len(0);
             return Err(Failure::before(error));
         }
-        self.keep(name, file);
+        // A map may vanish, and must not take the place of an open segment.
+        if !name.is_map() {
+            self.keep(name, file);
+        }
         self.handle.sync_all().map_err(Failure::fsync)
     }
 
@@ -235,19 +272,12 @@ impl FileDisk {
         if let Some(cache) = &mut self.page_cache {
             cache.read();
         }
-        let file = self.file(name).map_err(Failure::before)?;
-        let mut buffer = vec![0; length];
-        let mut read = 0;
-        while let Some(rest) = buffer.get_mut(read..).filter(|rest| !rest.is_empty()) {
-            match file.read_at(rest, offset + read as u64) {
-                Ok(0) => break,
-                Ok(count) => read += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(Failure::before(error)),
-            }
-        }
-        buffer.truncate(read);
-        Ok(buffer.into())
+        let read = if name.is_map() {
+            read_once(&self.path(name), offset, length)
+        } else {
+            self.file(name).and_then(|file| read_at(file, offset, length))
+        };
+        read.map_err(Failure::before)
     }
 
     fn replace(&mut self, name: FileName, data: &Bytes) -> Result<(), Failure> {
@@ -358,7 +388,9 @@ impl FileDisk {
             Op::Fill { file, from, to } => {
                 format!("cannot fill {directory}/{file} from offset {from} to {to}")
             }
-            Op::Read { file, offset, .. } => format!("cannot read {directory}/{file} at offset {offset}"),
+            Op::Read { file, offset, .. } | Op::Scan { file, offset, .. } => {
+                format!("cannot read {directory}/{file} at offset {offset}")
+            }
             Op::Replace { file, .. } => format!("cannot replace {directory}/{file}"),
             Op::Rename { file, to, .. } => format!("cannot rename {directory}/{file} to {directory}/{to}"),
             Op::Remove { file } => format!("cannot remove {directory}/{file}"),
@@ -379,20 +411,16 @@ impl Disk for FileDisk {
             Op::Write { file, offset, data } => self.write(*file, *offset, data).map(done),
             Op::Create { file, head, length } => self.create(*file, head, *length).map(done),
             Op::Fill { file, from, to } => self.fill(*file, *from, *to).map(done),
-            Op::Read { file, offset, length } => self.read(*file, *offset, *length).map(Outcome::Data),
+            Op::Read { file, offset, length } | Op::Scan { file, offset, length } => {
+                self.read(*file, *offset, *length).map(Outcome::Data)
+            }
             Op::Replace { file, data } => self.replace(*file, data).map(done),
             Op::Rename { file, head, to } => self.rename(*file, head, *to).map(done),
             Op::Remove { file } => self.remove(*file).map(done),
             Op::List => self.list().map(Outcome::Files).map_err(Failure::before),
             Op::Volume => self.volume().map(Outcome::Volume).map_err(Failure::before),
         };
-        // After the operation, so that nothing is acknowledged that was written after the loss.
-        let present = match op {
-            Op::Write { file, .. } if result.is_ok() => self.presence.check(*file),
-            Op::Read { .. } | Op::List | Op::Volume | Op::Remove { .. } if result.is_ok() => Ok(()),
-            _ => self.check_files(),
-        };
-        present.map_err(|lost| DiskError {
+        self.check_files(op, result.is_ok()).map_err(|lost| DiskError {
             kind: DiskErrorKind::Lost,
             message: lost.to_string(),
         })?;
@@ -460,6 +488,27 @@ fn create_directory(directory: &Path) -> io::Result<()> {
         Some(parent) => File::open(parent)?.sync_all(),
         None => File::open(".")?.sync_all(),
     }
+}
+
+/// Reads from a file that is not kept open.
+pub(super) fn read_once(path: &Path, offset: u64, length: usize) -> io::Result<Bytes> {
+    read_at(&File::open(path)?, offset, length)
+}
+
+/// Reads up to `length` bytes; fewer at the end of the file.
+fn read_at(file: &File, offset: u64, length: usize) -> io::Result<Bytes> {
+    let mut buffer = vec![0; length];
+    let mut read = 0;
+    while let Some(rest) = buffer.get_mut(read..).filter(|rest| !rest.is_empty()) {
+        match file.read_at(rest, offset + read as u64) {
+            Ok(0) => break,
+            Ok(count) => read += count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    buffer.truncate(read);
+    Ok(buffer.into())
 }
 
 fn write_all(file: &File, mut offset: u64, data: &[Bytes]) -> io::Result<()> {

@@ -12,6 +12,7 @@ enum Name {
     Segment(u64),
     Snapshot(u64),
     Named(&'static str),
+    Map(u64),
 }
 
 impl FileName {
@@ -43,6 +44,21 @@ impl FileName {
         Self(Name::Segment(sequence))
     }
 
+    /// The name of the map of a segment: `map-` and its sequence in 16 hex digits.
+    pub(crate) const fn map(sequence: u64) -> Self {
+        Self(Name::Map(sequence))
+    }
+
+    pub(crate) const fn is_map(self) -> bool {
+        matches!(self.0, Name::Map(_))
+    }
+
+    /// The sequence of a segment from the name of its map; `None` for any other file.
+    pub(crate) fn parse_map(name: &str) -> Option<u64> {
+        let sequence = u64::from_str_radix(name.strip_prefix("map-")?, 16).ok()?;
+        (Self::map(sequence).to_string() == name).then_some(sequence)
+    }
+
     /// The name of the snapshot at a log index: `snapshot-` and the index in 16 hex digits.
     pub(crate) const fn snapshot(index: LogIndex) -> Self {
         Self(Name::Snapshot(index.0))
@@ -69,6 +85,7 @@ impl fmt::Display for FileName {
             Name::Segment(sequence) => write!(f, "log-{sequence:016x}"),
             Name::Snapshot(index) => write!(f, "snapshot-{index:016x}"),
             Name::Named(name) => f.write_str(name),
+            Name::Map(sequence) => write!(f, "map-{sequence:016x}"),
         }
     }
 }

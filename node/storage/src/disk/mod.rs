@@ -7,6 +7,7 @@ mod in_place;
 mod page_cache;
 mod presence;
 mod reserve;
+mod scanner;
 #[cfg(any(test, feature = "simulation"))]
 pub mod simulated;
 mod zeros;
@@ -17,6 +18,7 @@ use thiserror::Error;
 pub use directory_lock::{DirectoryLock, IN_USE_MAX, LOCK_FILE};
 pub use file_disk::FileDisk;
 pub use file_name::FileName;
+pub use scanner::Scanner;
 
 /// The size of a sector in bytes. A disk writes a sector completely or not at all.
 pub(crate) const SECTOR: usize = 512;
@@ -63,6 +65,15 @@ pub enum Op {
         /// The number of bytes.
         length: usize,
     },
+    /// Like [`Op::Read`], but nothing waits for it. A runtime passes it to a [`Scanner`].
+    Scan {
+        /// The file.
+        file: FileName,
+        /// The offset in bytes.
+        offset: u64,
+        /// The number of bytes.
+        length: usize,
+    },
     /// Creates a small file or replaces it as a whole: writes and fsyncs a temporary file, renames it, and fsyncs the
     /// directory.
     Replace {
@@ -97,7 +108,7 @@ pub enum Op {
 pub enum Outcome {
     /// The changes are made and fsynced.
     Done,
-    /// The result of [`Op::Read`].
+    /// The result of [`Op::Read`] and [`Op::Scan`].
     Data(Bytes),
     /// The result of [`Op::List`], in any order. It may include files of other applications.
     Files(Vec<FileInfo>),

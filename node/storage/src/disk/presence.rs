@@ -1,7 +1,10 @@
 //! Notices that files have vanished from a data directory in use. Writes and fsyncs of an open file still succeed after it was deleted,
 //! but the next start does not find them.
+//!
+//! No check takes longer with more files: it looks at a few, and the next check continues after these.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 #[cfg(target_os = "linux")]
@@ -11,11 +14,20 @@ use rustix::io::Errno;
 use super::FileName;
 use crate::error::FilesLost;
 
+/// A sweep checks this many of the last files by name: the newest segments, the snapshots, and the files next to the log.
+const LAST_FILES: usize = 16;
+/// A sweep checks this many files in turn.
+const FILES_PER_SWEEP: usize = 16;
+/// This many files are checked in turn after a file was created, extended or renamed.
+const FILES_PER_CHANGE: usize = 2;
+
 /// The files that the process relies on, and their inodes.
 #[derive(Debug)]
 pub(super) struct Presence {
     directory: PathBuf,
     files: BTreeMap<FileName, Option<u64>>,
+    /// The last file that was checked in turn.
+    turn: Option<FileName>,
     /// A loss is final: files that are put back may lack writes.
     lost: Option<FilesLost>,
 }
@@ -25,6 +37,7 @@ impl Presence {
         Self {
             directory: directory.to_owned(),
             files: BTreeMap::new(),
+            turn: None,
             lost: None,
         }
     }
@@ -47,10 +60,42 @@ impl Presence {
         self.lost.clone().map_or(Ok(()), Err)
     }
 
-    /// Checks all files.
-    pub(super) fn check_all(&mut self, is_open: impl Fn(FileName) -> bool) -> Result<(), FilesLost> {
+    /// Checks a file that was created, extended or renamed, and a few others in turn.
+    pub(super) fn check_changed(
+        &mut self,
+        file: FileName,
+        is_open: impl Fn(FileName) -> bool,
+    ) -> Result<(), FilesLost> {
+        let others = self.take_turn(FILES_PER_CHANGE);
+        self.check_each([file].into_iter().chain(others), is_open)
+    }
+
+    /// Checks the files that are most likely in use, and some others in turn.
+    pub(super) fn sweep(&mut self, is_open: impl Fn(FileName) -> bool) -> Result<(), FilesLost> {
+        let mut files: BTreeSet<_> = self.files.keys().rev().take(LAST_FILES).copied().collect();
+        files.extend(self.take_turn(FILES_PER_SWEEP));
+        self.check_each(files.into_iter(), is_open)
+    }
+
+    /// The next files in turn.
+    fn take_turn(&mut self, count: usize) -> Vec<FileName> {
+        let after = self.turn.map_or(Bound::Unbounded, Bound::Excluded);
+        let round = self.files.range((after, Bound::Unbounded)).chain(&self.files);
+        let files: Vec<_> = round
+            .take(count.min(self.files.len()))
+            .map(|(&file, _)| file)
+            .collect();
+        self.turn = files.last().copied();
+        files
+    }
+
+    fn check_each(
+        &mut self,
+        mut files: impl Iterator<Item = FileName>,
+        is_open: impl Fn(FileName) -> bool,
+    ) -> Result<(), FilesLost> {
         if self.lost.is_none() {
-            self.lost = self.files.keys().find_map(|&file| self.loss(file, is_open(file)));
+            self.lost = files.find_map(|file| self.loss(file, is_open(file)));
         }
         self.lost.clone().map_or(Ok(()), Err)
     }
@@ -78,5 +123,50 @@ impl Presence {
             found => return found.map(|found| found.stx_ino),
         }
         rustix::fs::stat(&path).map(|found| found.st_ino)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    const SEGMENTS: usize = 160;
+
+    fn with_segments(directory: &Path) -> Presence {
+        let mut presence = Presence::of(directory);
+        for file in (1..=SEGMENTS as u64).map(FileName::segment) {
+            std::fs::write(directory.join(file.to_string()), "").unwrap();
+            presence.expect(file);
+        }
+        presence
+    }
+
+    #[test]
+    fn checks_look_at_few_of_many_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut presence, count) = (with_segments(directory.path()), Cell::new(0));
+        let counted = |_| count.replace(count.get() + 1) > 0;
+        presence.check_changed(FileName::segment(9), counted).unwrap();
+        assert_eq!(count.take(), 3);
+        presence.sweep(counted).unwrap();
+        assert_eq!(count.take(), 32);
+    }
+
+    #[test]
+    fn loss_of_any_file_is_noticed_in_its_turn() {
+        let round = SEGMENTS / FILES_PER_SWEEP;
+        for (segment, sweeps) in [(1, round), (17, round), (100, round), (150, 1)] {
+            let directory = tempfile::tempdir().unwrap();
+            let mut presence = with_segments(directory.path());
+            for _ in 0..3 {
+                presence.sweep(|_| true).unwrap();
+            }
+            let file = FileName::segment(segment).to_string();
+            std::fs::remove_file(directory.path().join(&file)).unwrap();
+            let lost = (0..sweeps).find_map(|_| presence.sweep(|_| true).err());
+            assert_eq!(lost.map(|lost| lost.file), Some(file));
+        }
     }
 }

@@ -82,7 +82,13 @@ impl<R: Record> Wal<R> {
             .filter(|item| matches!(item.change, Change::Record(_)));
         let in_records: usize = records.map(|item| item.bytes).sum();
         self.bytes_besides += (encoded.bytes.len() - in_records) as u64;
-        self.reads.batch_built(at, &encoded.bytes, &content.items);
+        let map = self.maps.writing_to(at.segment);
+        map.add(
+            at.offset,
+            encoded.link.crc,
+            &encoded.bytes,
+            content.record_spans(),
+        );
         let file = FileName::segment(slot.segment);
         Some(BatchWrite {
             op: Op::Write {

@@ -1,12 +1,12 @@
 //! The log: takes appends and reads, returns disk operations, and turns their results into events.
 
 mod api;
-mod batch_maps;
 mod batch_writer;
 mod checkpoint;
 mod compaction;
 pub(crate) mod format;
 mod log_start;
+mod maps;
 mod options;
 mod pending;
 mod queue;
@@ -16,6 +16,7 @@ mod reserve_segment;
 mod segment_allocator;
 mod segment_summaries;
 mod sparse_index;
+mod verification;
 
 use std::collections::BTreeMap;
 
@@ -26,19 +27,22 @@ use crate::error::{Fatal, OpenError, Refusal};
 use crate::record::Record;
 pub use api::{Append, OpId, Recovery, Ticket, Visit, WalEvent};
 use batch_writer::{BatchWrite, WriteState};
-use checkpoint::{Checkpoints, Verification};
+use checkpoint::Checkpoints;
 use compaction::{Compaction, Synced};
 pub use format::FORMAT_VERSION;
 use format::{Link, SegmentHeader};
 use log_start::LogStart;
+use maps::{Block, Maps};
+pub(crate) use options::SHORT_LOG_BYTES;
 use options::Sizes;
 pub use options::{BATCH_BYTES_MAX, RECORD_BYTES_MAX, STATE_BYTES_MAX, WalOptions};
 use queue::Queue;
-use reads::{Corruption, LogView, Progress, Reads};
+use reads::{Corruption, LogView, Progress, Reads, Step};
 use recovery::{Recovered, SUSPECT_TAIL_FILE};
 use reserve_segment::ReserveSegment;
 use segment_allocator::{Method, Preallocation, SegmentAllocator};
 use sparse_index::SparseIndex;
+use verification::Verification;
 
 /// The purpose of an operation in write.
 #[derive(Debug)]
@@ -47,10 +51,19 @@ enum Purpose {
     Preallocate(Preallocation),
     CreateReserve,
     Read(u64),
+    /// This block of the map of a segment, for a read.
+    ReadMap {
+        read: u64,
+        segment: u64,
+        block: Block,
+    },
+    StoreMap(u64),
+    RemoveMap,
     RemoveSuspect,
     StoreLogStart,
     StoreCheckpoint,
     Verify,
+    ChangeBookmark,
     Remove,
 }
 
@@ -61,6 +74,14 @@ enum DiskSpace {
     Full,
     /// The disk was full, and the next operation tries again.
     Retrying,
+}
+
+/// Whether the write of a file that only saves time lets the log continue.
+fn is_done_or_full(result: &Result<Outcome, DiskError>) -> bool {
+    result
+        .as_ref()
+        .err()
+        .is_none_or(|error| error.kind == DiskErrorKind::Full)
 }
 
 /// A write-ahead log with one type of records. See the documentation of the crate.
@@ -79,7 +100,8 @@ pub struct Wal<R> {
     compaction: Compaction,
     /// `None` if the log is always read completely when it is opened.
     checkpoints: Option<Checkpoints>,
-    verification: Option<Verification>,
+    maps: Maps,
+    verification: Verification,
     reads: Reads<R>,
     in_flight: BTreeMap<OpId, Purpose>,
     disk_space: DiskSpace,
@@ -118,6 +140,7 @@ impl<R: Record> Wal<R> {
             sparse_index,
             compaction,
             checkpoints,
+            maps,
             verification,
             recovery,
         } = recovery::recover(disk, options, sizes.segment, visit)?;
@@ -143,6 +166,7 @@ impl<R: Record> Wal<R> {
             },
             compaction,
             checkpoints,
+            maps,
             verification,
             reads: Reads::default(),
             in_flight: BTreeMap::new(),
@@ -189,7 +213,6 @@ impl<R: Record> Wal<R> {
             self.last_index = index;
         }
         self.last_ticket += 1;
-        self.reads.appended(&append.records);
         self.queue.push(self.last_ticket, &append);
         self.last_ticket
     }
@@ -250,6 +273,11 @@ impl<R: Record> Wal<R> {
         segments.map(|segment| self.allocator.segment(segment).used).sum()
     }
 
+    /// Total size of the headers and batches in all segments.
+    pub fn used_bytes(&self) -> u64 {
+        self.allocator.bytes_from(0, 0)
+    }
+
     /// The average number of bytes on disk for each record from this index on, including the overhead of batches; 0 if
     /// there are none. The average may include a few earlier records, because the sparse index does not list every
     /// record.
@@ -288,8 +316,7 @@ impl<R: Record> Wal<R> {
                     .collect(),
             );
         }
-        self.reads
-            .start(id, first, last, max_bytes, self.queue.first_pending());
+        self.reads.start(id, first, last, max_bytes);
         None
     }
 
@@ -303,6 +330,7 @@ impl<R: Record> Wal<R> {
             .or_else(|| self.next_repair())
             .or_else(|| self.next_compaction())
             .or_else(|| self.next_checkpoint())
+            .or_else(|| self.next_map_change())
             .or_else(|| self.next_verification())
     }
 
@@ -356,8 +384,13 @@ impl<R: Record> Wal<R> {
             sparse_index: &self.sparse_index,
             allocator: &self.allocator,
         };
-        let (id, op) = self.reads.next_op(&view)?;
-        Some(self.start_op(Purpose::Read(id), op))
+        let (read, step) = self.reads.next_step(&view, &self.maps, &self.queue)?;
+        Some(match step {
+            Step::Segment(op) => self.start_op(Purpose::Read(read), op),
+            Step::Map(segment, block) => {
+                self.start_op(Purpose::ReadMap { read, segment, block }, block.read(segment))
+            }
+        })
     }
 
     fn next_repair(&mut self) -> Option<(OpId, Op)> {
@@ -391,9 +424,8 @@ impl<R: Record> Wal<R> {
         self.compaction.remove(surplus);
         self.sparse_index.drop_before(first);
         self.reads.drop_before(first);
-        // The checkpoint is void now, so the next start reads all remaining segments.
-        self.verification
-            .take_if(|verification| verification.segment() < first);
+        self.maps.drop_before(first);
+        self.verification.drop_before(first);
         self.disk_has_space().into_iter().collect()
     }
 
@@ -414,19 +446,32 @@ impl<R: Record> Wal<R> {
             (Purpose::Read(read), Ok(Outcome::Data(data))) => self.data_read(read, &data),
             (Purpose::Read(read), Err(_)) if self.reads.is_stale(read) => self.data_read(read, &Bytes::new()),
             (Purpose::StoreLogStart, Ok(_)) => Ok(self.log_start_stored()),
-            (
-                Purpose::StoreCheckpoint,
-                Ok(_)
-                | Err(DiskError {
-                    kind: DiskErrorKind::Full,
-                    ..
-                }),
-            ) => {
+            (Purpose::StoreCheckpoint, result) if is_done_or_full(&result) => {
                 self.checkpoints.iter_mut().for_each(Checkpoints::written);
                 Ok(Vec::new())
             }
-            (Purpose::Verify, Ok(Outcome::Data(data))) => self.verify(&data).map(|()| Vec::new()),
-            (Purpose::Verify, Err(_)) if self.verification.is_none() => Ok(Vec::new()),
+            (Purpose::ReadMap { read, segment, block }, result) => {
+                // Without its map, a segment is read all the same. That also reports a disk that fails.
+                let data = match result {
+                    Ok(Outcome::Data(data)) => data,
+                    _ => Bytes::new(),
+                };
+                self.map_read(read, segment, block, &data);
+                Ok(Vec::new())
+            }
+            (Purpose::StoreMap(segment), result) if is_done_or_full(&result) => {
+                self.maps.stored(segment, result.is_ok());
+                Ok(Vec::new())
+            }
+            (Purpose::RemoveMap, Ok(_)) => {
+                self.maps.removed();
+                Ok(Vec::new())
+            }
+            (Purpose::Verify, result) => self.verify(result).map(|()| Vec::new()),
+            (Purpose::ChangeBookmark, result) if is_done_or_full(&result) => {
+                self.verification.bookmark_changed();
+                Ok(Vec::new())
+            }
             (Purpose::Remove, Ok(_)) => {
                 self.compaction.removed();
                 Ok(Vec::new())
@@ -457,7 +502,7 @@ impl<R: Record> Wal<R> {
                 self.compaction.hold();
                 Ok(self.disk_is_full())
             }
-            (Purpose::Read(_) | Purpose::Verify, Ok(other)) => unreachable!("expected data, not {other:?}"),
+            (_, Ok(other)) => unreachable!("the operation cannot return {other:?}"),
             (_, Err(error)) => Err(error.into()),
         }
     }
@@ -475,10 +520,14 @@ impl<R: Record> Wal<R> {
             sparse_index: &self.sparse_index,
             allocator: &self.allocator,
         };
-        match self
-            .reads
-            .complete(id, data, self.owner, &view, self.queue.first_pending())
-        {
+        match self.reads.complete(
+            id,
+            data,
+            self.owner,
+            &view,
+            &mut self.maps,
+            self.queue.first_pending(),
+        ) {
             Ok(Progress::More) => Ok(Vec::new()),
             Ok(Progress::Done(records)) => Ok(vec![WalEvent::Read { id, records }]),
             Err(corruption) => Err(self.corrupt(corruption)),

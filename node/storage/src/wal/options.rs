@@ -12,6 +12,9 @@ pub const STATE_BYTES_MAX: usize = 64 << 10;
 /// The maximum payload of a batch in bytes; lower for small segments. An [`crate::Append`] up to this length is atomic.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
+/// A log up to this size is verified completely after each start, and at full speed.
+pub(crate) const SHORT_LOG_BYTES: u64 = 256 << 20;
+
 /// The maximum size of a segment.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 /// The minimum size of a segment. The longest record and state fit into a single batch of it.
@@ -42,6 +45,8 @@ pub struct WalOptions {
     /// For a log that keeps all its records: when it is opened, the caller needs none up to this index. They are skipped as far as
     /// [`Wal::checkpoint`](super::Wal::checkpoint) has allowed it. `None`: the whole log is read, and no checkpoint is written.
     pub skip_through: Option<u64>,
+    /// If more than this is skipped, the verification continues where it was before the log was closed.
+    pub short_log_bytes: u64,
     /// A deliberate bug, for tests of the simulator.
     pub planted: Planted,
 }
@@ -56,6 +61,7 @@ impl WalOptions {
             reserved_bytes_max: 0,
             index_stride_bytes: 64 << 10,
             skip_through: None,
+            short_log_bytes: SHORT_LOG_BYTES,
             planted: Planted::default(),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::api::{Append, Ticket};
-use super::format::{put_record, put_state, put_truncate};
+use super::format::{RecordSpan, put_record, put_state, put_truncate};
 use super::options::{RECORD_BYTES_MAX, STATE_BYTES_MAX};
 use super::pending::Pending;
 use crate::record::Record;
@@ -36,6 +36,20 @@ pub(crate) struct BatchContent {
     pub(crate) done: Option<Ticket>,
     /// The number of the last record in the batch; see [`Queue::persisted`].
     pub(crate) through: u64,
+}
+
+impl BatchContent {
+    pub(crate) fn record_spans(&self) -> impl Iterator<Item = RecordSpan> + Clone {
+        let mut end = 0;
+        self.items.iter().filter_map(move |item| {
+            let start = end;
+            end += item.bytes;
+            match item.change {
+                Change::Record(index) => Some(RecordSpan { index, start, end }),
+                Change::State(_) | Change::Truncate(_) => None,
+            }
+        })
+    }
 }
 
 /// An append, or the part of it that is not in a batch yet.

@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::batch_maps::{BatchMaps, Excerpt, MAPPED_BYTES_MIN};
-use super::format::{self, BatchHeader, DecodedBatch, DecodedHeader, Item, SegmentId};
-use super::queue::{Change, Encoded};
+use super::format::{self, BatchHeader, DecodedBatch, DecodedHeader, Item, Link, SegmentId};
+use super::maps::{Block, Content, Excerpt, LONG_BATCH_BYTES, Located, Maps, Part, SegmentMap};
+use super::queue::Queue;
 use super::segment_allocator::SegmentAllocator;
 use super::sparse_index::{Position, SparseIndex};
 use crate::disk::{FileName, Op, SECTOR, SECTOR_BYTES};
 use crate::error::Problem;
 use crate::record::{Record, decode_stored};
 
-/// The number of bytes to read from a file at a time, unless a batch is longer.
+/// The number of bytes to read at a time from a segment without a map, unless a batch is longer.
 const READ_BYTES: usize = 256 << 10;
-/// A read of fewer records than this maps its batch, because others like it may follow. So does a read that is full within a batch.
+/// Without a map, a read of fewer records than this maps its long batch, because others like it may follow. So does a read that is full
+/// within a batch.
 const FEW_RECORDS: u64 = 256;
 /// Maximum number of reads with an operation in flight. Other reads wait.
 const READS_IN_FLIGHT_MAX: usize = 4;
@@ -25,6 +26,14 @@ const READS_IN_FLIGHT_MAX: usize = 4;
 pub(crate) struct LogView<'a> {
     pub(crate) sparse_index: &'a SparseIndex,
     pub(crate) allocator: &'a SegmentAllocator,
+}
+
+/// What a read needs from the disk next.
+#[derive(Debug)]
+pub(crate) enum Step {
+    Segment(Op),
+    /// A block of the map of this segment.
+    Map(u64, Block),
 }
 
 /// The progress of a read.
@@ -52,7 +61,7 @@ struct Reading<R> {
     max_bytes: usize,
     bytes: usize,
     records: Vec<R>,
-    /// The position of the next batch to read.
+    /// The position of the next batch to read, once the read has found no map.
     at: Option<Position>,
     /// The CRC of the previous batch, if it was read.
     previous_crc: Option<u32>,
@@ -64,8 +73,6 @@ struct Reading<R> {
     stale: bool,
     /// It is for few records.
     is_narrow: bool,
-    /// All its records were on disk when it started. Otherwise a map may still have the records that they replace.
-    may_use_maps: bool,
     /// The operation in flight reads this, instead of whole batches.
     excerpt: Option<Excerpt>,
 }
@@ -81,43 +88,19 @@ impl<R> Reading<R> {
 #[derive(Debug)]
 pub(crate) struct Reads<R> {
     readings: BTreeMap<u64, Reading<R>>,
-    maps: BatchMaps,
-    /// Batches are mapped when they are written.
-    maps_writes: bool,
 }
 
 impl<R> Default for Reads<R> {
     fn default() -> Self {
         Self {
             readings: BTreeMap::new(),
-            maps: BatchMaps::default(),
-            maps_writes: false,
         }
     }
 }
 
 impl<R: Record> Reads<R> {
-    pub(crate) fn appended(&mut self, records: &[R]) {
-        self.maps_writes = self.maps_writes || records.iter().any(R::is_read_alone);
-    }
-
-    /// A batch of these items is about to be written.
-    pub(crate) fn batch_built(&mut self, at: Position, batch: &[u8], items: &[Encoded]) {
-        self.maps.forget_replaced(items);
-        if self.maps_writes {
-            self.maps.add(at, batch, items);
-        }
-    }
-
     /// Starts to read records that exist. The first must be on disk.
-    pub(crate) fn start(
-        &mut self,
-        id: u64,
-        first: u64,
-        last: u64,
-        max_bytes: usize,
-        first_pending: Option<u64>,
-    ) {
+    pub(crate) fn start(&mut self, id: u64, first: u64, last: u64, max_bytes: usize) {
         let reading = Reading {
             next: first,
             last,
@@ -130,7 +113,6 @@ impl<R: Record> Reads<R> {
             requested: None,
             stale: false,
             is_narrow: last - first < FEW_RECORDS,
-            may_use_maps: first_pending.is_none_or(|pending| last < pending),
             excerpt: None,
         };
         let before = self.readings.insert(id, reading);
@@ -161,10 +143,12 @@ impl<R: Record> Reads<R> {
 
     /// All segments before this segment are dropped. Affected reads look up their next position again.
     pub(crate) fn drop_before(&mut self, segment: u64) {
-        self.maps.drop_before(segment);
         for reading in self.readings.values_mut() {
-            let at = reading.excerpt.as_ref().map(|excerpt| excerpt.at).or(reading.at);
-            if at.is_some_and(|at| at.segment < segment) {
+            let mapped = reading.excerpt.as_ref().map(|excerpt| excerpt.segment);
+            if mapped
+                .or(reading.at.map(|at| at.segment))
+                .is_some_and(|at| at < segment)
+            {
                 reading.excerpt = None;
                 reading.at = None;
                 reading.previous_crc = None;
@@ -179,7 +163,18 @@ impl<R: Record> Reads<R> {
         self.readings.get(&id).is_some_and(|reading| reading.stale)
     }
 
-    pub(crate) fn next_op(&mut self, view: &LogView<'_>) -> Option<(u64, Op)> {
+    /// The operation for a [`Step::Map`] has ended.
+    pub(crate) fn resume(&mut self, id: u64) {
+        let reading = self.readings.get_mut(&id).expect("a read in flight is known");
+        reading.requested = None;
+    }
+
+    pub(crate) fn next_step(
+        &mut self,
+        view: &LogView<'_>,
+        maps: &Maps,
+        queue: &Queue,
+    ) -> Option<(u64, Step)> {
         let in_flight = self
             .readings
             .values()
@@ -192,21 +187,8 @@ impl<R: Record> Reads<R> {
             .readings
             .iter_mut()
             .find(|(_, reading)| reading.requested.is_none())?;
-        if reading.may_use_maps
-            && reading.at.is_none()
-            && let Some(excerpt) = self.maps.excerpt(
-                reading.next,
-                reading.last,
-                reading.max_bytes.saturating_sub(reading.bytes),
-            )
-        {
-            let op = Op::Read {
-                file: FileName::segment(excerpt.at.segment),
-                offset: excerpt.at.offset + excerpt.range.start as u64,
-                length: excerpt.range.len(),
-            };
-            (reading.requested, reading.excerpt) = (Some(excerpt.range.len()), Some(excerpt));
-            return Some((*id, op));
+        if let Some(step) = reading.step_by_map(view, maps, queue.first_pending()) {
+            return Some((*id, step));
         }
         // All records may have been dropped. Then any position will do, because an answer can only be returned with the
         // result of an operation.
@@ -223,11 +205,11 @@ impl<R: Record> Reads<R> {
         reading.requested = Some(length);
         Some((
             *id,
-            Op::Read {
+            Step::Segment(Op::Read {
                 file: FileName::segment(at.segment),
                 offset: at.offset,
                 length,
-            },
+            }),
         ))
     }
 
@@ -238,6 +220,7 @@ impl<R: Record> Reads<R> {
         data: &Bytes,
         owner: u64,
         view: &LogView<'_>,
+        maps: &mut Maps,
         first_pending: Option<u64>,
     ) -> Result<Progress<R>, Corruption> {
         let reading = self.readings.get_mut(&id).expect("a read in flight is known");
@@ -246,13 +229,7 @@ impl<R: Record> Reads<R> {
             return Ok(Progress::More);
         }
         if let Some(excerpt) = reading.excerpt.take() {
-            let payload = excerpt.payload(data).ok_or(Problem::ExcerptCrc);
-            let taken = payload.and_then(|payload| take_records(reading, payload, u64::MAX));
-            taken.map_err(|problem| Corruption {
-                file: FileName::segment(excerpt.at.segment),
-                offset: excerpt.at.offset,
-                problem,
-            })?;
+            take_excerpt(reading, &excerpt, owner, data)?;
             if !reading.is_done(first_pending) {
                 return Ok(Progress::More);
             }
@@ -279,11 +256,7 @@ impl<R: Record> Reads<R> {
                 reading.needed = bytes;
                 return Ok(Progress::More);
             }
-            let payload = match format::decode_batch(segment_id, &head, data) {
-                DecodedBatch::Good(payload) => payload,
-                DecodedBatch::Unstamped => return Err(corruption(Problem::SectorMissing)),
-                DecodedBatch::Bad => return Err(corruption(Problem::BatchCrc)),
-            };
+            let payload = checked_payload(segment_id, &head, data).map_err(corruption)?;
             // The records that replace truncated records may not be in a batch yet, and so not in the index either.
             let bound = view
                 .sparse_index
@@ -291,10 +264,16 @@ impl<R: Record> Reads<R> {
                 .min(first_pending.unwrap_or(u64::MAX));
             take_records(reading, payload.clone(), bound).map_err(corruption)?;
             if (reading.is_narrow || reading.bytes >= reading.max_bytes)
-                && bytes >= MAPPED_BYTES_MIN
-                && let Some(items) = items_below(payload, bound)
+                && bytes >= LONG_BATCH_BYTES
+                && maps.takes_batches_of(at.segment)
+                && let Some(batch) = data.get(..bytes)
             {
-                self.maps.add(at, &data[..bytes], &items);
+                let mut map = SegmentMap::default();
+                map.add(at.offset, head.link.crc, batch, format::record_spans(&payload));
+                // Records from the bound on were replaced.
+                if map.parts().last().is_some_and(|last| last.next_index() <= bound) {
+                    maps.cache(at.segment, map.into_parts());
+                }
             }
             data = data.get(bytes..).unwrap_or_default();
             begins = false;
@@ -309,6 +288,36 @@ impl<R: Record> Reads<R> {
 }
 
 impl<R> Reading<R> {
+    /// The next step, if a map has the next record.
+    fn step_by_map(&mut self, view: &LogView<'_>, maps: &Maps, first_pending: Option<u64>) -> Option<Step> {
+        if self.at.is_some() || self.is_done(first_pending) {
+            return None;
+        }
+        let segment = view.sparse_index.find(self.next)?.segment;
+        let parts = match maps.locate(segment, self.next) {
+            Located::Among(parts) => parts,
+            Located::Needs(block) => {
+                self.requested = Some(0);
+                return Some(Step::Map(segment, block));
+            }
+        };
+        // A map does not know of the records that replace its own in a later segment, or in the queue.
+        let bound = view
+            .sparse_index
+            .bound_of_segment(segment)
+            .min(first_pending.unwrap_or(u64::MAX))
+            .min(self.last.saturating_add(1));
+        let bytes = self.max_bytes.saturating_sub(self.bytes);
+        let excerpt = Excerpt::of(segment, parts, self.next..bound, bytes)?;
+        let op = Op::Read {
+            file: FileName::segment(segment),
+            offset: excerpt.range.start,
+            length: excerpt.length(),
+        };
+        (self.requested, self.excerpt) = (Some(excerpt.length()), Some(excerpt));
+        Some(Step::Segment(op))
+    }
+
     /// Continues after the batch at `at`, or at the next index entry. Returns whether that position is not directly
     /// after the batch.
     fn advance(&mut self, at: Position, head: &BatchHeader, bound: u64, view: &LogView<'_>) -> bool {
@@ -361,20 +370,83 @@ fn decode_header(
     }
 }
 
-/// The items of a batch; `None` unless all its records are below `bound`, and so have not been replaced.
-fn items_below(payload: Bytes, bound: u64) -> Option<Vec<Encoded>> {
-    let (mut items, mut all) = (format::items(payload), Vec::new());
-    while let (before, Some(item)) = (items.bytes(), items.next()) {
-        let change = match item.ok()? {
-            Item::State(state) => Change::State(state),
-            Item::Truncate(from) => Change::Truncate(from),
-            Item::Record { index, .. } if index < bound => Change::Record(index),
-            Item::Record { .. } => return None,
-        };
-        let bytes = before - items.bytes();
-        all.push(Encoded { change, bytes });
+fn checked_payload(segment_id: SegmentId, head: &BatchHeader, data: &[u8]) -> Result<Bytes, Problem> {
+    match format::decode_batch(segment_id, head, data) {
+        DecodedBatch::Good(payload) => Ok(payload),
+        DecodedBatch::Unstamped => Err(Problem::SectorMissing),
+        DecodedBatch::Bad => Err(Problem::BatchCrc),
     }
-    Some(all)
+}
+
+/// Checks the bytes of an excerpt, and takes the requested records from them.
+fn take_excerpt<R: Record>(
+    reading: &mut Reading<R>,
+    excerpt: &Excerpt,
+    owner: u64,
+    data: &[u8],
+) -> Result<(), Corruption> {
+    let sequence = excerpt.segment;
+    for part in &excerpt.parts {
+        let bound = part.next_index().min(excerpt.bound);
+        let mut rest = Rest {
+            offset: part.offset,
+            data: excerpt.bytes_of(part, data),
+            link: None,
+        };
+        while reading.next < bound && !reading.is_done(None) {
+            let offset = rest.offset / SECTOR_BYTES * SECTOR_BYTES;
+            let payload = rest.next_payload(SegmentId { owner, sequence }, part, reading.next);
+            let taken = payload.and_then(|payload| take_records(reading, payload, bound));
+            taken.map_err(|problem| Corruption {
+                file: FileName::segment(sequence),
+                offset,
+                problem,
+            })?;
+        }
+    }
+    if excerpt.fills {
+        reading.bytes = reading.bytes.max(reading.max_bytes);
+    }
+    Ok(())
+}
+
+/// The bytes of a part that are not checked yet.
+struct Rest<'a> {
+    offset: u64,
+    data: &'a [u8],
+    /// The batch before them, if it belongs to the part.
+    link: Option<Link>,
+}
+
+impl Rest<'_> {
+    /// Checks and returns the next items. The record `wanted` is in the rest of the part.
+    fn next_payload(&mut self, segment_id: SegmentId, part: &Part, wanted: u64) -> Result<Bytes, Problem> {
+        if self.data.is_empty() {
+            return Err(Problem::RecordElsewhere(wanted));
+        }
+        if part.content == Content::Items {
+            let data = std::mem::take(&mut self.data);
+            if crc32fast::hash(data) != part.crc {
+                return Err(Problem::ExcerptCrc);
+            }
+            return Ok(format::without_stamps(self.offset, data));
+        }
+        let head = match format::decode_header(segment_id, self.data) {
+            DecodedHeader::Good(head)
+                if self
+                    .link
+                    .map_or(head.link.crc == part.crc, |link| head.follows(link)) =>
+            {
+                head
+            }
+            _ => return Err(Problem::BatchCrc),
+        };
+        let payload = checked_payload(segment_id, &head, self.data)?;
+        self.data = self.data.get(head.encoded_bytes()..).unwrap_or_default();
+        self.offset += head.encoded_bytes() as u64;
+        self.link = Some(head.link);
+        Ok(payload)
+    }
 }
 
 /// Takes the requested records below `bound` from a batch.

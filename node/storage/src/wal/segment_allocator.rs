@@ -1,6 +1,6 @@
 //! Allocates space for batches in segments, and preallocates it by writing zeros.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::format::FsyncedLengths;
 use crate::disk::SECTOR_BYTES;
@@ -58,6 +58,8 @@ pub(crate) struct SegmentAllocator {
     segments: BTreeMap<u64, Segment>,
     /// 0 before the first segment.
     current: u64,
+    /// Each segment up to the current one, and the used bytes of all segments before it since the log was opened.
+    starts: VecDeque<(u64, u64)>,
     /// The preallocated size of all segments.
     filled_bytes: u64,
     segment_bytes: u64,
@@ -80,7 +82,13 @@ impl SegmentAllocator {
         segment_bytes: u64,
         fill_ahead_bytes: u64,
     ) -> Self {
+        let mut end = 0;
+        let starts = segments.range(..=current).map(|(&sequence, segment)| {
+            end += segment.used;
+            (sequence, end - segment.used)
+        });
         Self {
+            starts: starts.collect(),
             filled_bytes: segments.values().map(|segment| segment.filled).sum(),
             segments,
             current,
@@ -136,7 +144,10 @@ impl SegmentAllocator {
     /// Uses the space for a batch.
     pub(crate) fn take(&mut self, slot: Slot, bytes: u64) {
         assert!(bytes <= slot.bytes, "a batch of {bytes} bytes overruns {slot:?}");
-        self.current = slot.segment;
+        if slot.segment != self.current {
+            self.starts.push_back((slot.segment, self.end_of_current()));
+            self.current = slot.segment;
+        }
         let segment = self
             .segments
             .get_mut(&slot.segment)
@@ -298,6 +309,11 @@ impl SegmentAllocator {
     pub(crate) fn drop_before(&mut self, first: u64) -> Vec<u64> {
         let kept = self.segments.split_off(&first);
         let dropped = std::mem::replace(&mut self.segments, kept);
+        while self
+            .starts
+            .pop_front_if(|(sequence, _)| *sequence < first)
+            .is_some()
+        {}
         let mut removed = Vec::new();
         for (sequence, segment) in dropped {
             self.filled_bytes -= segment.filled;
@@ -332,20 +348,34 @@ impl SegmentAllocator {
     /// The last segment that contains at least this many bytes of the log together with the segments after it; 0 if the
     /// log is shorter.
     pub(crate) fn kept_from(&self, bytes: u64) -> u64 {
-        let mut total = 0;
-        let mut last = self.segments.iter().rev();
-        let found = last.find(|(_, segment)| {
-            total += segment.used;
-            total >= bytes
-        });
+        let next = self.segments.get(&(self.current + 1));
+        if next.is_some_and(|next| next.used >= bytes) {
+            return self.current + 1;
+        }
+        let end = self.end();
+        let count = self.starts.partition_point(|(_, start)| end - start >= bytes);
+        let found = count.checked_sub(1).and_then(|last| self.starts.get(last));
         found.map_or(0, |(sequence, _)| *sequence)
     }
 
     /// The size of the log from this position on.
     pub(crate) fn bytes_from(&self, segment: u64, offset: u64) -> u64 {
-        let from = self.segments.range(segment..);
-        let used: u64 = from.map(|(_, segment)| segment.used).sum();
-        used.saturating_sub(offset)
+        let before = self.starts.partition_point(|(sequence, _)| *sequence < segment);
+        let start = self
+            .starts
+            .get(before)
+            .map_or(self.end_of_current(), |(_, start)| *start);
+        (self.end() - start).saturating_sub(offset)
+    }
+
+    /// The end of the current segment, counted like `starts`.
+    fn end_of_current(&self) -> u64 {
+        self.starts.back().map_or(0, |(_, start)| *start) + self.segment(self.current).used
+    }
+
+    /// The same with the header of the next segment, if that is prepared.
+    fn end(&self) -> u64 {
+        self.end_of_current() + self.segment(self.current + 1).used
     }
 
     /// The size of a new segment.
@@ -507,6 +537,24 @@ mod tests {
         };
         let segments = (1..=6).map(|sequence| (sequence, whole)).collect();
         SegmentAllocator::new(segments, BTreeMap::new(), 6, CAPACITY, AHEAD)
+    }
+
+    #[test]
+    fn sizes_are_the_sums_of_the_segments() {
+        let mut allocator = six_full_segments();
+        for step in 0..500 {
+            match allocator.slot(1024) {
+                Some(slot) => allocator.take(slot, 1024),
+                None => drop(fill(&mut allocator, 1024)),
+            }
+            allocator.drop_before(step / 60);
+            for &sequence in allocator.segments.keys() {
+                let bytes: u64 = allocator.segments.range(sequence..).map(|(_, it)| it.used).sum();
+                assert_eq!(allocator.bytes_from(sequence, 0), bytes);
+                assert_eq!(allocator.kept_from(bytes), sequence);
+                assert!(allocator.kept_from(bytes + 1) < sequence);
+            }
+        }
     }
 
     #[test]

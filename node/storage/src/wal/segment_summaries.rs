@@ -13,6 +13,8 @@ pub(crate) struct SegmentSummaries {
     pub(super) by_segment: BTreeMap<u64, SegmentSummary>,
     /// The last state so far.
     pub(super) state: Option<Bytes>,
+    /// The highest index in all segments except the last, including dropped segments.
+    highest_before_last: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,17 +33,30 @@ impl SegmentSummaries {
         Self {
             by_segment: BTreeMap::new(),
             state: log_start.state.clone(),
+            highest_before_last: 0,
         }
     }
 
     /// A batch is in this segment, after `previous`. Calls for its items follow.
     pub(crate) fn batch(&mut self, segment: u64, previous: Link) {
-        let state = &self.state;
-        self.by_segment.entry(segment).or_insert_with(|| SegmentSummary {
-            link: previous,
-            state: state.clone(),
-            highest: 0,
-        });
+        if self
+            .by_segment
+            .last_key_value()
+            .is_none_or(|(&last, _)| last < segment)
+        {
+            let summary = SegmentSummary {
+                link: previous,
+                state: self.state.clone(),
+                highest: 0,
+            };
+            self.push(segment, summary);
+        }
+    }
+
+    /// Adds a segment after all others.
+    pub(super) fn push(&mut self, segment: u64, summary: SegmentSummary) {
+        self.highest_before_last = self.highest();
+        self.by_segment.insert(segment, summary);
     }
 
     /// A record of the latest batch.
@@ -59,8 +74,9 @@ impl SegmentSummaries {
 
     /// The highest index in all segments, including truncated records.
     pub(super) fn highest(&self) -> u64 {
-        let highest = self.by_segment.values().map(|summary| summary.highest);
-        highest.max().unwrap_or(0)
+        let last = self.by_segment.last_key_value();
+        last.map_or(0, |(_, summary)| summary.highest)
+            .max(self.highest_before_last)
     }
 
     /// The first segment up to `last` with a record beyond `through`; `last` if there is none.

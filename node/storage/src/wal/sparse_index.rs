@@ -1,4 +1,5 @@
-//! A sparse index of the positions of records, with an entry for every few batches.
+//! A sparse index of the positions of records. It tells the segment of a record, whose map leads to the record itself. Only without
+//! that map, as in version 0.2.0, does a read depend on the distance between entries.
 
 /// The position of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,8 +31,8 @@ pub(crate) struct SparseIndex {
     entry_is_due: bool,
 }
 
-/// An entry has 40 bytes, so this is 2.5 MiB.
-const ENTRIES_MAX: usize = 1 << 16;
+/// An entry has 40 bytes, so this is 640 KiB. Every checkpoint has them all.
+const ENTRIES_MAX: usize = 1 << 14;
 
 impl SparseIndex {
     pub(crate) fn new(stride_bytes: u64) -> Self {
@@ -124,6 +125,12 @@ impl SparseIndex {
     /// The end of the index entry for `index`: the first index that belongs to another entry.
     pub(crate) fn bound(&self, index: u64) -> u64 {
         let after = self.entries.partition_point(|entry| entry.first <= index);
+        self.entries.get(after).map_or(u64::MAX, |entry| entry.first)
+    }
+
+    /// The first index whose last version is in a later segment than this.
+    pub(crate) fn bound_of_segment(&self, segment: u64) -> u64 {
+        let after = self.entries.partition_point(|entry| entry.at.segment <= segment);
         self.entries.get(after).map_or(u64::MAX, |entry| entry.first)
     }
 

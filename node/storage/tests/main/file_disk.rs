@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::ids::MemberId;
 use raftlog_storage::identity::{Binary, Identity};
-use raftlog_storage::{Disk, DiskErrorKind, FileDisk, FileName, Op, OpenError, Outcome};
+use raftlog_storage::{Disk, DiskErrorKind, FileDisk, FileName, Op, OpId, OpenError, Outcome};
 
 pub(crate) const FILE: FileName = FileName::named("some-file");
 
@@ -189,6 +189,26 @@ fn write_fails_after_the_file_has_lost_its_name() {
             assert_eq!(disk.execute(&op).unwrap_err().kind, DiskErrorKind::Lost, "{case}");
         }
     }
+}
+
+#[test_support::test]
+fn scans_are_executed_by_another_thread() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FileDisk::open(directory.path()).unwrap();
+    let (told, heard) = mpsc::channel();
+    let done = move |id, result| told.send((id, result, thread::current().id())).unwrap();
+    let scanner = disk.scanner(done).unwrap();
+    let (file, offset, length) = (FILE, 2, 100);
+    assert!(!scanner.takes(OpId(1), &Op::Read { file, offset, length }));
+
+    assert!(scanner.takes(OpId(2), &Op::Scan { file, offset, length }));
+    assert_eq!(heard.recv().unwrap().1.unwrap_err().kind, DiskErrorKind::Lost);
+
+    fs::write(directory.path().join("some-file"), "a history").unwrap();
+    assert!(scanner.takes(OpId(3), &Op::Scan { file, offset, length }));
+    let (id, result, thread) = heard.recv().unwrap();
+    assert_eq!((id, result), (OpId(3), Ok(Outcome::Data("history".into()))));
+    assert_ne!(thread, thread::current().id());
 }
 
 #[test_support::test]

@@ -36,11 +36,6 @@ impl Record for Numbered {
         out.extend_from_slice(&self.data);
     }
 
-    /// So that tests read batches that were mapped when they were written, and others.
-    fn is_read_alone(&self) -> bool {
-        self.index.is_multiple_of(50)
-    }
-
     fn decode(mut from: Bytes) -> Result<Self, Self::Error> {
         if from.len() < 8 {
             return Err("cut short");

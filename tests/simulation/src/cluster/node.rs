@@ -221,8 +221,10 @@ impl Cluster {
         match output {
             Output::Disk(id, op) => {
                 match &op {
-                    Op::Read { .. } => self.count(Seen::EntriesReadBack),
-                    Op::Create { .. } => self.count(Seen::SegmentBegun),
+                    Op::Read { .. } | Op::Scan { .. } => self.count(Seen::EntriesReadBack),
+                    Op::Create { file, .. } if !file.to_string().starts_with("map-") => {
+                        self.count(Seen::SegmentBegun);
+                    }
                     Op::Rename { to, .. } if to.to_string().starts_with("log-") => {
                         self.count(Seen::SegmentRecycled);
                     }

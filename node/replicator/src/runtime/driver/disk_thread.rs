@@ -1,4 +1,4 @@
-//! The thread that does all disk operations after the data directory is open.
+//! The thread that does all disk operations after the data directory is open. It leaves scans to a thread of their own.
 
 use std::sync::mpsc;
 use std::{io, thread};
@@ -34,10 +34,15 @@ impl DiskThread {
         let (completed, completions) = tokio_mpsc::channel(OPERATIONS_MAX);
         let space = volume.changes();
         let (report, lost) = oneshot::channel();
+        let scanned = completed.clone();
+        let scanner = disk.scanner(move |id, outcome| drop(scanned.blocking_send((id, outcome))))?;
         thread::Builder::new().name("disk".into()).spawn(move || {
             let mut report = Some(report);
             let mut lost = |lost| drop(report.take().map(|report| report.send(lost)));
             while let Some((id, op)) = disk.next_watching(&queue, &mut lost) {
+                if scanner.takes(id, &op) {
+                    continue;
+                }
                 let outcome = disk.execute(&op);
                 if matches!(op, Op::Create { .. } | Op::Fill { .. }) {
                     volume.measure();

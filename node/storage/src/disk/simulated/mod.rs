@@ -195,7 +195,7 @@ impl MemoryDisk {
                     let _ = self.change(op);
                 }
             }
-            Op::Read { .. } | Op::List | Op::Volume => {}
+            Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume => {}
         }
     }
 
@@ -248,7 +248,7 @@ impl MemoryDisk {
             Op::Remove { file } => {
                 self.files.remove(file);
             }
-            Op::Read { .. } | Op::List | Op::Volume => {}
+            Op::Read { .. } | Op::Scan { .. } | Op::List | Op::Volume => {}
         }
         self.fsyncs += 1;
         Ok(Outcome::Done)
@@ -280,7 +280,9 @@ impl MemoryDisk {
 impl Disk for MemoryDisk {
     fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
         match op {
-            Op::Read { file, offset, length } => self.read(*file, *offset, *length, op).map(Outcome::Data),
+            Op::Read { file, offset, length } | Op::Scan { file, offset, length } => {
+                self.read(*file, *offset, *length, op).map(Outcome::Data)
+            }
             Op::List => {
                 let info = |(name, file): (&FileName, &MemoryFile)| FileInfo {
                     name: name.to_string(),
@@ -297,7 +299,9 @@ impl Disk for MemoryDisk {
 fn error(kind: DiskErrorKind, op: &Op) -> DiskError {
     let what = match op {
         Op::Write { file, offset, .. } => format!("cannot write {file} at offset {offset}"),
-        Op::Read { file, offset, .. } => format!("cannot read {file} at offset {offset}"),
+        Op::Read { file, offset, .. } | Op::Scan { file, offset, .. } => {
+            format!("cannot read {file} at offset {offset}")
+        }
         Op::Create { file, .. } => format!("cannot create {file}"),
         Op::Fill { file, from, .. } => format!("cannot fill {file} from offset {from}"),
         Op::Replace { file, .. } => format!("cannot replace {file}"),

@@ -1,7 +1,6 @@
 //! Checkpoints, by which a log that keeps all its records is opened without reading them. This module decides when one is written.
 
 mod file;
-mod verification;
 
 use std::collections::VecDeque;
 
@@ -12,12 +11,11 @@ use super::{DiskSpace, OpId, Purpose, Wal};
 use crate::disk::Op;
 use crate::record::Record;
 pub(crate) use file::{Checkpoint, FILE, Resumption, SealedSegment};
-pub(crate) use verification::Verification;
 
 /// Candidates for a checkpoint in a segment.
 const CANDIDATES_PER_SEGMENT: u64 = 16;
 /// Between two checkpoints, the log grows by at least this multiple of their size.
-const LOG_BYTES_PER_FILE_BYTE: u64 = 8;
+const LOG_BYTES_PER_FILE_BYTE: u64 = 16;
 
 /// The batches at which the next checkpoint may let reading begin.
 #[derive(Debug)]

@@ -270,9 +270,10 @@ pub(crate) fn offset_in_batch(payload: usize) -> usize {
     unstamped / SECTOR_PAYLOAD * SECTOR + STAMP_BYTES + unstamped % SECTOR_PAYLOAD
 }
 
-/// The payload in a part of a batch, which begins at an [`offset_in_batch`].
-pub(crate) fn without_stamps(offset: usize, part: &[u8]) -> Bytes {
-    let (first, sectors) = part.split_at(part.len().min(SECTOR - offset % SECTOR));
+/// The payload in a part of a batch. It begins at this offset of the segment, which is in the payload.
+pub(crate) fn without_stamps(offset: u64, part: &[u8]) -> Bytes {
+    let in_sector = usize::try_from(offset % SECTOR_BYTES).expect("a sector is short");
+    let (first, sectors) = part.split_at(part.len().min(SECTOR - in_sector));
     let mut payload = Vec::with_capacity(part.len());
     payload.extend_from_slice(first);
     for sector in sectors.chunks(SECTOR) {
@@ -283,20 +284,18 @@ pub(crate) fn without_stamps(offset: usize, part: &[u8]) -> Bytes {
 
 /// Covers all fields except the CRC itself.
 fn batch_crc(segment_id: SegmentId, head: &BatchHeader) -> crc32fast::Hasher {
-    let mut crc = crc32fast::Hasher::new();
     let fsynced = head.fsynced;
-    for field in [
-        segment_id.owner,
-        segment_id.sequence,
-        head.link.sequence,
-        fsynced.segment_bytes,
-        fsynced.last_segment,
-        fsynced.last_segment_bytes,
-    ] {
-        crc.update(&field.to_le_bytes());
-    }
-    crc.update(&head.previous_crc.to_le_bytes());
-    crc.update(&head.payload_bytes.to_le_bytes());
+    let fields = [
+        segment_id.owner.to_le_bytes(),
+        segment_id.sequence.to_le_bytes(),
+        head.link.sequence.to_le_bytes(),
+        fsynced.segment_bytes.to_le_bytes(),
+        fsynced.last_segment.to_le_bytes(),
+        fsynced.last_segment_bytes.to_le_bytes(),
+        (u64::from(head.previous_crc) | (u64::from(head.payload_bytes) << 32)).to_le_bytes(),
+    ];
+    let mut crc = crc32fast::Hasher::new();
+    crc.update(fields.as_flattened());
     crc
 }
 

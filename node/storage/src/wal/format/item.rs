@@ -46,6 +46,43 @@ pub(crate) fn put_record(index: u64, out: &mut Vec<u8>, encode: impl FnOnce(&mut
     length
 }
 
+/// Where a record is in the payload of its batch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RecordSpan {
+    pub(crate) index: u64,
+    /// The offsets of its item.
+    pub(crate) start: usize,
+    pub(crate) end: usize,
+}
+
+impl RecordSpan {
+    pub(crate) fn body_bytes(self) -> usize {
+        // Kind, index and length precede the body.
+        self.end - self.start - (1 + 8 + 4)
+    }
+}
+
+/// The records of a payload, up to its first invalid item.
+pub(crate) fn record_spans(payload: &[u8]) -> impl Iterator<Item = RecordSpan> + Clone {
+    let mut rest = payload;
+    std::iter::from_fn(move || {
+        loop {
+            let start = payload.len() - rest.len();
+            let (index, length) = match rest.try_get_u8().ok()? {
+                ITEM_STATE => (None, rest.try_get_u32_le().ok()?),
+                ITEM_TRUNCATE => (None, 8),
+                ITEM_RECORD => (Some(rest.try_get_u64_le().ok()?), rest.try_get_u32_le().ok()?),
+                _ => return None,
+            };
+            rest = rest.get(usize::try_from(length).ok()?..)?;
+            if let Some(index) = index {
+                let end = payload.len() - rest.len();
+                return Some(RecordSpan { index, start, end });
+            }
+        }
+    })
+}
+
 /// Splits the payload of a batch into its items.
 pub(crate) fn items(payload: Bytes) -> Items {
     Items { rest: payload }
@@ -55,13 +92,6 @@ pub(crate) fn items(payload: Bytes) -> Items {
 #[derive(Debug)]
 pub(crate) struct Items {
     rest: Bytes,
-}
-
-impl Items {
-    /// The length of the items that are left.
-    pub(crate) fn bytes(&self) -> usize {
-        self.rest.len()
-    }
 }
 
 impl Iterator for Items {

@@ -9,11 +9,12 @@ use crate::disk::SECTOR_BYTES;
 use crate::error::{OpenError, Problem, Refusal};
 use crate::record::{Record, decode_stored};
 use crate::wal::api::{Recovery, Visit};
-use crate::wal::checkpoint::{Checkpoint, Checkpoints, SealedSegment, Verification};
+use crate::wal::checkpoint::{Checkpoint, Checkpoints, SealedSegment};
 use crate::wal::format::{
     self, BatchHeader, DecodedBatch, DecodedHeader, FsyncedLengths, Item, Link, SegmentHeader,
 };
 use crate::wal::log_start::LogStart;
+use crate::wal::maps::CurrentMap;
 use crate::wal::segment_allocator::Segment;
 use crate::wal::segment_summaries::SegmentSummaries;
 use crate::wal::sparse_index::{Position, SparseIndex};
@@ -25,6 +26,8 @@ pub(super) struct LogReader<'a, R: Record> {
     pub(super) sparse_index: SparseIndex,
     pub(super) summaries: SegmentSummaries,
     pub(super) checkpoints: Option<Checkpoints>,
+    /// The map of the last segment that was mapped. Only the last two files are, because no other is likely to be the current segment.
+    pub(super) current_map: CurrentMap,
     pub(super) recovery: Recovery,
     /// The position and size of the last batch.
     pub(super) last: Option<(Position, usize)>,
@@ -55,6 +58,7 @@ impl<'a, R: Record> LogReader<'a, R> {
             sparse_index: SparseIndex::new(index_stride_bytes),
             summaries: SegmentSummaries::new(log_start),
             checkpoints,
+            current_map: CurrentMap::default(),
             recovery,
             last: None,
             first: 0,
@@ -63,19 +67,19 @@ impl<'a, R: Record> LogReader<'a, R> {
         }
     }
 
-    /// Takes over what reading the batches before a checkpoint would find out. Returns the verification of these batches.
+    /// Takes over what reading the batches before a checkpoint would find out. Returns the skipped bytes of each segment.
     pub(super) fn skip(
         &mut self,
         files: &SegmentFiles<'_>,
         found: &FoundFiles,
         log_start: &LogStart,
         checkpoint: Checkpoint,
-    ) -> Result<Verification, OpenError> {
+    ) -> Result<BTreeMap<u64, u64>, OpenError> {
         let resumption = checkpoint.resumption;
-        let mut skipped_bytes = resumption.offset;
+        let mut skipped = BTreeMap::from([(resumption.segment, resumption.offset)]);
         for (sequence, SealedSegment { used, summary }) in (log_start.segment..).zip(checkpoint.segments) {
             self.first = summary.link.sequence + 1;
-            self.summaries.by_segment.insert(sequence, summary);
+            self.summaries.push(sequence, summary);
             if sequence == resumption.segment {
                 break;
             }
@@ -100,7 +104,7 @@ impl<'a, R: Record> LogReader<'a, R> {
                     capacity,
                 },
             );
-            skipped_bytes += used;
+            skipped.insert(sequence, used);
         }
         self.link = resumption.link;
         self.sparse_index = SparseIndex::resumed(checkpoint.stride_bytes, checkpoint.entries);
@@ -109,7 +113,7 @@ impl<'a, R: Record> LogReader<'a, R> {
         self.recovery.first_index = checkpoint.first_index;
         self.recovery.last_index = checkpoint.through;
         self.recovery.skipped_through = checkpoint.through;
-        Ok(Verification::new(log_start, resumption, skipped_bytes))
+        Ok(skipped)
     }
 
     /// Passes on the last state from before the first batch that is read.
@@ -176,6 +180,10 @@ impl<'a, R: Record> LogReader<'a, R> {
             offset,
             sequence: 0,
         };
+        let is_mapped = !found.segments.contains_key(&(sequence + 2));
+        if is_mapped {
+            self.current_map = CurrentMap::at(sequence, offset, self.link);
+        }
         while let DecodedHeader::Good(head) = files.batch_header(sequence, at.offset)? {
             if !files.follows(&head, self.link) {
                 break;
@@ -187,6 +195,11 @@ impl<'a, R: Record> LogReader<'a, R> {
             at.sequence = head.link.sequence;
             if at.offset == SECTOR_BYTES {
                 self.first = at.sequence;
+            }
+            if is_mapped {
+                let batch = files.window(sequence, at.offset, head.encoded_bytes())?;
+                let map = &mut self.current_map.map;
+                map.add(at.offset, head.link.crc, &batch, format::record_spans(&payload));
             }
             self.read_batch(at, &head, payload)
                 .map_err(|problem| files.corrupt(sequence, at.offset, problem.to_string()))?;

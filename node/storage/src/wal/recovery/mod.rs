@@ -11,13 +11,15 @@ use bytes::Bytes;
 use raftlog_planted::Bug;
 
 use super::api::{Recovery, Visit};
-use super::checkpoint::{self, Checkpoint, Checkpoints, Verification};
+use super::checkpoint::{self, Checkpoint, Checkpoints};
 use super::compaction::Compaction;
 use super::format::Link;
 use super::log_start::{self, LogStart};
+use super::maps::{CurrentMap, Maps};
 use super::options::WalOptions;
 use super::segment_allocator::Segment;
 use super::sparse_index::SparseIndex;
+use super::verification::Verification;
 use crate::disk::{Disk, FileName, Op, SECTOR_BYTES};
 use crate::error::{OpenError, Refusal};
 use crate::record::Record;
@@ -44,8 +46,8 @@ pub(crate) struct Recovered {
     pub(crate) sparse_index: SparseIndex,
     pub(crate) compaction: Compaction,
     pub(crate) checkpoints: Option<Checkpoints>,
-    /// Present if batches were skipped.
-    pub(crate) verification: Option<Verification>,
+    pub(crate) maps: Maps,
+    pub(crate) verification: Verification,
     pub(crate) recovery: Recovery,
 }
 
@@ -68,13 +70,14 @@ pub(crate) fn recover<R: Record>(
     let log_start = LogStart::load(files.disk, options.owner)?;
     let checkpoints = options.skip_through.map(|_| Checkpoints::new(segment_bytes));
     let mut reader = LogReader::new(options.index_stride_bytes, &log_start, checkpoints, visit);
-    let (found, verification) = read(&mut files, &mut reader, &log_start, options.skip_through)?;
+    let (found, skipped) = read(&mut files, &mut reader, &log_start, options.skip_through)?;
     let LogReader {
         link,
         mut segments,
         sparse_index,
         summaries,
         checkpoints,
+        mut current_map,
         mut recovery,
         last,
         first,
@@ -88,6 +91,9 @@ pub(crate) fn recover<R: Record>(
         reuses_files: log_start != LogStart::default(),
     };
     let offset = segments.get(&end.current).map_or(0, |segment| segment.used);
+    if current_map.segment != end.current {
+        current_map = CurrentMap::at(end.current, offset, link);
+    }
     let tail = end.check(&mut files, offset, &found)?;
     recovery.suspect_tail =
         (found.suspect || tail.suspect.is_some()) && !options.planted.has(Bug::SuspectTailVotes);
@@ -149,21 +155,22 @@ pub(crate) fn recover<R: Record>(
         reserve_bytes: found.reserve_bytes,
         current: end.current,
         sparse_index,
+        maps: Maps::new(log_start.segment, current_map, &found.maps),
         compaction: Compaction::new(log_start, summaries),
         checkpoints,
-        verification,
+        verification: Verification::open(files.disk, &options, skipped, found.has_bookmark)?,
         recovery,
     })
 }
 
 /// Reads the batches, from a checkpoint on if there is one that skips no record beyond `skip_through`. Returns the files, and the
-/// verification of what was skipped.
+/// skipped bytes of each segment.
 fn read<R: Record>(
     files: &mut SegmentFiles<'_>,
     reader: &mut LogReader<'_, R>,
     log_start: &LogStart,
     skip_through: Option<u64>,
-) -> Result<(FoundFiles, Option<Verification>), OpenError> {
+) -> Result<(FoundFiles, BTreeMap<u64, u64>), OpenError> {
     let checkpoint = match skip_through {
         Some(through) => Checkpoint::load(files.disk, files.owner, log_start)?
             .filter(|checkpoint| checkpoint.through <= through),
@@ -176,7 +183,7 @@ fn read<R: Record>(
         None => (log_start.segment, SECTOR_BYTES, 0, log_start::FILE),
     };
     let found = files.list(log_start.segment, first)?;
-    let verification = checkpoint
+    let skipped = checkpoint
         .map(|checkpoint| reader.skip(files, &found, log_start, checkpoint))
         .transpose()?;
     reader.visit_first_state().map_err(|problem| OpenError::Corrupt {
@@ -206,5 +213,5 @@ fn read<R: Record>(
     reader.check_end(files, first, begin, fsynced, || {
         "the checkpoint was written".to_owned()
     })?;
-    Ok((found, verification))
+    Ok((found, skipped.unwrap_or_default()))
 }

@@ -15,6 +15,7 @@ use crate::wal::format::{
 };
 use crate::wal::segment_allocator::{SPARES_MAX, Segment};
 use crate::wal::sparse_index::Position;
+use crate::wal::verification::bookmark;
 
 /// The number of bytes to read from a file at a time, unless a batch is longer.
 const READ_BYTES: usize = 1 << 20;
@@ -26,6 +27,10 @@ pub(super) struct FoundFiles {
     /// Dropped segments that still exist, with their lengths.
     pub(super) dropped: BTreeMap<u64, u64>,
     pub(super) suspect: bool,
+    /// The segments for which the file of a map exists.
+    pub(super) maps: BTreeSet<u64>,
+    /// Whether the bookmark of a verification exists.
+    pub(super) has_bookmark: bool,
     /// The length of the reserve segment, if it exists.
     pub(super) reserve_bytes: Option<u64>,
 }
@@ -87,6 +92,14 @@ impl SegmentFiles<'_> {
             segments,
             dropped,
             suspect: length_of(SUSPECT_TAIL_FILE).is_some(),
+            // A write that has found no space leaves an empty file.
+            maps: files
+                .iter()
+                .filter_map(|file| {
+                    FileName::parse_map(&file.name).filter(|&map| file.bytes > 0 || map < first)
+                })
+                .collect(),
+            has_bookmark: length_of(bookmark::FILE).is_some(),
             reserve_bytes: length_of(FileName::RESERVE_SEGMENT),
         })
     }

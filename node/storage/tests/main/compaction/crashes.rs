@@ -12,7 +12,7 @@ use raftlog_storage::{Append, Disk, Op, OpId, Ticket, Visit, Wal, WalEvent};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{Content, LOG_START, Opened, append, four_segments, numbered, open};
+use super::{Content, Opened, append, four_segments, numbered, open};
 use crate::dying_disk::DyingDisk;
 use crate::log::{VOLUME_BYTES, drive};
 use crate::numbered::Numbered;
@@ -274,13 +274,15 @@ impl Run {
         assert_eq!(self.persisted, self.history.len(), "no append waits forever");
         assert!(!self.full && self.reads.is_empty());
         self.durable_through = self.wal.compacted_through();
-        assert_eq!(self.wal.disk_bytes(), self.disk.used_bytes() - self.start_bytes());
+        assert_eq!(self.wal.disk_bytes(), self.segment_bytes());
     }
 
-    fn start_bytes(&self) -> u64 {
-        self.disk
-            .content(LOG_START)
-            .map_or(0, |content| content.len() as u64)
+    fn segment_bytes(&self) -> u64 {
+        let names = self.disk.names().into_iter();
+        let segments = names.filter(|name| name.to_string().starts_with("log-0"));
+        segments
+            .map(|name| self.disk.content(name).unwrap().len() as u64)
+            .sum()
     }
 
     fn restart(&mut self, power: bool) {

@@ -21,7 +21,8 @@ fn disk_use_is_limited_during_continuous_appends() {
         }
         while let Some((id, op)) = wal.next_op() {
             renamed += usize::from(matches!(op, Op::Rename { .. }));
-            created += usize::from(matches!(op, Op::Create { .. }));
+            created +=
+                usize::from(matches!(op, Op::Create { file, .. } if file.to_string().starts_with("log-")));
             wal.complete(id, disk.execute(&op)).unwrap();
         }
         highest = highest.max(disk.used_bytes());

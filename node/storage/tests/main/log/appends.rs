@@ -5,7 +5,8 @@ use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Append, Disk, DiskErrorKind, Visit, Wal, WalEvent, WalOptions};
 
 use super::{
-    VOLUME_BYTES, append_all, append_large, drive, log_with_a_prepared_segment, open, options, small,
+    VOLUME_BYTES, append_all, append_large, drive, log_with_a_prepared_segment, open, options, segments,
+    small,
 };
 use crate::numbered::Numbered;
 
@@ -60,14 +61,14 @@ fn appends_during_a_write_share_a_batch() {
 #[test_support::test]
 fn prepared_segment_is_kept_by_a_start() {
     let mut disk = log_with_a_prepared_segment();
-    let names = disk.names();
+    let names = segments(&disk);
     let larger = WalOptions {
         segment_bytes: Some(16 << 20),
         ..options()
     };
     let (mut wal, recovery) = Wal::<Numbered>::open(&mut disk, larger, &mut |_| Ok(())).unwrap();
     assert_eq!(
-        (disk.names(), recovery.segments),
+        (segments(&disk), recovery.segments),
         (names.clone(), names.len() - 1)
     );
     // A single batch that only fits into a larger segment.

@@ -6,19 +6,21 @@ use raftlog_storage::{Append, Disk, FileName, Op, Recovery, Visit, Wal, WalEvent
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{VOLUME_BYTES, append_large, drive, open, options};
+use super::{VOLUME_BYTES, append_large, drive, open, options, segments};
 use crate::numbered::Numbered;
 use crate::seeds::{Replay, seeds};
 
 const CHECKPOINT: FileName = FileName::named("checkpoint");
+const SHORT_LOG_BYTES: u64 = 8 << 20;
 
 /// Opens the log from its checkpoint, and returns the records that were passed on.
-fn resume(
+pub(super) fn resume(
     disk: &mut MemoryDisk,
     skip_through: u64,
 ) -> Result<(Wal<Numbered>, Recovery, Vec<Numbered>), String> {
     let options = WalOptions {
         skip_through: Some(skip_through),
+        short_log_bytes: SHORT_LOG_BYTES,
         ..options()
     };
     let mut visits = Vec::new();
@@ -42,8 +44,8 @@ fn records_of(visits: Vec<Visit<Numbered>>) -> Vec<Numbered> {
     records
 }
 
-fn verify(wal: &mut Wal<Numbered>, disk: &mut MemoryDisk) -> Result<(), String> {
-    wal.verify_skipped();
+pub(super) fn verify(wal: &mut Wal<Numbered>, disk: &mut MemoryDisk) -> Result<(), String> {
+    wal.verify_in_background();
     while let Some((id, op)) = wal.next_op() {
         wal.complete(id, disk.execute(&op))
             .map_err(|fatal| fatal.to_string())?;
@@ -62,13 +64,6 @@ fn log_with_checkpoint(records: u64) -> MemoryDisk {
         drive(&mut wal, &mut disk);
     }
     disk
-}
-
-fn segments(disk: &MemoryDisk) -> Vec<FileName> {
-    let names = disk.names().into_iter();
-    names
-        .filter(|name| name.to_string().starts_with("log-0"))
-        .collect()
 }
 
 #[test_support::test]
@@ -154,6 +149,47 @@ fn whole_log_is_read_if_the_checkpoint_does_not_fit() {
     wal.compact(60);
     drive(&mut wal, &mut disk);
     assert_eq!(skipped(&mut disk, u64::MAX), 60, "the log was compacted since");
+}
+
+/// Opens the log, and verifies it until this many bytes are read. Returns the unverified bytes before and after, and the bytes read.
+fn verify_a_part(disk: &mut MemoryDisk, bytes_max: u64) -> (u64, u64, u64) {
+    let (mut wal, ..) = resume(disk, u64::MAX).unwrap();
+    let (before, mut bytes) = (wal.unverified_bytes(), 0);
+    wal.verify_in_background();
+    while bytes < bytes_max
+        && let Some((id, op)) = wal.next_op()
+    {
+        assert!(!matches!(op, Op::Read { .. }), "a write would wait for {op:?}");
+        if let Op::Scan { length, .. } = op {
+            bytes += length as u64;
+        }
+        wal.complete(id, disk.execute(&op)).unwrap();
+    }
+    (before, wal.unverified_bytes(), bytes)
+}
+
+#[test_support::test]
+fn verification_of_a_long_log_continues_after_a_restart() {
+    let mut disk = log_with_checkpoint(500);
+    let (all, left, _) = verify_a_part(&mut disk, 15 << 20);
+    let mut corrupt = disk.clone();
+    let (resumed, none, read) = verify_a_part(&mut disk, u64::MAX);
+    assert!(
+        (left..left + (4 << 20)).contains(&resumed),
+        "{resumed} after {left} of {all}"
+    );
+    assert_eq!((none, read), (0, resumed));
+    assert_eq!(verify_a_part(&mut disk, 0).0, all, "the next round begins");
+    assert!(corrupt.rot(FileName::named("verified"), 16));
+    assert_eq!(verify_a_part(&mut corrupt, 0).0, all);
+}
+
+#[test_support::test]
+fn short_log_is_verified_completely_after_each_start() {
+    let mut disk = log_with_checkpoint(160);
+    let (all, left, _) = verify_a_part(&mut disk, 7 << 20);
+    assert!(left < all / 4);
+    assert_eq!(verify_a_part(&mut disk, u64::MAX), (all, 0, all));
 }
 
 #[test_support::test]

@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    VOLUME_BYTES, append_all, append_large, assert_refused, drive, long_log, open, options, small,
+    VOLUME_BYTES, append_all, append_large, assert_refused, drive, long_log, open, options, segments, small,
     used_bytes_of,
 };
 use crate::numbered::Numbered;
@@ -20,7 +20,7 @@ fn corruption_is_never_read_as_data() {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let (mut disk, visits) = long_log(&mut random);
         let (_, whole, _) = open(&mut disk);
-        let names = disk.names();
+        let names = segments(&disk);
         let name = names[random.random_range(0..names.len())];
         let length = disk.content(name).unwrap().len();
         let offset = random.random_range(0..length);
@@ -80,7 +80,7 @@ fn content_of_another_segment_is_not_read_as_data() {
     let mut random = ChaCha8Rng::seed_from_u64(2);
     let (mut disk, visits) = long_log(&mut random);
     open(&mut disk);
-    let names = disk.names();
+    let names = segments(&disk);
     let old = disk.content(names[0]).unwrap().to_vec();
     let last = *names.last().unwrap();
     let used = usize::try_from(
@@ -127,7 +127,7 @@ fn lost_page_in_the_last_two_batches_is_refused() {
 fn corruption_before_later_batches_is_refused() {
     let mut random = ChaCha8Rng::seed_from_u64(3);
     let (mut disk, _) = long_log(&mut random);
-    let names = disk.names();
+    let names = segments(&disk);
     // A lost page in the middle, a lost segment header, and a missing segment.
     let first = names[0];
     let middle = disk.content(first).unwrap().len() / 2 / 4096 * 4096;
@@ -158,15 +158,16 @@ impl Record for Misplaced {
     }
 
     fn decode(from: Bytes) -> Result<Self, Self::Error> {
-        Numbered::decode(from).map(Self)
+        let stored = Numbered::decode(from)?;
+        let index = stored.index + 1;
+        Ok(Self(Numbered { index, ..stored }))
     }
 }
 
 /// Regression: the log and its caller continued from different indexes.
 #[test_support::test]
 fn record_under_another_index_is_refused_by_a_start_and_by_a_read() {
-    let mut disk = MemoryDisk::new(VOLUME_BYTES);
-    let mut misplaced = disk.clone();
+    let mut misplaced = MemoryDisk::new(VOLUME_BYTES);
     let (mut writer, _) = Wal::open(&mut misplaced, options(), &mut |_| Ok(())).unwrap();
     writer.append(Append {
         records: vec![Misplaced(small(2))],
@@ -175,12 +176,13 @@ fn record_under_another_index_is_refused_by_a_start_and_by_a_read() {
     drive(&mut writer, &mut misplaced);
     let problem = "is corrupt at offset 512: record 1 contains index 2";
 
-    let (mut wal, ..) = open(&mut disk);
-    append_all(&mut wal, None, 1..=1);
-    drive(&mut wal, &mut disk);
-    assert_eq!(wal.read(1, 1, 1, 1), None);
-    let (id, op) = wal.next_op().unwrap();
-    let fatal = wal.complete(id, misplaced.execute(&op)).unwrap_err().to_string();
+    assert!(writer.read(1, 1, 1, 1).is_none());
+    let (id, op) = writer.next_op().unwrap();
+    let fatal = writer
+        .complete(id, misplaced.execute(&op))
+        .map(drop)
+        .unwrap_err()
+        .to_string();
     assert!(fatal.contains(problem), "{fatal}");
 
     assert_refused(&mut misplaced, problem);

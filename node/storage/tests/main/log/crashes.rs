@@ -11,7 +11,7 @@ use raftlog_storage::{Append, BATCH_BYTES_MAX, Disk, Op, OpId, Recovery, Ticket,
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{VOLUME_BYTES, die_while_opening, log_with_a_prepared_segment, open, used_bytes_of};
+use super::{VOLUME_BYTES, die_while_opening, log_with_a_prepared_segment, open, segments, used_bytes_of};
 use crate::numbered::Numbered;
 use crate::seeds::{Replay, seeds};
 
@@ -355,7 +355,7 @@ fn persisted_records_survive_crashes() {
 #[test_support::test]
 fn start_that_dies_while_it_drops_a_batch_is_repeated() {
     let mut torn = log_with_a_prepared_segment();
-    let names = torn.names();
+    let names = segments(&torn);
     let current = names[names.len() - 2];
     let end = used_bytes_of(&torn, current);
     torn.overwrite(current, end.next_multiple_of(512) - 512, &[0; 512]);

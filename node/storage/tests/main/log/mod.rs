@@ -4,6 +4,7 @@ mod appends;
 mod checkpoints;
 mod corruption;
 mod crashes;
+mod maps;
 mod reads;
 mod reserve;
 mod single_reads;
@@ -12,7 +13,7 @@ mod truncated_files;
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Record, Recovery, Ticket, Visit, Wal, WalEvent, WalOptions};
+use raftlog_storage::{Append, Disk, FileName, Record, Recovery, Ticket, Visit, Wal, WalEvent, WalOptions};
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 
@@ -121,8 +122,15 @@ fn append_large(wal: &mut Wal<Numbered>, bytes: usize, count: u64) -> Ticket {
     })
 }
 
+fn segments(disk: &MemoryDisk) -> Vec<FileName> {
+    let names = disk.names().into_iter();
+    names
+        .filter(|name| name.to_string().starts_with("log-0"))
+        .collect()
+}
+
 /// The length of a segment up to its last sector with data.
-fn used_bytes_of(disk: &MemoryDisk, name: raftlog_storage::FileName) -> usize {
+fn used_bytes_of(disk: &MemoryDisk, name: FileName) -> usize {
     let content = disk.content(name).expect("it is there");
     content
         .iter()

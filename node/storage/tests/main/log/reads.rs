@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Op, WalEvent};
+use raftlog_storage::{Append, Disk, WalEvent};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
@@ -17,9 +17,12 @@ fn corruption_found_by_a_read_is_fatal() {
     let name = disk.names()[0];
     assert!(disk.rot(name, 600));
     assert_eq!(wal.read(1, 1, 1, 1), None);
-    let mut ops = std::iter::from_fn(|| wal.next_op());
-    let (id, op) = ops.find(|(_, op)| matches!(op, Op::Read { .. })).unwrap();
-    let fatal = wal.complete(id, disk.execute(&op)).unwrap_err().to_string();
+    let fatal = loop {
+        let (id, op) = wal.next_op().expect("the read goes on");
+        if let Err(fatal) = wal.complete(id, disk.execute(&op)) {
+            break fatal.to_string();
+        }
+    };
     assert!(
         fatal.contains(&format!("{name} is corrupt at offset 512")),
         "{fatal}"

@@ -25,7 +25,7 @@ fn append(wal: &mut Wal<Numbered>, truncate_from: Option<u64>, records: Vec<Numb
 }
 
 /// Returns the records, and the number of bytes that were read from disk.
-fn read(
+pub(super) fn read(
     wal: &mut Wal<Numbered>,
     disk: &mut MemoryDisk,
     indexes: RangeInclusive<u64>,
@@ -33,7 +33,7 @@ fn read(
     read_at_most(wal, disk, indexes, usize::MAX)
 }
 
-fn read_at_most(
+pub(super) fn read_at_most(
     wal: &mut Wal<Numbered>,
     disk: &mut MemoryDisk,
     indexes: RangeInclusive<u64>,
@@ -61,7 +61,6 @@ fn a_record_is_read_and_checked_without_the_rest_of_its_batch() {
     for is_reopened in [false, true] {
         if is_reopened {
             (wal, ..) = open(&mut disk);
-            assert!(read(&mut wal, &mut disk, 7..=7).unwrap().1 > 300_000);
         }
         for index in 1..=3_000 {
             let (found, bytes) = read(&mut wal, &mut disk, index..=index).unwrap();
@@ -83,27 +82,6 @@ fn a_record_is_read_and_checked_without_the_rest_of_its_batch() {
 }
 
 #[test_support::test]
-fn a_reader_that_catches_up_does_not_read_a_batch_for_each_of_its_parts() {
-    let mut disk = MemoryDisk::new(VOLUME_BYTES);
-    let (mut wal, ..) = open(&mut disk);
-    for first in [1, 5_001, 10_001] {
-        append(&mut wal, None, records(first..=first + 4_999, 1));
-        drive(&mut wal, &mut disk);
-    }
-    (wal, ..) = open(&mut disk);
-    let (_, stored) = read(&mut wal, &mut disk, 1..=15_000).unwrap();
-    let (mut found, mut bytes) = (Vec::new(), 0);
-    while found.len() < 15_000 {
-        let next = found.len() as u64 + 1;
-        let (part, read) = read_at_most(&mut wal, &mut disk, next..=15_000, 64 << 10).unwrap();
-        found.extend(part);
-        bytes += read;
-    }
-    assert_eq!(found, records(1..=15_000, 1));
-    assert!(bytes < 5 * stored / 2, "{bytes} bytes for {stored}");
-}
-
-#[test_support::test]
 fn a_map_never_returns_a_record_that_was_replaced() {
     for is_truncated_first in [false, true] {
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
@@ -111,10 +89,8 @@ fn a_map_never_returns_a_record_that_was_replaced() {
         append(&mut wal, None, records(1..=1_000, 1));
         drive(&mut wal, &mut disk);
         if is_truncated_first {
-            // This read maps a batch that ends with truncated records.
             append(&mut wal, Some(500), Vec::new());
             drive(&mut wal, &mut disk);
-            read(&mut wal, &mut disk, 7..=7).unwrap();
         }
         append(
             &mut wal,

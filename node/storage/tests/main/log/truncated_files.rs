@@ -2,7 +2,9 @@
 
 use raftlog_storage::{Disk, Op};
 
-use super::{append_large, assert_refused, drive, log_with_a_prepared_segment, open, used_bytes_of};
+use super::{
+    append_large, assert_refused, drive, log_with_a_prepared_segment, open, segments, used_bytes_of,
+};
 
 /// The file of the last batch may be truncated anywhere, and any files after the first segment may be removed: the
 /// log does not pass as a log with a clean end.
@@ -16,7 +18,7 @@ fn truncated_log_is_refused() {
     append_large(&mut wal, 5000, 1);
     drive(&mut wal, &mut written);
     for disk in [disk, restarted, written] {
-        let names = disk.names();
+        let names = segments(&disk);
         // The current segment, and the prepared segment after it.
         let (current, next) = (names[names.len() - 2], names[names.len() - 1]);
         let end = used_bytes_of(&disk, current);

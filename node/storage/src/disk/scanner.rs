@@ -1,0 +1,107 @@
+//! The thread for [`Op::Scan`]. It reads at a limited rate, and no write waits for it.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
+use std::time::Duration;
+
+use super::file_disk::read_once;
+use super::{DiskError, DiskErrorKind, FileName, Op, Outcome};
+use crate::error::FilesLost;
+use crate::wal::{OpId, SHORT_LOG_BYTES};
+
+/// The rate after the first [`SHORT_LOG_BYTES`].
+const BYTES_PER_SECOND: u64 = 32 << 20;
+
+#[derive(Debug)]
+struct Request {
+    id: OpId,
+    file: FileName,
+    offset: u64,
+    length: usize,
+}
+
+/// Passes scans to the thread, which ends when this is dropped.
+#[derive(Debug)]
+pub struct Scanner {
+    requests: SyncSender<Request>,
+}
+
+impl Scanner {
+    pub(super) fn start(
+        directory: PathBuf,
+        mut done: impl FnMut(OpId, Result<Outcome, DiskError>) + Send + 'static,
+    ) -> io::Result<Self> {
+        // A log has one scan in flight.
+        let (requests, queue) = sync_channel::<Request>(1);
+        thread::Builder::new().name("disk-scan".into()).spawn(move || {
+            let mut pace = Pace::default();
+            for request in queue {
+                thread::sleep(pace.delay(request.length as u64));
+                let path = directory.join(request.file.to_string());
+                let read = read_once(&path, request.offset, request.length);
+                let read = read.map_err(|error| request.error(directory.display().to_string(), &error));
+                done(request.id, read.map(Outcome::Data));
+            }
+        })?;
+        Ok(Self { requests })
+    }
+
+    /// Takes over an operation if it is a scan. Returns whether it has. Otherwise the disk has to execute it.
+    pub fn takes(&self, id: OpId, op: &Op) -> bool {
+        let Op::Scan { file, offset, length } = *op else {
+            return false;
+        };
+        let request = Request {
+            id,
+            file,
+            offset,
+            length,
+        };
+        self.requests.try_send(request).is_ok()
+    }
+}
+
+impl Request {
+    fn error(&self, directory: String, error: &io::Error) -> DiskError {
+        let (file, offset) = (self.file.to_string(), self.offset);
+        if error.kind() == io::ErrorKind::NotFound {
+            return DiskError {
+                kind: DiskErrorKind::Lost,
+                message: FilesLost { directory, file }.to_string(),
+            };
+        }
+        DiskError {
+            kind: DiskErrorKind::Failed,
+            message: format!("cannot read {directory}/{file} at offset {offset}: {error}"),
+        }
+    }
+}
+
+/// Decides how long each read waits.
+#[derive(Debug, Default)]
+struct Pace {
+    read_bytes: u64,
+}
+
+impl Pace {
+    fn delay(&mut self, bytes: u64) -> Duration {
+        self.read_bytes = self.read_bytes.saturating_add(bytes);
+        let limited = bytes.min(self.read_bytes.saturating_sub(SHORT_LOG_BYTES));
+        Duration::from_micros(limited.saturating_mul(1_000_000).div_ceil(BYTES_PER_SECOND))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_short_log_is_read_without_delay() {
+        let mut pace = Pace::default();
+        let mut seconds_for = |mib: u64| (0..mib).map(|_| pace.delay(1 << 20)).sum::<Duration>();
+        assert_eq!(seconds_for(256), Duration::ZERO);
+        assert_eq!(seconds_for(320), Duration::from_secs(10));
+    }
+}

@@ -1,0 +1,276 @@
+//! Maps of segments, by which a record is read and checked with only a few KiB around it.
+//!
+//! The map of the current segment grows in memory. It is written to a file when the segment is sealed: when the next segment gets its
+//! first batch. Of these files, only a cache of limited size is in memory. A map only saves time: the log itself has everything that it
+//! says, and the verification builds a map that is missing or corrupt.
+
+mod cache;
+mod file;
+mod parts;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::format::{Link, SegmentId};
+use super::{DiskSpace, OpId, Purpose, Wal};
+use crate::disk::{FileName, Op, SECTOR_BYTES};
+use crate::record::Record;
+use cache::Cache;
+pub(crate) use file::Block;
+use file::{Root, Seal};
+pub(crate) use parts::{Content, Excerpt, LONG_BATCH_BYTES, Part, SegmentMap};
+
+/// The memory for roots, which is enough for about 100 GiB of the log.
+const ROOTS_BYTES_MAX: usize = 1 << 20;
+/// The memory for pages, which is enough for about 1 GiB of the log.
+const PAGES_BYTES_MAX: usize = 4 << 20;
+/// The memory of a cached root, and of a cached page without its parts.
+const ROOT_BYTES: usize = 640;
+const PAGE_BYTES: usize = 128;
+/// Maximum number of maps that wait for the disk. Others are built again later.
+const UNSTORED_MAX: usize = 4;
+
+/// The map of the segment with the last batch.
+#[derive(Debug, Default)]
+pub(crate) struct CurrentMap {
+    /// 0 before the first segment.
+    pub(crate) segment: u64,
+    /// The offset of its first batch, and the batch before that, if earlier batches of the segment are not in it.
+    pub(crate) begins: Option<(u64, Link)>,
+    pub(crate) map: SegmentMap,
+}
+
+impl CurrentMap {
+    /// An empty map, whose first batch will be at this offset and follow `link`.
+    pub(crate) fn at(segment: u64, offset: u64, link: Link) -> Self {
+        Self {
+            segment,
+            begins: (offset > SECTOR_BYTES).then_some((offset, link)),
+            map: SegmentMap::default(),
+        }
+    }
+}
+
+/// What is known about the position of a record.
+#[derive(Debug)]
+pub(crate) enum Located<'a> {
+    /// The record is in one of these parts, unless it is not mapped.
+    Among(&'a [Part]),
+    /// This block has to be read first.
+    Needs(Block),
+}
+
+/// The maps of all segments. A sealed segment has a file unless it is in `unstored`, `missing` or `postponed`.
+#[derive(Debug)]
+pub(crate) struct Maps {
+    /// The first segment of the log.
+    first: u64,
+    current: CurrentMap,
+    unstored: BTreeMap<u64, SegmentMap>,
+    /// Segments whose map has to be built or completed.
+    missing: BTreeSet<u64>,
+    /// Segments whose map the disk did not take. They are missing once it has taken another.
+    postponed: BTreeSet<u64>,
+    /// Dropped segments whose files may still exist.
+    removals: VecDeque<u64>,
+    /// A file is being written or removed. Only one is at a time, so that a removal follows the write.
+    is_changing: bool,
+    roots: Cache<Root>,
+    /// Pages of the files. For a segment without a file: the parts of long batches that were read.
+    pages: Cache<Vec<Part>>,
+}
+
+impl Maps {
+    /// For a log that begins with the segment `first`, in a directory with files for the segments `stored`.
+    pub(crate) fn new(first: u64, current: CurrentMap, stored: &BTreeSet<u64>) -> Self {
+        let sealed = (first..current.segment).filter(|segment| !stored.contains(segment));
+        Self {
+            first,
+            missing: sealed.chain(current.begins.map(|_| current.segment)).collect(),
+            current,
+            unstored: BTreeMap::new(),
+            postponed: BTreeSet::new(),
+            removals: stored.range(..first).copied().collect(),
+            is_changing: false,
+            roots: Cache::new(ROOTS_BYTES_MAX),
+            pages: Cache::new(PAGES_BYTES_MAX),
+        }
+    }
+
+    pub(crate) fn current(&self) -> &CurrentMap {
+        &self.current
+    }
+
+    /// The map for a new batch in this segment.
+    pub(crate) fn writing_to(&mut self, segment: u64) -> &mut SegmentMap {
+        if segment != self.current.segment {
+            let next = CurrentMap::at(segment, SECTOR_BYTES, Link::default());
+            let sealed = std::mem::replace(&mut self.current, next);
+            if sealed.segment >= self.first && sealed.begins.is_none() {
+                self.store(sealed.segment, sealed.map);
+            }
+        }
+        &mut self.current.map
+    }
+
+    fn store(&mut self, segment: u64, map: SegmentMap) {
+        self.forget_cached(|cached| cached == segment);
+        if self.unstored.len() < UNSTORED_MAX {
+            self.unstored.insert(segment, map);
+        } else {
+            self.postponed.insert(segment);
+        }
+    }
+
+    fn forget_cached(&mut self, is_gone: impl Fn(u64) -> bool) {
+        self.roots.forget(&is_gone);
+        self.pages.forget(&is_gone);
+    }
+
+    /// The newest segment whose map has to be built.
+    pub(crate) fn last_missing(&self) -> Option<u64> {
+        self.missing.last().copied()
+    }
+
+    pub(crate) fn is_missing(&self, segment: u64) -> bool {
+        self.missing.contains(&segment)
+    }
+
+    /// Takes the missing map of a whole sealed segment, or of the batches before the current map.
+    pub(crate) fn built(&mut self, segment: u64, mut map: SegmentMap) {
+        self.missing.remove(&segment);
+        if segment == self.current.segment {
+            map.append(std::mem::take(&mut self.current.map));
+            (self.current.map, self.current.begins) = (map, None);
+        } else {
+            self.store(segment, map);
+        }
+    }
+
+    fn has_file(&self, segment: u64) -> bool {
+        (self.first..self.current.segment).contains(&segment)
+            && !self.unstored.contains_key(&segment)
+            && !self.missing.contains(&segment)
+            && !self.postponed.contains(&segment)
+    }
+
+    /// Looks for a record whose last version is in this segment.
+    pub(crate) fn locate(&self, segment: u64, index: u64) -> Located<'_> {
+        if segment == self.current.segment {
+            return Located::Among(self.current.map.parts());
+        }
+        if let Some(map) = self.unstored.get(&segment) {
+            return Located::Among(map.parts());
+        }
+        let page = self.pages.find(segment, index);
+        let parts = page.map_or(&[][..], |(_, parts)| parts.as_slice());
+        if parts::parts_from(parts, index).is_some() || !self.has_file(segment) {
+            return Located::Among(parts);
+        }
+        let Some((_, root)) = self.roots.find(segment, 0) else {
+            return Located::Needs(Block::Root);
+        };
+        match root.page_of(index) {
+            Some((first, block)) if page.is_none_or(|(cached, _)| cached != first) => Located::Needs(block),
+            _ => Located::Among(&[]),
+        }
+    }
+
+    /// Whether the map of a single batch in this segment is of use. Its records can then only be replaced in later segments.
+    pub(crate) fn takes_batches_of(&self, segment: u64) -> bool {
+        segment < self.current.segment && !self.has_file(segment) && !self.unstored.contains_key(&segment)
+    }
+
+    /// Caches consecutive parts, whose records are not replaced within their segment.
+    pub(crate) fn cache(&mut self, segment: u64, mut parts: Vec<Part>) {
+        parts.shrink_to_fit();
+        if let Some(&Part { first, .. }) = parts.first() {
+            let bytes = PAGE_BYTES + size_of_val(parts.as_slice());
+            self.pages.add(segment, first, parts, bytes);
+        }
+    }
+
+    /// Takes the bytes of a block. If they are not valid, the map is missing.
+    fn block_read(&mut self, seal: Seal, block: Block, data: &[u8]) {
+        let segment = seal.segment_id.sequence;
+        if !self.has_file(segment) {
+            return;
+        }
+        let cached = match block {
+            Block::Root => seal
+                .root(data)
+                .map(|root| self.roots.add(segment, 0, root, ROOT_BYTES)),
+            Block::Page { .. } => seal.page(block, data).map(|parts| self.cache(segment, parts)),
+        };
+        if cached.is_none() {
+            self.forget_cached(|cached| cached == segment);
+            self.missing.insert(segment);
+        }
+    }
+
+    /// The write of a file has succeeded, or has found no space.
+    pub(crate) fn stored(&mut self, segment: u64, is_done: bool) {
+        self.is_changing = false;
+        let is_held = self.unstored.remove(&segment).is_some();
+        if is_done {
+            self.missing.append(&mut self.postponed);
+        } else if is_held {
+            self.postponed.insert(segment);
+        }
+    }
+
+    pub(crate) fn removed(&mut self) {
+        self.is_changing = false;
+    }
+
+    /// All segments before this segment are dropped.
+    pub(crate) fn drop_before(&mut self, first: u64) {
+        if first <= self.first {
+            return;
+        }
+        self.removals.extend(self.first..first);
+        self.first = first;
+        self.unstored = self.unstored.split_off(&first);
+        self.missing = self.missing.split_off(&first);
+        self.postponed = self.postponed.split_off(&first);
+        self.forget_cached(|segment| segment < first);
+    }
+}
+
+impl<R: Record> Wal<R> {
+    /// `None` for a segment that is not sealed.
+    fn seal(&self, sequence: u64) -> Option<Seal> {
+        let next = self.compaction.summaries.by_segment.get(&(sequence + 1))?;
+        let owner = self.owner;
+        Some(Seal {
+            segment_id: SegmentId { owner, sequence },
+            link: next.link,
+        })
+    }
+
+    pub(super) fn next_map_change(&mut self) -> Option<(OpId, Op)> {
+        if self.maps.is_changing {
+            return None;
+        }
+        if let Some(segment) = self.maps.removals.pop_front() {
+            self.maps.is_changing = true;
+            let file = FileName::map(segment);
+            return Some(self.start_op(Purpose::RemoveMap, Op::Remove { file }));
+        }
+        // On a full disk, the log needs all space that becomes free.
+        if self.maps.unstored.is_empty() || self.disk_space != DiskSpace::Available {
+            return None;
+        }
+        let (&segment, map) = self.maps.unstored.first_key_value()?;
+        let op = self.seal(segment)?.store(map.parts());
+        self.maps.is_changing = true;
+        Some(self.start_op(Purpose::StoreMap(segment), op))
+    }
+
+    /// Takes the bytes of a block that a read needs; none if the file cannot be read.
+    pub(super) fn map_read(&mut self, read: u64, segment: u64, block: Block, data: &[u8]) {
+        self.reads.resume(read);
+        if let Some(seal) = self.seal(segment) {
+            self.maps.block_read(seal, block, data);
+        }
+    }
+}
