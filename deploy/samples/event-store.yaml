@@ -6,7 +6,7 @@ metadata:
 spec:
   replicas: 3
   replicator:
-    # The default executor would print every operation to the log of every pod.
+    # The default executor would print every operation to the log of every pod. Images of 0.2.0 refuse this one.
     executor: {none: {}}
     # Set this from the start: operations that were dropped before do not come back.
     retention: {all: true}

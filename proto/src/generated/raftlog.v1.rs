@@ -335,10 +335,10 @@ pub struct Recovered {
 #[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecutorStatus {
-    /// log, http, exec or state-machine.
+    /// log, none, http, exec or state-machine.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
-    /// Whether the executor can take operations. Always true for log. For http and exec: the last attempt reached the endpoint or command, and
+    /// Whether the executor can take operations. Always true for log and none. For http and exec: the last attempt reached the endpoint or command, and
     /// the executor has not stopped.
     #[prost(bool, tag = "2")]
     pub connected: bool,
@@ -1251,7 +1251,7 @@ pub struct OpenSessionResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct QueryRequest {
-    /// At most 64 KiB. Its meaning depends on the executor. The executor log answers "last" with the last executed operation, and an operation
+    /// At most 64 KiB. Its meaning depends on the executor. The executors log and none answer "last" with the last executed operation, and an operation
     /// index in decimal digits with that operation.
     #[prost(bytes = "bytes", tag = "1")]
     pub query: ::prost::bytes::Bytes,

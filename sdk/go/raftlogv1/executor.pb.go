@@ -193,9 +193,9 @@ func (ParkedState) EnumDescriptor() ([]byte, []int) {
 // The status of a replicator's executor.
 type ExecutorStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// log, http, exec or state-machine.
+	// log, none, http, exec or state-machine.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Whether the executor can take operations. Always true for log. For http and exec: the last attempt reached the endpoint or command, and
+	// Whether the executor can take operations. Always true for log and none. For http and exec: the last attempt reached the endpoint or command, and
 	// the executor has not stopped.
 	Connected bool `protobuf:"varint,2,opt,name=connected,proto3" json:"connected,omitempty"`
 	// The current failure, since the last success; absent while the executor works.

@@ -640,7 +640,7 @@ func (x *OpenSessionResponse) GetClientId() string {
 
 type QueryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 64 KiB. Its meaning depends on the executor. The executor log answers "last" with the last executed operation, and an operation
+	// At most 64 KiB. Its meaning depends on the executor. The executors log and none answer "last" with the last executed operation, and an operation
 	// index in decimal digits with that operation.
 	Query []byte `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
 	// Answer at once from the current state of the executor, without asking the leader. The result may be stale.

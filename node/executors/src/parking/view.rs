@@ -94,7 +94,7 @@ pub enum Obstacle {
     DiskFull,
     /// Its executor would let later operations overtake the parked operations. So it does not execute for all.
     #[error(
-        "the cluster has parked operations, so this replicator executes nothing without --on-failure park: add the flag"
+        "the cluster has parked operations, so this replicator executes nothing without --on-failure park: add the flag, with --executor http or exec"
     )]
     FlagMissing,
 }

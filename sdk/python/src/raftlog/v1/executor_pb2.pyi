@@ -118,9 +118,9 @@ class ExecutorStatus(_message.Message):
     PARKING_FIELD_NUMBER: _builtins.int
     COMPLETED_OPERATIONS_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """log, http, exec or state-machine."""
+    """log, none, http, exec or state-machine."""
     connected: _builtins.bool
-    """Whether the executor can take operations. Always true for log. For http and exec: the last attempt reached the endpoint or command, and
+    """Whether the executor can take operations. Always true for log and none. For http and exec: the last attempt reached the endpoint or command, and
     the executor has not stopped.
     """
     skipped_operations: _builtins.int

@@ -315,7 +315,7 @@ class QueryRequest(_message.Message):
     QUERY_FIELD_NUMBER: _builtins.int
     ALLOW_STALE_FIELD_NUMBER: _builtins.int
     query: _builtins.bytes
-    """At most 64 KiB. Its meaning depends on the executor. The executor log answers "last" with the last executed operation, and an operation
+    """At most 64 KiB. Its meaning depends on the executor. The executors log and none answer "last" with the last executed operation, and an operation
     index in decimal digits with that operation.
     """
     allow_stale: _builtins.bool
