@@ -354,12 +354,16 @@ impl FileDisk {
         }
     }
 
-    fn list(&self) -> io::Result<Vec<FileInfo>> {
+    fn list(&mut self) -> io::Result<Vec<FileInfo>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             let metadata = entry.metadata()?;
             if let (true, Ok(name)) = (metadata.is_file(), entry.file_name().into_string()) {
+                // A start skips the segments before a checkpoint.
+                if let Some(sequence) = FileName::parse_segment(&name) {
+                    self.presence.expect_listed(FileName::segment(sequence));
+                }
                 files.push(FileInfo {
                     name,
                     bytes: metadata.len(),

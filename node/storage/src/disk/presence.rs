@@ -47,6 +47,11 @@ impl Presence {
         self.files.insert(file, self.inode(file).ok());
     }
 
+    /// The file was listed, and has to stay although it may never be opened.
+    pub(super) fn expect_listed(&mut self, file: FileName) {
+        self.files.entry(file).or_default();
+    }
+
     /// The process removes the file itself.
     pub(super) fn forget(&mut self, file: FileName) {
         self.files.remove(&file);

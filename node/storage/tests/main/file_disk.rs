@@ -151,6 +151,22 @@ fn identity_is_stored_as_text_and_corruption_is_detected() {
 }
 
 #[test_support::test]
+fn loss_of_a_segment_that_was_never_opened_is_noticed() {
+    let directory = tempfile::tempdir().unwrap();
+    let segment = directory.path().join("log-0000000000000001");
+    fs::write(&segment, "old").unwrap();
+    let mut disk = FileDisk::open(directory.path()).unwrap();
+    disk.execute(&Op::List).unwrap();
+    fs::remove_file(&segment).unwrap();
+    let create = Op::Create {
+        file: FILE,
+        head: Bytes::new(),
+        length: 512,
+    };
+    assert_eq!(disk.execute(&create).unwrap_err().kind, DiskErrorKind::Lost);
+}
+
+#[test_support::test]
 fn write_fails_after_the_file_has_lost_its_name() {
     type Loss = fn(&std::path::Path);
     let losses: [(&str, Loss); 4] = [

@@ -152,7 +152,8 @@ impl Checkpoint {
             && segments
                 .iter()
                 .all(|segment| segment.summary.link.sequence <= link.sequence)
-            && entries.is_sorted_by_key(|entry| entry.first);
+            && entries.is_sorted_by_key(|entry| entry.first)
+            && entries.is_sorted_by_key(|entry| entry.at.segment);
         is_consistent.then_some(Self {
             first_index,
             through,
