@@ -74,7 +74,7 @@ step_benchmark() {
 
 # Bugs planted on purpose, each of which the simulator has to find.
 step_planted() {
-  cargo clippy -p simulation --features planted-bugs --all-targets -- -D warnings
+  cargo clippy --locked --target-dir target/clippy -p simulation --features planted-bugs --all-targets -- -D warnings
   run_tests cargo test --profile simulation -p simulation --features planted-bugs --test planted -- --nocapture
 }
 
