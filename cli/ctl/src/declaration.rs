@@ -105,7 +105,7 @@ pub(crate) fn start(text: &str) -> anyhow::Result<ConsumerStart> {
         "first" => Some(At::First(true)),
         "new" => Some(At::New(true)),
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => text.parse().ok().map(At::Index),
-        _ => flags::time(text).map(|micros| At::TimeMicros(u64::try_from(micros).unwrap_or(0))),
+        _ => flags::time(text).map(|time| At::TimeMicros(time.start_micros())),
     };
     at.map(|at| ConsumerStart { at: Some(at) })
         .ok_or_else(|| anyhow!("must be first, new, an index, or a time such as 2026-01-31T12:00:00Z"))
@@ -123,6 +123,11 @@ mod tests {
             ("7", Some(At::Index(7))),
             ("1970-01-01T02:00:01.5+02:00", Some(At::TimeMicros(1_500_000))),
             ("1969-12-31T00:00:00Z", Some(At::TimeMicros(0))),
+            ("1970-01-01T00:00:00.0000071Z", Some(At::TimeMicros(8))),
+            (
+                "9999-12-31T00:00:00Z",
+                Some(At::TimeMicros(253_402_214_400_000_000)),
+            ),
             ("99999999999999999999", None),
             ("-1", None),
             ("last", None),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Args;
-use jiff::Timestamp;
+use raftlog_http_api::GivenTime;
 
 use crate::{common::Endpoints, credentials::CredentialFlags, output::Format};
 
@@ -54,10 +54,9 @@ pub(crate) fn positive_duration(text: &str, examples: &str) -> anyhow::Result<Du
     }
 }
 
-/// Parses RFC 3339 to Unix time in microseconds. A time without an offset is in UTC.
-pub(crate) fn time(text: &str) -> Option<i64> {
-    let time = text.parse::<Timestamp>().or_else(|_| format!("{text}Z").parse());
-    time.ok().map(Timestamp::as_microsecond)
+/// Parses RFC 3339. A time without an offset is in UTC.
+pub(crate) fn time(text: &str) -> Option<GivenTime> {
+    GivenTime::parse(text).or_else(|| GivenTime::parse(&format!("{text}Z")))
 }
 
 pub(crate) fn file_name(text: &str) -> anyhow::Result<String> {

@@ -30,15 +30,34 @@ impl Serialize for Time {
     }
 }
 
-/// Parses RFC 3339 to Unix time in microseconds. It rounds up, so that no operation before the time is included.
-pub(crate) fn parse_time(text: &str) -> Option<u64> {
-    // A `jiff::Timestamp` ends before the last day of the year 9999, which clients send to mean "never".
-    let pieces = jiff::fmt::temporal::Pieces::parse(text).ok()?;
-    let local = pieces.date().to_datetime(pieces.time()?);
-    let offset = jiff::SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
-    let nanos = (local.duration_since(jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0)) - offset).as_nanos();
-    let micros = u128::try_from(nanos).unwrap_or(0).div_ceil(1_000);
-    Some(u64::try_from(micros).unwrap_or(u64::MAX))
+/// A time that a user has given. It can lie between two microseconds, unlike the time of an operation.
+#[derive(Clone, Copy, Debug)]
+pub struct GivenTime {
+    unix_nanos: i128,
+}
+
+impl GivenTime {
+    /// Parses RFC 3339.
+    pub fn parse(text: &str) -> Option<Self> {
+        // A `jiff::Timestamp` ends before the last day of the year 9999, which clients send to mean "never".
+        let pieces = jiff::fmt::temporal::Pieces::parse(text).ok()?;
+        let local = pieces.date().to_datetime(pieces.time()?);
+        let offset = jiff::SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
+        let epoch = jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+        let unix_nanos = (local.duration_since(epoch) - offset).as_nanos();
+        Some(Self { unix_nanos })
+    }
+
+    /// Unix time in microseconds, rounded up: a range that starts here has no earlier operation.
+    pub fn start_micros(self) -> u64 {
+        let micros = u128::try_from(self.unix_nanos).unwrap_or(0).div_ceil(1_000);
+        u64::try_from(micros).unwrap_or(u64::MAX)
+    }
+
+    /// Unix time in microseconds, rounded down: a range that ends here has no later operation.
+    pub fn end_micros(self) -> i64 {
+        i64::try_from(self.unix_nanos.div_euclid(1_000)).unwrap_or(i64::MAX)
+    }
 }
 
 struct Base64<'a>(&'a [u8]);
@@ -140,7 +159,8 @@ mod tests {
             ("2026-01-31T12:00:00", None),
             ("2026-01-31", None),
         ] {
-            assert_eq!(parse_time(text), expected, "{text}");
+            let start = GivenTime::parse(text).map(GivenTime::start_micros);
+            assert_eq!(start, expected, "{text}");
         }
     }
 

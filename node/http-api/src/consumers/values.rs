@@ -4,7 +4,7 @@ use raftlog_proto::v1::{ConsumerStart, consumer_start::At};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::json::{Time, parse_time};
+use crate::json::{GivenTime, Time};
 use crate::parameters::number;
 
 /// The required form of a duration, for messages.
@@ -90,7 +90,8 @@ impl Serialize for Micros {
 
 impl<'de> Deserialize<'de> for Micros {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let time = parse_time(&String::deserialize(deserializer)?).map(Self);
+        let time =
+            GivenTime::parse(&String::deserialize(deserializer)?).map(|time| Self(time.start_micros()));
         time.ok_or_else(|| Error::custom("expected a time of RFC 3339, such as 2026-01-31T12:00:00Z"))
     }
 }

@@ -9,7 +9,7 @@ use tonic::Status;
 use super::batch::Format;
 use super::id::Position;
 use super::{PARAMETERS, accept};
-use crate::json::parse_time;
+use crate::json::GivenTime;
 use crate::parameters::{Parameters, wrong};
 use crate::problem::{Asked, Problem};
 
@@ -116,7 +116,11 @@ impl Selection {
 /// `None` also for a time that precedes all operations.
 fn since(parameters: &Parameters<'_>) -> Result<Option<u64>, Problem> {
     let expected = "a time of RFC 3339, such as 2026-01-31T12:00:00Z, with %2B for +";
-    let parse = |text| parse_time(text).ok_or_else(|| wrong("since", expected));
+    let parse = |text| {
+        GivenTime::parse(text)
+            .map(GivenTime::start_micros)
+            .ok_or_else(|| wrong("since", expected))
+    };
     let since = parameters.text("since")?.map(parse).transpose()?;
     Ok(since.filter(|micros| *micros > 0))
 }

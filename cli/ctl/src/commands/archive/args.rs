@@ -193,7 +193,8 @@ fn target(text: &str) -> anyhow::Result<Target> {
             .map(Target::Index)
             .ok_or_else(|| anyhow!("must be 1 or more"));
     }
-    crate::flags::time(text).map(Target::Time).ok_or_else(|| {
+    let target = crate::flags::time(text).map(|time| Target::Time(time.end_micros()));
+    target.ok_or_else(|| {
         anyhow!("must be an index, or a time such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00")
     })
 }
@@ -212,6 +213,11 @@ mod tests {
             ("1970-01-01T02:00:01.5+02:00", Some(Target::Time(1_500_000))),
             ("1970-01-01T00:00:01.5-00:30", Some(Target::Time(1_801_500_000))),
             ("1970-01-01T00:00:00.000007Z", Some(Target::Time(7))),
+            ("1970-01-01T00:00:00.0000079Z", Some(Target::Time(7))),
+            (
+                "9999-12-31T00:00:00Z",
+                Some(Target::Time(253_402_214_400_000_000)),
+            ),
             ("1970-01-01T00:00:01.5+99:00", None),
             ("1970-01-01T00:00:01.5 CET", None),
             ("1970-02-30T00:00:00Z", None),

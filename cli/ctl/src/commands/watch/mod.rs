@@ -75,9 +75,9 @@ fn since(text: &str) -> anyhow::Result<SystemTime> {
     if let Ok(ago) = humantime::parse_duration(text) {
         return Ok(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
     }
-    let micros = flags::time(text)
+    let time = flags::time(text)
         .context("must be a time such as 2026-01-31T12:00:00Z, or a duration such as 15m")?;
-    Ok(UNIX_EPOCH + Duration::from_micros(u64::try_from(micros).unwrap_or(0)))
+    Ok(UNIX_EPOCH + Duration::from_micros(time.start_micros()))
 }
 
 impl WatchArgs {
