@@ -26,7 +26,7 @@ use tokio::{
     net::{TcpListener, UnixStream},
     process::Child,
     sync::oneshot,
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 use super::data::Data;
@@ -41,6 +41,8 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Time limit for each answer of the node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which the user hears that the state machine does not listen yet.
+const START_WARNING: Duration = Duration::from_secs(5);
 /// Time for the state machine to end before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -112,7 +114,7 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), Failure> {
     };
     if let Some((mut child, group)) = machine {
         group.signal(rustix::process::Signal::TERM);
-        let _ = tokio::time::timeout(STOP_TIMEOUT, child.wait()).await;
+        let _ = timeout(STOP_TIMEOUT, child.wait()).await;
     }
     data.remove()?;
     result
@@ -139,7 +141,7 @@ impl Member<'_> {
         // Each part would warn about another that is not there yet, and try again only after a while.
         if let Some(launch) = &self.state_machine {
             tokio::select! {
-                () = wait_for(&launch.socket) => {}
+                () = wait_for_state_machine(launch) => {}
                 _ = &mut stop => return Ok(()),
             }
         }
@@ -225,6 +227,17 @@ fn any_port() -> SocketAddr {
 async fn wait_for(socket: &Path) {
     while UnixStream::connect(socket).await.is_err() {
         sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Has no time limit, because the command may have to compile the state machine first.
+async fn wait_for_state_machine(launch: &Launch) {
+    if timeout(START_WARNING, wait_for(&launch.socket)).await.is_err() {
+        tracing::warn!(
+            "still waiting for the state machine {}; check that it serves the address in STATE_MACHINE_LISTEN",
+            launch.binary()
+        );
+        wait_for(&launch.socket).await;
     }
 }
 

@@ -16,13 +16,16 @@ use std::{
     io::{self, BufRead as _, BufReader},
     process::{Child, Command, Stdio},
     sync::mpsc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use crate::{Client, Endpoint, Error, Options};
 
 /// The command of a state machine may have to compile it first.
 const START_TIMEOUT: Duration = Duration::from_mins(2);
+/// Time for the member to end before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A running `raftctl dev`: one member with an empty log, on a free port. It stops when this is dropped, or when the process ends.
 #[derive(Debug)]
@@ -95,7 +98,13 @@ impl DevServer {
 
 impl Drop for DevServer {
     fn drop(&mut self) {
-        // This closes its standard input first, at which it stops and removes its data.
+        // At the end of its standard input, the member stops and removes its data.
+        drop(self.process.stdin.take());
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while matches!(self.process.try_wait(), Ok(None)) && Instant::now() < deadline {
+            std::thread::sleep(STOP_CHECK_INTERVAL);
+        }
+        let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }

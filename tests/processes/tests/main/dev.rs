@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use processes::binaries;
 use processes::process::{self, Finished, Process};
+use processes::wait::eventually;
 use raftlog_client::testing::DevServer;
 use raftlog_client::{Append, NewOperation};
 use rustix::process::Signal;
@@ -91,4 +92,44 @@ async fn a_member_with_a_state_machine_leaves_nothing_after_sigterm() {
     raftctl(&["dev", "--listen", "127.0.0.1:0", "--state-machine", "--", "false"])
         .await
         .expect(1, &["the state machine has ended"]);
+}
+
+#[test_support::test]
+async fn a_state_machine_that_does_not_listen_is_reported() {
+    let arguments = [
+        "dev",
+        "--listen=127.0.0.1:0",
+        "--state-machine",
+        "--",
+        "sleep",
+        "600",
+    ];
+    let mut dev = Process::spawn("dev", binaries::path("raftctl"), &arguments);
+    eventually("the warning", async || {
+        let said = dev.stderr().join("\n");
+        said.contains("STATE_MACHINE_LISTEN").then_some(()).ok_or(said)
+    })
+    .await;
+    dev.signal(Signal::TERM);
+    assert!(dev.wait().await.success(), "{:?}", dev.stderr());
+    assert!(dev.stdout().is_empty(), "it was never ready");
+}
+
+#[test_support::test]
+async fn the_helper_kills_a_member_that_does_not_stop() {
+    let directory = tempfile::tempdir().unwrap();
+    let stuck = directory.path().join("raftctl");
+    let script = b"#!/bin/sh\necho '{\"address\": \"127.0.0.1:1\"}'\nexec sleep 600\n";
+    // Another process writes it: a fork of this one could keep the file open, and then it could not be executed.
+    let install = ["-c", r#"cat >"$0" && chmod +x "$0""#, stuck.to_str().unwrap()];
+    process::run("sh".as_ref(), &install, script).await.expect(0, &[]);
+    let server = DevServer::start_binary(&stuck, &[]).unwrap();
+    let dropping = std::thread::spawn(|| drop(server));
+    eventually("the end of the member", async || {
+        dropping
+            .is_finished()
+            .then_some(())
+            .ok_or_else(|| "it runs".to_owned())
+    })
+    .await;
 }
