@@ -38,14 +38,17 @@ function randomKey(): string {
   return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
+/** A number or a Map has no properties, so the conditions or headers in it would be lost silently. */
+function isRecord(value: unknown): boolean {
+  return Object.prototype.toString.call(value) === "[object Object]";
+}
+
 export async function append(cluster: Cluster, operations: readonly NewOperation[], options: AppendOptions): Promise<Appended> {
   const { idempotencyKey: key = randomKey(), unchangedSince = {}, wait = false } = options;
   const invalid = (problem: string) => new AppendError(new RaftlogError(`cannot append: ${problem}`, "INVALID_REQUEST"), "no", key);
   if (!/^[ -~]{1,256}$/.test(key)) throw invalid("the idempotency key is not 1 to 256 characters of printable ASCII");
-  // A number or a Map has no entries, so the append would have no condition.
-  if (Object.prototype.toString.call(unchangedSince) !== "[object Object]") {
-    throw invalid('unchangedSince is not an object such as { "orders/1": 0 }');
-  }
+  if (!isRecord(unchangedSince)) throw invalid('unchangedSince is not an object such as { "orders/1": 0 }');
+  if (!operations.every(({ headers }) => isRecord(headers ?? {}))) throw invalid('headers is not an object such as { type: "paid" }');
   // JSON would leave out an index that is undefined. The node refuses null.
   const conditions = Object.entries(unchangedSince).map(([subject, index]) => ({ subject, unchanged_since: index ?? null }));
   const request: Request = {

@@ -43,5 +43,6 @@ export function fromWire(wire: WireOperation): Operation {
 
 export function toWire({ data, subject, headers }: NewOperation): object {
   if (!ArrayBuffer.isView(data)) return { data, subject, headers };
-  return { data_base64: btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join("")), subject, headers };
+  const bytes = new Uint8Array(data.buffer, data.byteOffset, data.byteLength);
+  return { data_base64: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")), subject, headers };
 }

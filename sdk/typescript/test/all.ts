@@ -47,6 +47,16 @@ await test("a server that does not start is an error", async () => {
   await assert.rejects(startDevServer("--nonsense"), /did not become ready/);
 });
 
+await test("any view of a buffer is stored as its bytes", async (t) => {
+  const { client, stop } = await startDevServer();
+  t.after(stop);
+  const { buffer } = Uint8Array.of(0, 0, 255, 0, 1, 2, 0);
+  const views = [new Uint16Array(buffer, 2, 2), new DataView(buffer, 2, 4)] as never[];
+  await client.append(views.map((data) => ({ subject: "a", data })));
+  const { operations } = await client.read({ subjects: ["a"] });
+  assert.deepEqual(operations.map(({ data }) => [...data]), views.map(() => [255, 0, 1, 2]));
+});
+
 await test("mistakes are refused before anything is sent, and errors have no secrets", async () => {
   const sent: unknown[] = [];
   const fetch = (url: string, init: RequestInit): Promise<Response> => {
@@ -68,6 +78,9 @@ await test("mistakes are refused before anything is sent, and errors have no sec
   }
   for (const unchangedSince of [0, 7, new Map([["a", 0]])] as never[]) {
     await assert.rejects(client.append({ data: "a" }, { unchangedSince }), { appended: "no", message: /unchangedSince is/ });
+  }
+  for (const headers of [new Map([["a", "b"]]), new Headers({ a: "b" })] as never[]) {
+    await assert.rejects(client.append({ data: "a", headers }), { appended: "no", message: /headers is/ });
   }
   await assert.rejects(client.append({ data: "a" }, { idempotencyKey: "" }), { appended: "no", reason: "INVALID_REQUEST" });
   await assert.rejects(client.append({ data: "a" }, { signal: AbortSignal.abort() }), { appended: "no", reason: "ABORTED" });
