@@ -1,6 +1,8 @@
 """A cluster for the tests of an application.
 
-with raftlog.testing.DevServer() as server:
+from raftlog.testing import DevServer
+
+with DevServer() as server:
     server.client.append("placed", subject="orders/1")
 """
 
