@@ -64,7 +64,8 @@ const SILENCE_MAX = 15_000;
 /** An empty list or a filter of another shape is most likely a mistake, and must not select everything. */
 export function checkFilter(filter: Filter): void {
   const { subjects, prefixes } = filter;
-  if (!subjects && !prefixes && (typeof filter !== "object" || Array.isArray(filter) || "subject" in filter || "prefix" in filter)) {
+  const hasOtherShape = typeof filter !== "object" || Array.isArray(filter) || "subject" in filter || "prefix" in filter;
+  if (subjects || prefixes ? [subjects ?? [], prefixes ?? []].flat().some((it) => typeof it !== "string") : hasOtherShape) {
     throw new TypeError('a filter is an object such as { subjects: ["orders/1"] } or { prefixes: ["orders/"] }');
   }
   if ((subjects || prefixes) && !subjects?.length && !prefixes?.length) {

@@ -70,7 +70,7 @@ await test("mistakes are refused before anything is sent, and errors have no sec
   const client = new Client("https://a:1..2", { fetch, token: "sec\nret", timeout: 50 });
   await assert.rejects(client.read({ subjects: [] }), /filter is empty/);
   // Nothing checks the types in JavaScript, or under tsx.
-  for (const filter of ["a", ["a"], { subject: "a" }, { prefix: "a" }] as never[]) {
+  for (const filter of ["a", ["a"], { subject: "a" }, { prefix: "a" }, { subjects: [undefined] }] as never[]) {
     const signal = AbortSignal.timeout(1_000);
     await assert.rejects(client.read(filter), /a filter is/);
     await assert.rejects(client.follow(filter, { signal }).next(), /a filter is/);
