@@ -175,7 +175,13 @@ async fn read(http: &Http) {
         last.body == "plain\n" && last.headers["raftlog-index"] == "4",
         "{last:?}"
     );
-    assert_eq!(http.get("/v1/status").await.json(200)["commit_index"], 4);
+    eventually("the commit in the status", async || {
+        let status = http.get("/v1/status").await.json(200);
+        (status["commit_index"] == 4)
+            .then_some(())
+            .ok_or_else(|| status.to_string())
+    })
+    .await;
     assert_eq!(http.get("/openapi.json").await.json(200)["openapi"], "3.1.0");
     assert!(
         str::from_utf8(&http.get("/").await.body)

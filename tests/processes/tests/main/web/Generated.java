@@ -32,6 +32,11 @@ public class Generated {
             }
             from = page.getNext();
         }
-        System.out.printf("committed %d%n", api.getStatus().getCommitIndex());
+        // The status learns of a commit a moment after the client. The test limits the time.
+        long committed = 0;
+        while (committed == 0) {
+            committed = api.getStatus().getCommitIndex();
+        }
+        System.out.printf("committed %d%n", committed);
     }
 }

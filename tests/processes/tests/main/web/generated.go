@@ -46,5 +46,10 @@ func main() {
 		}
 		from = page.Next.Get()
 	}
-	fmt.Println("committed", must(api.GetStatus(ctx).Execute()).CommitIndex)
+	// The status learns of a commit a moment after the client. The test limits the time.
+	var committed int64
+	for committed == 0 {
+		committed = must(api.GetStatus(ctx).Execute()).CommitIndex
+	}
+	fmt.Println("committed", committed)
 }
