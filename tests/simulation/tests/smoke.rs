@@ -6,7 +6,7 @@ use raftlog_core::Bounds;
 use raftlog_planted::Planted;
 use raftlog_raft::ids::OperationIndex;
 use simulation::coverage::{Coverage, Seen};
-use simulation::{Cluster, History, Options, Outcome, Variation, run_consumers, run_delivery};
+use simulation::{Cluster, History, Options, Outcome, Variation, run_consumers, run_delivery, run_seed};
 
 fn run(options: &Options) -> Outcome {
     let outcome = Cluster::new(options.clone()).run();
@@ -154,4 +154,12 @@ fn equal_seeds_give_equal_runs() {
             "different seeds give different runs"
         );
     }
+}
+
+/// One replicator stops at operation 40, and the others keep only those from 83 on.
+#[test]
+fn a_consumer_gets_past_a_gap_between_the_logs_of_members() {
+    let outcome = run_seed(&Variation::default().options(270), false);
+    let violation = outcome.map_or_else(Some, |outcome| outcome.violation);
+    assert!(violation.is_none(), "{violation:?}");
 }

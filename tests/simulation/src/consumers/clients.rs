@@ -45,12 +45,18 @@ struct Team {
     is_neglected: bool,
     /// The repair that the owner makes after the last answer.
     repair: Option<Repair>,
+    /// The missing operation for which the owner last reset the consumer.
+    reset_for: Option<OperationIndex>,
 }
 
 #[derive(Debug)]
 enum Repair {
     Declare,
-    Reset,
+    /// The operations from `from` up to `first` are gone.
+    Reset {
+        from: OperationIndex,
+        first: OperationIndex,
+    },
     Drop(Vec<u64>),
 }
 
@@ -81,6 +87,7 @@ impl Clients {
             away_until: Time(0),
             is_neglected: random.random_bool(0.4),
             repair: Some(Repair::Declare),
+            reset_for: None,
         });
         Self {
             fails_of: [2, 4, 20][random.random_range(0..3)],
@@ -234,10 +241,16 @@ impl Clients {
                     update: true,
                 })
             }
-            (Some(Repair::Reset), _) => Request::Reset(v1::ResetConsumerRequest {
-                name,
-                start: start(At::First(true)),
-            }),
+            (Some(Repair::Reset { from, first }), _) => {
+                // As the runbook says: a member that lags may keep operations before a gap, and then `first` leads to that gap again.
+                let is_gap = self.is_calm && self.teams[at].reset_for.replace(from) == Some(from);
+                let start = start(if is_gap {
+                    At::Index(first.0)
+                } else {
+                    At::First(true)
+                });
+                Request::Reset(v1::ResetConsumerRequest { name, start })
+            }
             (Some(Repair::Drop(indexes)), _) => Request::Drop(v1::DropOperationsRequest { name, indexes }),
             (None, Some(2)) => Request::Reset(v1::ResetConsumerRequest {
                 name,
@@ -284,7 +297,9 @@ impl Clients {
     pub(super) fn answered(&mut self, name: &str, answer: &Result<Response, Refusal>) {
         let repair = match answer {
             Err(Refusal::NoSuchConsumer(_)) => Repair::Declare,
-            Err(Refusal::OutOfRange { .. }) if self.is_calm || self.goes_wrong(10) => Repair::Reset,
+            &Err(Refusal::OutOfRange { from, first }) if self.is_calm || self.goes_wrong(10) => {
+                Repair::Reset { from, first }
+            }
             Ok(Response::Queues(listed)) => {
                 let dropped = listed
                     .queues
