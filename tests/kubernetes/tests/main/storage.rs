@@ -17,7 +17,7 @@ use test_support::wait::poll;
 /// The operator waits for five minutes at least.
 const REPLACED_WITHIN: Duration = Duration::from_mins(10);
 
-/// More operations of 64 KiB than a volume of 64 MiB can hold are submitted within this time, even by a slow host.
+/// More operations of 64 KiB than a volume of 64 MiB can hold are submitted within this time, unless the host is busy.
 const LOAD: [&str; 6] = [
     "bench",
     "--size=65536",
@@ -37,7 +37,7 @@ pub(crate) fn full_disks_are_reported_and_replaced_during_the_outage(images: &Im
     let toolbox = Toolbox::new(&installed, None);
     let endpoints = cluster.endpoints(3);
     let load = [&["--endpoints", &endpoints][..], &LOAD].concat();
-    if toolbox.raftctl(&load).is_ok() {
+    if (0..5).all(|_| toolbox.raftctl(&load).is_ok()) {
         requirements::skip("volumes are larger than requested");
     }
     cluster.until_reason("Available", false, "DiskFull");
