@@ -15,7 +15,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: recover
-      image: raft-node:0.3.0
+      image: raft-node:0.4.0-dev
       # Without --yes, it reports what it would do, changes nothing, and exits with code 2.
       args: [recover, --data-dir=/var/lib/raftlog, --as-single-voter]
       securityContext:
