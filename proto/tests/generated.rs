@@ -22,7 +22,7 @@ const FILES: [&str; 13] = [
     "raftlog/v1/consumers.proto",
 ];
 /// Methods that were added after the first release. Servers written before do not have them, so their traits answer for them.
-const LATER_METHODS: [&str; 17] = [
+const LATER_METHODS: [&str; 20] = [
     "announce_addresses",
     "append",
     "call_consumers",
@@ -30,6 +30,7 @@ const LATER_METHODS: [&str; 17] = [
     "control_own_execution",
     "deliver_history",
     "export_consumers",
+    "forward_query",
     "hash_operations",
     "list_own_parked",
     "list_parked",
@@ -39,6 +40,8 @@ const LATER_METHODS: [&str; 17] = [
     "raise_feature_level",
     "read_history",
     "read_own_history",
+    "read_own_results",
+    "read_results",
     "submit_many",
 ];
 const WITH_GRPC: &str = r#"#[cfg(feature = "grpc")]"#;

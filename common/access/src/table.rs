@@ -78,6 +78,8 @@ pub static TABLE: &[Row] = {
         row("Raft/CompareHash", Nothing, &[]),
         row("Raft/AnnounceAddresses", Nothing, &[]),
         row("Raft/ReadHistory", Nothing, &[]),
+        row("Raft/ReadResults", Nothing, &[]),
+        row("Raft/ForwardQuery", Nothing, &[]),
         row("Replicator/ReplicateLog", Nothing, &[]),
         row("Replicator/HashOperations", Nothing, &[]),
         row("Replicator/LookUpSubjects", Nothing, &[]),
@@ -86,6 +88,7 @@ pub static TABLE: &[Row] = {
         row("Replicator/CallConsumers", Nothing, &[]),
         row("Replicator/ReadOwnHistory", Nothing, &[]),
         row("Replicator/DeliverHistory", Nothing, &[]),
+        row("Replicator/ReadOwnResults", Nothing, &[]),
     ]
 };
 

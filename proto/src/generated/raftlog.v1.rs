@@ -386,6 +386,17 @@ pub struct ExecutorStatus {
     /// results may differ (state-machine). The replicator forgets this when it restarts.
     #[prost(uint64, tag = "12")]
     pub changed_result_index: u64,
+    /// The fields whose stored values the state machine has dropped in a restore, as in ApplyPosition (state-machine).
+    #[prost(string, repeated, tag = "13")]
+    pub dropped_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first output in the log that differs from the one that the state machine has emitted; 0 if there is none, or if its results may
+    /// differ (state-machine).
+    #[prost(uint64, tag = "14")]
+    pub differing_output_index: u64,
+    /// An operation for which a majority of the members agree on another result than this state machine gave; 0 if none is known
+    /// (state-machine). The node sets it.
+    #[prost(uint64, tag = "15")]
+    pub minority_result_index: u64,
 }
 /// Counts only, since the status needs no permission. With on_leader, all replicators hold the same operations.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1085,6 +1096,8 @@ pub enum FeatureLevelWaitKind {
     Delay = 5,
     /// The leader is about to raise the level.
     Raising = 6,
+    /// All members support the level. The cluster keeps all operations, so only RaiseFeatureLevel raises it.
+    Command = 7,
 }
 impl FeatureLevelWaitKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1100,6 +1113,7 @@ impl FeatureLevelWaitKind {
             Self::OldReplicator => "FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR",
             Self::Delay => "FEATURE_LEVEL_WAIT_KIND_DELAY",
             Self::Raising => "FEATURE_LEVEL_WAIT_KIND_RAISING",
+            Self::Command => "FEATURE_LEVEL_WAIT_KIND_COMMAND",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1112,6 +1126,7 @@ impl FeatureLevelWaitKind {
             "FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR" => Some(Self::OldReplicator),
             "FEATURE_LEVEL_WAIT_KIND_DELAY" => Some(Self::Delay),
             "FEATURE_LEVEL_WAIT_KIND_RAISING" => Some(Self::Raising),
+            "FEATURE_LEVEL_WAIT_KIND_COMMAND" => Some(Self::Command),
             _ => None,
         }
     }
@@ -1381,7 +1396,7 @@ pub struct NewOperation {
     /// "$" are reserved.
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
-    /// Up to 16 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
+    /// Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
     #[prost(btree_map = "string, string", tag = "3")]
     pub headers: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -3420,6 +3435,7 @@ pub struct ConsumerSettings {
     #[prost(uint32, optional, tag = "7")]
     pub max_attempts: ::core::option::Option<u32>,
     /// The client that may use the consumer, in the form of LoggedOperation.submitter. By default its creator. Only admin may name another.
+    /// If the access rules know a certificate by further names, the owner has those too: certificate:cn:workload,uri:spiffe://shop/billing.
     #[prost(string, optional, tag = "8")]
     pub owner: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -3502,6 +3518,10 @@ pub struct ConsumerStatus {
     /// time, or is gone. 0 with --retain-all, and if nothing is pending.
     #[prost(double, tag = "13")]
     pub retention_used: f64,
+    /// If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
+    /// Otherwise 0, and from version 0.3.0.
+    #[prost(uint64, tag = "14")]
+    pub next_kept_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeclareConsumerRequest {
@@ -4838,6 +4858,31 @@ pub mod consumers_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadOwnResultsRequest {
+    /// Only the replicator that is paired with this member answers.
+    #[prost(fixed64, tag = "1")]
+    pub member_id: u64,
+    /// Inclusive. The range may be empty.
+    #[prost(uint64, tag = "2")]
+    pub from_index: u64,
+    #[prost(uint64, tag = "3")]
+    pub to_index: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StateResults {
+    /// Changes whenever the state is restored or rebuilt, and when the replicator restarts. 0 until a state machine has connected.
+    #[prost(fixed64, tag = "1")]
+    pub state_id: u64,
+    /// The last operation that the state includes.
+    #[prost(uint64, tag = "2")]
+    pub applied_index: u64,
+    /// As in GetResultHashesResponse.
+    #[prost(bool, tag = "3")]
+    pub results_may_differ: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub results: ::prost::alloc::vec::Vec<ResultHashes>,
+}
 /// The leader's replicator lacks operations that a consumer needs. Its node asks the other members with Raft.ReadHistory.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryRequest {
@@ -4987,6 +5032,12 @@ pub struct ConsumerCaller {
     /// The Kubernetes namespace of a ServiceAccount; empty for other clients.
     #[prost(string, tag = "6")]
     pub namespace: ::prost::alloc::string::String,
+    /// All names of the client's certificate, each in the form of name.
+    #[prost(string, repeated, tag = "7")]
+    pub certificate_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those of them to which a rule gives consume, read or admin. Empty below feature level 5.
+    #[prost(string, repeated, tag = "8")]
+    pub names_in_rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumerAnswer {
@@ -5896,6 +5947,28 @@ pub mod replicator_client {
                 .insert(GrpcMethod::new("raftlog.v1.Replicator", "DeliverHistory"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns hashes of the results of this replicator's state machine, which the nodes compare.
+        pub async fn read_own_results(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadOwnResultsRequest>,
+        ) -> std::result::Result<tonic::Response<super::StateResults>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Replicator/ReadOwnResults",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Replicator", "ReadOwnResults"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5992,6 +6065,14 @@ pub mod replicator_server {
             tonic::Response<super::DeliverHistoryResponse>,
             tonic::Status,
         > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// Returns hashes of the results of this replicator's state machine, which the nodes compare.
+        async fn read_own_results(
+            &self,
+            request: tonic::Request<super::ReadOwnResultsRequest>,
+        ) -> std::result::Result<tonic::Response<super::StateResults>, tonic::Status> {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not support the method"))
         }
@@ -6436,6 +6517,51 @@ pub mod replicator_server {
                     };
                     Box::pin(fut)
                 }
+                "/raftlog.v1.Replicator/ReadOwnResults" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadOwnResultsSvc<T: Replicator>(pub Arc<T>);
+                    impl<
+                        T: Replicator,
+                    > tonic::server::UnaryService<super::ReadOwnResultsRequest>
+                    for ReadOwnResultsSvc<T> {
+                        type Response = super::StateResults;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadOwnResultsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Replicator>::read_own_results(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadOwnResultsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -6475,6 +6601,31 @@ pub mod replicator_server {
     impl<T> tonic::server::NamedService for ReplicatorServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadResultsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<Header>,
+    /// Inclusive. The range may be empty.
+    #[prost(uint64, tag = "2")]
+    pub from_index: u64,
+    #[prost(uint64, tag = "3")]
+    pub to_index: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadResultsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub state: ::core::option::Option<StateResults>,
+    /// The state machine works, has dropped no values, and neither its outputs nor its results are known to differ.
+    #[prost(bool, tag = "2")]
+    pub flawless: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForwardQueryRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<Header>,
+    #[prost(message, optional, tag = "2")]
+    pub query: ::core::option::Option<QueryRequest>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadHistoryRequest {
@@ -7064,6 +7215,54 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("raftlog.v1.Raft", "ReadHistory"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns hashes of the results of this member's state machine, so that the caller learns whether its own differs from a majority.
+        pub async fn read_results(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadResultsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Raft/ReadResults",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Raft", "ReadResults"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
+        /// unless this member's state machine is sound.
+        pub async fn forward_query(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ForwardQueryRequest>,
+        ) -> std::result::Result<tonic::Response<super::QueryResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Raft/ForwardQuery",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Raft", "ForwardQuery"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7149,6 +7348,26 @@ pub mod raft_server {
             &self,
             request: tonic::Request<super::ReadHistoryRequest>,
         ) -> std::result::Result<tonic::Response<super::HistoryAnswer>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// Returns hashes of the results of this member's state machine, so that the caller learns whether its own differs from a majority.
+        async fn read_results(
+            &self,
+            request: tonic::Request<super::ReadResultsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadResultsResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
+        /// unless this member's state machine is sound.
+        async fn forward_query(
+            &self,
+            request: tonic::Request<super::ForwardQueryRequest>,
+        ) -> std::result::Result<tonic::Response<super::QueryResponse>, tonic::Status> {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not support the method"))
         }
@@ -7543,6 +7762,92 @@ pub mod raft_server {
                     };
                     Box::pin(fut)
                 }
+                "/raftlog.v1.Raft/ReadResults" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadResultsSvc<T: Raft>(pub Arc<T>);
+                    impl<T: Raft> tonic::server::UnaryService<super::ReadResultsRequest>
+                    for ReadResultsSvc<T> {
+                        type Response = super::ReadResultsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadResultsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Raft>::read_results(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadResultsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Raft/ForwardQuery" => {
+                    #[allow(non_camel_case_types)]
+                    struct ForwardQuerySvc<T: Raft>(pub Arc<T>);
+                    impl<T: Raft> tonic::server::UnaryService<super::ForwardQueryRequest>
+                    for ForwardQuerySvc<T> {
+                        type Response = super::QueryResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ForwardQueryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Raft>::forward_query(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ForwardQuerySvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -7696,6 +8001,10 @@ pub struct TakeSnapshotResponse {
     /// As in LoggedOperation.
     #[prost(fixed64, tag = "5")]
     pub attributes_hash: u64,
+    /// The consumers whose position in the snapshot is before index, although no operation in between matches their filter. A backup moves
+    /// these positions to index, because a cluster that is restored from it has no operations to search.
+    #[prost(string, repeated, tag = "6")]
+    pub caught_up_consumers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DownloadSnapshotRequest {
@@ -8871,7 +9180,7 @@ pub mod apply_response {
     }
 }
 /// The first message of the container, in answer to the hello.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApplyPosition {
     /// The version to use on this stream: the lower of the replicator's version and the container's.
     #[prost(uint32, tag = "1")]
@@ -8892,6 +9201,13 @@ pub struct ApplyPosition {
     /// The number of the newest output that the state has emitted, also if it has left the queue; 0 if there is none. Ignored below version 3.
     #[prost(uint64, tag = "6")]
     pub last_output: u64,
+    /// The names of up to 16 fields whose stored values this state has lost in a restore, without those that the application accepts. A name
+    /// has up to 64 ASCII letters, digits, "\_", "." and "-".
+    #[prost(string, repeated, tag = "7")]
+    pub dropped_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first operation that is an output and was not the head of the queue; 0 if there is none. It need not survive a restart.
+    #[prost(uint64, tag = "8")]
+    pub differing_output_index: u64,
 }
 /// The operations up to applied_index are applied. If the state is stored, they would survive a crash.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8909,6 +9225,9 @@ pub struct ApplyResults {
     /// As in ApplyPosition, after applied_index or after a later operation that is applied already.
     #[prost(uint64, tag = "4")]
     pub last_output: u64,
+    /// As in ApplyPosition.
+    #[prost(uint64, tag = "5")]
+    pub differing_output_index: u64,
 }
 /// This operation failed. Neither it nor any later operation is applied.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9037,6 +9356,8 @@ pub mod state_machine_client {
     /// appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     /// that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     /// empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+    /// If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+    /// remove a later output that matches instead of the head.
     #[derive(Debug, Clone)]
     pub struct StateMachineClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -9344,6 +9665,8 @@ pub mod state_machine_server {
     /// appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     /// that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     /// empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+    /// If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+    /// remove a later output that matches instead of the head.
     #[derive(Debug)]
     pub struct StateMachineServer<T> {
         inner: Arc<T>,

@@ -630,8 +630,11 @@ type TakeSnapshotResponse struct {
 	RunningHash uint64 `protobuf:"fixed64,4,opt,name=running_hash,json=runningHash,proto3" json:"running_hash,omitempty"`
 	// As in LoggedOperation.
 	AttributesHash uint64 `protobuf:"fixed64,5,opt,name=attributes_hash,json=attributesHash,proto3" json:"attributes_hash,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The consumers whose position in the snapshot is before index, although no operation in between matches their filter. A backup moves
+	// these positions to index, because a cluster that is restored from it has no operations to search.
+	CaughtUpConsumers []string `protobuf:"bytes,6,rep,name=caught_up_consumers,json=caughtUpConsumers,proto3" json:"caught_up_consumers,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *TakeSnapshotResponse) Reset() {
@@ -697,6 +700,13 @@ func (x *TakeSnapshotResponse) GetAttributesHash() uint64 {
 		return x.AttributesHash
 	}
 	return 0
+}
+
+func (x *TakeSnapshotResponse) GetCaughtUpConsumers() []string {
+	if x != nil {
+		return x.CaughtUpConsumers
+	}
+	return nil
 }
 
 type DownloadSnapshotRequest struct {
@@ -1036,13 +1046,14 @@ const file_raftlog_v1_cluster_proto_rawDesc = "" +
 	"\x06change\"[\n" +
 	"\x18ChangeMembershipResponse\x12?\n" +
 	"\rconfiguration\x18\x01 \x01(\v2\x19.raftlog.v1.ConfigurationR\rconfiguration\"\x15\n" +
-	"\x13TakeSnapshotRequest\"\xc6\x01\n" +
+	"\x13TakeSnapshotRequest\"\xf6\x01\n" +
 	"\x14TakeSnapshotResponse\x128\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x1c.raftlog.v1.SnapshotManifestR\bsnapshot\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12!\n" +
 	"\frunning_hash\x18\x04 \x01(\x06R\vrunningHash\x12'\n" +
-	"\x0fattributes_hash\x18\x05 \x01(\x06R\x0eattributesHash\"i\n" +
+	"\x0fattributes_hash\x18\x05 \x01(\x06R\x0eattributesHash\x12.\n" +
+	"\x13caught_up_consumers\x18\x06 \x03(\tR\x11caughtUpConsumers\"i\n" +
 	"\x17DownloadSnapshotRequest\x12$\n" +
 	"\x0elast_log_index\x18\x01 \x01(\x04R\flastLogIndex\x12\x10\n" +
 	"\x03crc\x18\x02 \x01(\aR\x03crc\x12\x16\n" +

@@ -255,6 +255,7 @@ type ConsumerSettings struct {
 	// A queue is parked after this many failed attempts of one operation. 0, the default: no limit.
 	MaxAttempts *uint32 `protobuf:"varint,7,opt,name=max_attempts,json=maxAttempts,proto3,oneof" json:"max_attempts,omitempty"`
 	// The client that may use the consumer, in the form of LoggedOperation.submitter. By default its creator. Only admin may name another.
+	// If the access rules know a certificate by further names, the owner has those too: certificate:cn:workload,uri:spiffe://shop/billing.
 	Owner         *string `protobuf:"bytes,8,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -603,6 +604,9 @@ type ConsumerStatus struct {
 	// How near the oldest pending operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be dropped at any
 	// time, or is gone. 0 with --retain-all, and if nothing is pending.
 	RetentionUsed float64 `protobuf:"fixed64,13,opt,name=retention_used,json=retentionUsed,proto3" json:"retention_used,omitempty"`
+	// If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
+	// Otherwise 0, and from version 0.3.0.
+	NextKeptIndex uint64 `protobuf:"varint,14,opt,name=next_kept_index,json=nextKeptIndex,proto3" json:"next_kept_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -724,6 +728,13 @@ func (x *ConsumerStatus) GetServedMilliseconds() uint64 {
 func (x *ConsumerStatus) GetRetentionUsed() float64 {
 	if x != nil {
 		return x.RetentionUsed
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetNextKeptIndex() uint64 {
+	if x != nil {
+		return x.NextKeptIndex
 	}
 	return 0
 }
@@ -2014,7 +2025,7 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.raftlog.v1.ConsumerSettingsR\bsettings\x122\n" +
-	"\x06status\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerStatusR\x06status\"\x8b\x04\n" +
+	"\x06status\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerStatusR\x06status\"\xb3\x04\n" +
 	"\x0eConsumerStatus\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1d\n" +
 	"\apending\x18\x02 \x01(\x04H\x00R\apending\x88\x01\x01\x120\n" +
@@ -2029,7 +2040,8 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	" \x01(\rR\fwaitingPulls\x123\n" +
 	"\astalled\x18\v \x01(\x0e2\x19.raftlog.v1.ConsumerStallR\astalled\x12/\n" +
 	"\x13served_milliseconds\x18\f \x01(\x04R\x12servedMilliseconds\x12%\n" +
-	"\x0eretention_used\x18\r \x01(\x01R\rretentionUsedB\n" +
+	"\x0eretention_used\x18\r \x01(\x01R\rretentionUsed\x12&\n" +
+	"\x0fnext_kept_index\x18\x0e \x01(\x04R\rnextKeptIndexB\n" +
 	"\n" +
 	"\b_pending\"~\n" +
 	"\x16DeclareConsumerRequest\x12\x12\n" +

@@ -220,8 +220,16 @@ type ExecutorStatus struct {
 	// The first operation that the state machine has applied again with another result than it gave first; 0 if there is none, or if its
 	// results may differ (state-machine). The replicator forgets this when it restarts.
 	ChangedResultIndex uint64 `protobuf:"varint,12,opt,name=changed_result_index,json=changedResultIndex,proto3" json:"changed_result_index,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The fields whose stored values the state machine has dropped in a restore, as in ApplyPosition (state-machine).
+	DroppedFields []string `protobuf:"bytes,13,rep,name=dropped_fields,json=droppedFields,proto3" json:"dropped_fields,omitempty"`
+	// The first output in the log that differs from the one that the state machine has emitted; 0 if there is none, or if its results may
+	// differ (state-machine).
+	DifferingOutputIndex uint64 `protobuf:"varint,14,opt,name=differing_output_index,json=differingOutputIndex,proto3" json:"differing_output_index,omitempty"`
+	// An operation for which a majority of the members agree on another result than this state machine gave; 0 if none is known
+	// (state-machine). The node sets it.
+	MinorityResultIndex uint64 `protobuf:"varint,15,opt,name=minority_result_index,json=minorityResultIndex,proto3" json:"minority_result_index,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ExecutorStatus) Reset() {
@@ -334,6 +342,27 @@ func (x *ExecutorStatus) GetCompletedOperations() uint64 {
 func (x *ExecutorStatus) GetChangedResultIndex() uint64 {
 	if x != nil {
 		return x.ChangedResultIndex
+	}
+	return 0
+}
+
+func (x *ExecutorStatus) GetDroppedFields() []string {
+	if x != nil {
+		return x.DroppedFields
+	}
+	return nil
+}
+
+func (x *ExecutorStatus) GetDifferingOutputIndex() uint64 {
+	if x != nil {
+		return x.DifferingOutputIndex
+	}
+	return 0
+}
+
+func (x *ExecutorStatus) GetMinorityResultIndex() uint64 {
+	if x != nil {
+		return x.MinorityResultIndex
 	}
 	return 0
 }
@@ -1196,7 +1225,7 @@ var File_raftlog_v1_executor_proto protoreflect.FileDescriptor
 const file_raftlog_v1_executor_proto_rawDesc = "" +
 	"\n" +
 	"\x19raftlog/v1/executor.proto\x12\n" +
-	"raftlog.v1\"\xb3\x04\n" +
+	"raftlog.v1\"\xc4\x05\n" +
 	"\x0eExecutorStatus\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tconnected\x18\x02 \x01(\bR\tconnected\x125\n" +
@@ -1210,7 +1239,10 @@ const file_raftlog_v1_executor_proto_rawDesc = "" +
 	"\aparking\x18\n" +
 	" \x01(\v2\x19.raftlog.v1.ParkingStatusR\aparking\x121\n" +
 	"\x14completed_operations\x18\v \x01(\x04R\x13completedOperations\x120\n" +
-	"\x14changed_result_index\x18\f \x01(\x04R\x12changedResultIndex\"\xb7\x01\n" +
+	"\x14changed_result_index\x18\f \x01(\x04R\x12changedResultIndex\x12%\n" +
+	"\x0edropped_fields\x18\r \x03(\tR\rdroppedFields\x124\n" +
+	"\x16differing_output_index\x18\x0e \x01(\x04R\x14differingOutputIndex\x122\n" +
+	"\x15minority_result_index\x18\x0f \x01(\x04R\x13minorityResultIndex\"\xb7\x01\n" +
 	"\rParkingStatus\x12\x1e\n" +
 	"\n" +
 	"operations\x18\x01 \x01(\x04R\n" +

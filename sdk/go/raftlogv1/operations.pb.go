@@ -1224,7 +1224,7 @@ type NewOperation struct {
 	// What the operation is about, such as orders/42: up to 256 bytes without control characters. Empty: none. Subjects that begin with
 	// "$" are reserved.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
-	// Up to 16 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
+	// Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
 	Headers       map[string]string `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

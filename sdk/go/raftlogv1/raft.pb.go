@@ -20,6 +20,172 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ReadResultsRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Inclusive. The range may be empty.
+	FromIndex     uint64 `protobuf:"varint,2,opt,name=from_index,json=fromIndex,proto3" json:"from_index,omitempty"`
+	ToIndex       uint64 `protobuf:"varint,3,opt,name=to_index,json=toIndex,proto3" json:"to_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadResultsRequest) Reset() {
+	*x = ReadResultsRequest{}
+	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadResultsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadResultsRequest) ProtoMessage() {}
+
+func (x *ReadResultsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadResultsRequest.ProtoReflect.Descriptor instead.
+func (*ReadResultsRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ReadResultsRequest) GetHeader() *Header {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ReadResultsRequest) GetFromIndex() uint64 {
+	if x != nil {
+		return x.FromIndex
+	}
+	return 0
+}
+
+func (x *ReadResultsRequest) GetToIndex() uint64 {
+	if x != nil {
+		return x.ToIndex
+	}
+	return 0
+}
+
+type ReadResultsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	State *StateResults          `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	// The state machine works, has dropped no values, and neither its outputs nor its results are known to differ.
+	Flawless      bool `protobuf:"varint,2,opt,name=flawless,proto3" json:"flawless,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadResultsResponse) Reset() {
+	*x = ReadResultsResponse{}
+	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadResultsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadResultsResponse) ProtoMessage() {}
+
+func (x *ReadResultsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadResultsResponse.ProtoReflect.Descriptor instead.
+func (*ReadResultsResponse) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ReadResultsResponse) GetState() *StateResults {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *ReadResultsResponse) GetFlawless() bool {
+	if x != nil {
+		return x.Flawless
+	}
+	return false
+}
+
+type ForwardQueryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Header        *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	Query         *QueryRequest          `protobuf:"bytes,2,opt,name=query,proto3" json:"query,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForwardQueryRequest) Reset() {
+	*x = ForwardQueryRequest{}
+	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForwardQueryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForwardQueryRequest) ProtoMessage() {}
+
+func (x *ForwardQueryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForwardQueryRequest.ProtoReflect.Descriptor instead.
+func (*ForwardQueryRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ForwardQueryRequest) GetHeader() *Header {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ForwardQueryRequest) GetQuery() *QueryRequest {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
 type ReadHistoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Header        *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
@@ -30,7 +196,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -42,7 +208,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[0]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -55,7 +221,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{0}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ReadHistoryRequest) GetHeader() *Header {
@@ -89,7 +255,7 @@ type RequestVoteRequest struct {
 
 func (x *RequestVoteRequest) Reset() {
 	*x = RequestVoteRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -101,7 +267,7 @@ func (x *RequestVoteRequest) String() string {
 func (*RequestVoteRequest) ProtoMessage() {}
 
 func (x *RequestVoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[1]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -114,7 +280,7 @@ func (x *RequestVoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestVoteRequest.ProtoReflect.Descriptor instead.
 func (*RequestVoteRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RequestVoteRequest) GetHeader() *Header {
@@ -177,7 +343,7 @@ type RequestVoteResponse struct {
 
 func (x *RequestVoteResponse) Reset() {
 	*x = RequestVoteResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -189,7 +355,7 @@ func (x *RequestVoteResponse) String() string {
 func (*RequestVoteResponse) ProtoMessage() {}
 
 func (x *RequestVoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[2]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -202,7 +368,7 @@ func (x *RequestVoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestVoteResponse.ProtoReflect.Descriptor instead.
 func (*RequestVoteResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RequestVoteResponse) GetHeader() *Header {
@@ -288,7 +454,7 @@ type AppendEntriesRequest struct {
 
 func (x *AppendEntriesRequest) Reset() {
 	*x = AppendEntriesRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +466,7 @@ func (x *AppendEntriesRequest) String() string {
 func (*AppendEntriesRequest) ProtoMessage() {}
 
 func (x *AppendEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[3]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +479,7 @@ func (x *AppendEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendEntriesRequest.ProtoReflect.Descriptor instead.
 func (*AppendEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AppendEntriesRequest) GetHeader() *Header {
@@ -433,7 +599,7 @@ type ReadAnswer struct {
 
 func (x *ReadAnswer) Reset() {
 	*x = ReadAnswer{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -445,7 +611,7 @@ func (x *ReadAnswer) String() string {
 func (*ReadAnswer) ProtoMessage() {}
 
 func (x *ReadAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[4]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -458,7 +624,7 @@ func (x *ReadAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAnswer.ProtoReflect.Descriptor instead.
 func (*ReadAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReadAnswer) GetId() uint64 {
@@ -529,7 +695,7 @@ type AppendEntriesResponse struct {
 
 func (x *AppendEntriesResponse) Reset() {
 	*x = AppendEntriesResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -541,7 +707,7 @@ func (x *AppendEntriesResponse) String() string {
 func (*AppendEntriesResponse) ProtoMessage() {}
 
 func (x *AppendEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[5]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -554,7 +720,7 @@ func (x *AppendEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendEntriesResponse.ProtoReflect.Descriptor instead.
 func (*AppendEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AppendEntriesResponse) GetHeader() *Header {
@@ -704,7 +870,7 @@ type Conflict struct {
 
 func (x *Conflict) Reset() {
 	*x = Conflict{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -716,7 +882,7 @@ func (x *Conflict) String() string {
 func (*Conflict) ProtoMessage() {}
 
 func (x *Conflict) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[6]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -729,7 +895,7 @@ func (x *Conflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conflict.ProtoReflect.Descriptor instead.
 func (*Conflict) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Conflict) GetPreviousLogIndex() uint64 {
@@ -763,7 +929,7 @@ type TimeoutNowRequest struct {
 
 func (x *TimeoutNowRequest) Reset() {
 	*x = TimeoutNowRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -775,7 +941,7 @@ func (x *TimeoutNowRequest) String() string {
 func (*TimeoutNowRequest) ProtoMessage() {}
 
 func (x *TimeoutNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[7]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -788,7 +954,7 @@ func (x *TimeoutNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeoutNowRequest.ProtoReflect.Descriptor instead.
 func (*TimeoutNowRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TimeoutNowRequest) GetHeader() *Header {
@@ -813,7 +979,7 @@ type TimeoutNowResponse struct {
 
 func (x *TimeoutNowResponse) Reset() {
 	*x = TimeoutNowResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -825,7 +991,7 @@ func (x *TimeoutNowResponse) String() string {
 func (*TimeoutNowResponse) ProtoMessage() {}
 
 func (x *TimeoutNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[8]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -838,7 +1004,7 @@ func (x *TimeoutNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeoutNowResponse.ProtoReflect.Descriptor instead.
 func (*TimeoutNowResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{11}
 }
 
 type CompareHashRequest struct {
@@ -855,7 +1021,7 @@ type CompareHashRequest struct {
 
 func (x *CompareHashRequest) Reset() {
 	*x = CompareHashRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -867,7 +1033,7 @@ func (x *CompareHashRequest) String() string {
 func (*CompareHashRequest) ProtoMessage() {}
 
 func (x *CompareHashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[9]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -880,7 +1046,7 @@ func (x *CompareHashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareHashRequest.ProtoReflect.Descriptor instead.
 func (*CompareHashRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CompareHashRequest) GetHeader() *Header {
@@ -925,7 +1091,7 @@ type CompareHashResponse struct {
 
 func (x *CompareHashResponse) Reset() {
 	*x = CompareHashResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1103,7 @@ func (x *CompareHashResponse) String() string {
 func (*CompareHashResponse) ProtoMessage() {}
 
 func (x *CompareHashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[10]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1116,7 @@ func (x *CompareHashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareHashResponse.ProtoReflect.Descriptor instead.
 func (*CompareHashResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CompareHashResponse) GetHeader() *Header {
@@ -993,7 +1159,7 @@ type AnnounceAddressesRequest struct {
 
 func (x *AnnounceAddressesRequest) Reset() {
 	*x = AnnounceAddressesRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1171,7 @@ func (x *AnnounceAddressesRequest) String() string {
 func (*AnnounceAddressesRequest) ProtoMessage() {}
 
 func (x *AnnounceAddressesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[11]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1184,7 @@ func (x *AnnounceAddressesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceAddressesRequest.ProtoReflect.Descriptor instead.
 func (*AnnounceAddressesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AnnounceAddressesRequest) GetHeader() *Header {
@@ -1050,7 +1216,7 @@ type AnnounceAddressesResponse struct {
 
 func (x *AnnounceAddressesResponse) Reset() {
 	*x = AnnounceAddressesResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1062,7 +1228,7 @@ func (x *AnnounceAddressesResponse) String() string {
 func (*AnnounceAddressesResponse) ProtoMessage() {}
 
 func (x *AnnounceAddressesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[12]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1241,7 @@ func (x *AnnounceAddressesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceAddressesResponse.ProtoReflect.Descriptor instead.
 func (*AnnounceAddressesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{15}
 }
 
 type InstallSnapshotRequest struct {
@@ -1093,7 +1259,7 @@ type InstallSnapshotRequest struct {
 
 func (x *InstallSnapshotRequest) Reset() {
 	*x = InstallSnapshotRequest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1271,7 @@ func (x *InstallSnapshotRequest) String() string {
 func (*InstallSnapshotRequest) ProtoMessage() {}
 
 func (x *InstallSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[13]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1284,7 @@ func (x *InstallSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *InstallSnapshotRequest) GetHeader() *Header {
@@ -1194,7 +1360,7 @@ type SnapshotManifest struct {
 
 func (x *SnapshotManifest) Reset() {
 	*x = SnapshotManifest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1372,7 @@ func (x *SnapshotManifest) String() string {
 func (*SnapshotManifest) ProtoMessage() {}
 
 func (x *SnapshotManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[14]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1385,7 @@ func (x *SnapshotManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotManifest.ProtoReflect.Descriptor instead.
 func (*SnapshotManifest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SnapshotManifest) GetLastLogIndex() uint64 {
@@ -1273,7 +1439,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1285,7 +1451,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[15]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1298,7 +1464,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SnapshotPart) GetLastLogIndex() uint64 {
@@ -1350,7 +1516,7 @@ type InstallSnapshotResponse struct {
 
 func (x *InstallSnapshotResponse) Reset() {
 	*x = InstallSnapshotResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1528,7 @@ func (x *InstallSnapshotResponse) String() string {
 func (*InstallSnapshotResponse) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[16]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1541,7 @@ func (x *InstallSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *InstallSnapshotResponse) GetHeader() *Header {
@@ -1489,7 +1655,7 @@ type InstallSnapshotResponse_Installed struct {
 
 func (x *InstallSnapshotResponse_Installed) Reset() {
 	*x = InstallSnapshotResponse_Installed{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1501,7 +1667,7 @@ func (x *InstallSnapshotResponse_Installed) String() string {
 func (*InstallSnapshotResponse_Installed) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse_Installed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1514,7 +1680,7 @@ func (x *InstallSnapshotResponse_Installed) ProtoReflect() protoreflect.Message 
 
 // Deprecated: Use InstallSnapshotResponse_Installed.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse_Installed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{16, 0}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type InstallSnapshotResponse_Refused struct {
@@ -1527,7 +1693,7 @@ type InstallSnapshotResponse_Refused struct {
 
 func (x *InstallSnapshotResponse_Refused) Reset() {
 	*x = InstallSnapshotResponse_Refused{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1539,7 +1705,7 @@ func (x *InstallSnapshotResponse_Refused) String() string {
 func (*InstallSnapshotResponse_Refused) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse_Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1552,7 +1718,7 @@ func (x *InstallSnapshotResponse_Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotResponse_Refused.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse_Refused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{16, 1}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19, 1}
 }
 
 func (x *InstallSnapshotResponse_Refused) GetWhy() string {
@@ -1567,7 +1733,18 @@ var File_raftlog_v1_raft_proto protoreflect.FileDescriptor
 const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\n" +
 	"\x15raftlog/v1/raft.proto\x12\n" +
-	"raftlog.v1\x1a\x16raftlog/v1/entry.proto\x1a\x17raftlog/v1/member.proto\x1a\x1braftlog/v1/replicator.proto\x1a\x16raftlog/v1/trace.proto\"y\n" +
+	"raftlog.v1\x1a\x16raftlog/v1/entry.proto\x1a\x17raftlog/v1/member.proto\x1a\x1braftlog/v1/operations.proto\x1a\x1braftlog/v1/replicator.proto\x1a\x16raftlog/v1/trace.proto\"z\n" +
+	"\x12ReadResultsRequest\x12*\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x1d\n" +
+	"\n" +
+	"from_index\x18\x02 \x01(\x04R\tfromIndex\x12\x19\n" +
+	"\bto_index\x18\x03 \x01(\x04R\atoIndex\"a\n" +
+	"\x13ReadResultsResponse\x12.\n" +
+	"\x05state\x18\x01 \x01(\v2\x18.raftlog.v1.StateResultsR\x05state\x12\x1a\n" +
+	"\bflawless\x18\x02 \x01(\bR\bflawless\"q\n" +
+	"\x13ForwardQueryRequest\x12*\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12.\n" +
+	"\x05query\x18\x02 \x01(\v2\x18.raftlog.v1.QueryRequestR\x05query\"y\n" +
 	"\x12ReadHistoryRequest\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x127\n" +
 	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xd5\x01\n" +
@@ -1684,7 +1861,7 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\tInstalled\x1a\x1b\n" +
 	"\aRefused\x12\x10\n" +
 	"\x03why\x18\x01 \x01(\tR\x03whyB\b\n" +
-	"\x06answer2\xd9\x04\n" +
+	"\x06answer2\xf5\x05\n" +
 	"\x04Raft\x12N\n" +
 	"\vRequestVote\x12\x1e.raftlog.v1.RequestVoteRequest\x1a\x1f.raftlog.v1.RequestVoteResponse\x12X\n" +
 	"\rAppendEntries\x12 .raftlog.v1.AppendEntriesRequest\x1a!.raftlog.v1.AppendEntriesResponse(\x010\x01\x12^\n" +
@@ -1693,7 +1870,9 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"TimeoutNow\x12\x1d.raftlog.v1.TimeoutNowRequest\x1a\x1e.raftlog.v1.TimeoutNowResponse\x12N\n" +
 	"\vCompareHash\x12\x1e.raftlog.v1.CompareHashRequest\x1a\x1f.raftlog.v1.CompareHashResponse\x12`\n" +
 	"\x11AnnounceAddresses\x12$.raftlog.v1.AnnounceAddressesRequest\x1a%.raftlog.v1.AnnounceAddressesResponse\x12H\n" +
-	"\vReadHistory\x12\x1e.raftlog.v1.ReadHistoryRequest\x1a\x19.raftlog.v1.HistoryAnswerB8\n" +
+	"\vReadHistory\x12\x1e.raftlog.v1.ReadHistoryRequest\x1a\x19.raftlog.v1.HistoryAnswer\x12N\n" +
+	"\vReadResults\x12\x1e.raftlog.v1.ReadResultsRequest\x1a\x1f.raftlog.v1.ReadResultsResponse\x12J\n" +
+	"\fForwardQuery\x12\x1f.raftlog.v1.ForwardQueryRequest\x1a\x19.raftlog.v1.QueryResponseB8\n" +
 	"\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3"
 
 var (
@@ -1708,75 +1887,89 @@ func file_raftlog_v1_raft_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_raft_proto_rawDescData
 }
 
-var file_raftlog_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_raftlog_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_raftlog_v1_raft_proto_goTypes = []any{
-	(*ReadHistoryRequest)(nil),                // 0: raftlog.v1.ReadHistoryRequest
-	(*RequestVoteRequest)(nil),                // 1: raftlog.v1.RequestVoteRequest
-	(*RequestVoteResponse)(nil),               // 2: raftlog.v1.RequestVoteResponse
-	(*AppendEntriesRequest)(nil),              // 3: raftlog.v1.AppendEntriesRequest
-	(*ReadAnswer)(nil),                        // 4: raftlog.v1.ReadAnswer
-	(*AppendEntriesResponse)(nil),             // 5: raftlog.v1.AppendEntriesResponse
-	(*Conflict)(nil),                          // 6: raftlog.v1.Conflict
-	(*TimeoutNowRequest)(nil),                 // 7: raftlog.v1.TimeoutNowRequest
-	(*TimeoutNowResponse)(nil),                // 8: raftlog.v1.TimeoutNowResponse
-	(*CompareHashRequest)(nil),                // 9: raftlog.v1.CompareHashRequest
-	(*CompareHashResponse)(nil),               // 10: raftlog.v1.CompareHashResponse
-	(*AnnounceAddressesRequest)(nil),          // 11: raftlog.v1.AnnounceAddressesRequest
-	(*AnnounceAddressesResponse)(nil),         // 12: raftlog.v1.AnnounceAddressesResponse
-	(*InstallSnapshotRequest)(nil),            // 13: raftlog.v1.InstallSnapshotRequest
-	(*SnapshotManifest)(nil),                  // 14: raftlog.v1.SnapshotManifest
-	(*SnapshotPart)(nil),                      // 15: raftlog.v1.SnapshotPart
-	(*InstallSnapshotResponse)(nil),           // 16: raftlog.v1.InstallSnapshotResponse
-	(*InstallSnapshotResponse_Installed)(nil), // 17: raftlog.v1.InstallSnapshotResponse.Installed
-	(*InstallSnapshotResponse_Refused)(nil),   // 18: raftlog.v1.InstallSnapshotResponse.Refused
-	(*Header)(nil),                            // 19: raftlog.v1.Header
-	(*HistoryQuestion)(nil),                   // 20: raftlog.v1.HistoryQuestion
-	(*Entry)(nil),                             // 21: raftlog.v1.Entry
-	(*Member)(nil),                            // 22: raftlog.v1.Member
-	(*OperationTrace)(nil),                    // 23: raftlog.v1.OperationTrace
-	(*HistoryAnswer)(nil),                     // 24: raftlog.v1.HistoryAnswer
+	(*ReadResultsRequest)(nil),                // 0: raftlog.v1.ReadResultsRequest
+	(*ReadResultsResponse)(nil),               // 1: raftlog.v1.ReadResultsResponse
+	(*ForwardQueryRequest)(nil),               // 2: raftlog.v1.ForwardQueryRequest
+	(*ReadHistoryRequest)(nil),                // 3: raftlog.v1.ReadHistoryRequest
+	(*RequestVoteRequest)(nil),                // 4: raftlog.v1.RequestVoteRequest
+	(*RequestVoteResponse)(nil),               // 5: raftlog.v1.RequestVoteResponse
+	(*AppendEntriesRequest)(nil),              // 6: raftlog.v1.AppendEntriesRequest
+	(*ReadAnswer)(nil),                        // 7: raftlog.v1.ReadAnswer
+	(*AppendEntriesResponse)(nil),             // 8: raftlog.v1.AppendEntriesResponse
+	(*Conflict)(nil),                          // 9: raftlog.v1.Conflict
+	(*TimeoutNowRequest)(nil),                 // 10: raftlog.v1.TimeoutNowRequest
+	(*TimeoutNowResponse)(nil),                // 11: raftlog.v1.TimeoutNowResponse
+	(*CompareHashRequest)(nil),                // 12: raftlog.v1.CompareHashRequest
+	(*CompareHashResponse)(nil),               // 13: raftlog.v1.CompareHashResponse
+	(*AnnounceAddressesRequest)(nil),          // 14: raftlog.v1.AnnounceAddressesRequest
+	(*AnnounceAddressesResponse)(nil),         // 15: raftlog.v1.AnnounceAddressesResponse
+	(*InstallSnapshotRequest)(nil),            // 16: raftlog.v1.InstallSnapshotRequest
+	(*SnapshotManifest)(nil),                  // 17: raftlog.v1.SnapshotManifest
+	(*SnapshotPart)(nil),                      // 18: raftlog.v1.SnapshotPart
+	(*InstallSnapshotResponse)(nil),           // 19: raftlog.v1.InstallSnapshotResponse
+	(*InstallSnapshotResponse_Installed)(nil), // 20: raftlog.v1.InstallSnapshotResponse.Installed
+	(*InstallSnapshotResponse_Refused)(nil),   // 21: raftlog.v1.InstallSnapshotResponse.Refused
+	(*Header)(nil),                            // 22: raftlog.v1.Header
+	(*StateResults)(nil),                      // 23: raftlog.v1.StateResults
+	(*QueryRequest)(nil),                      // 24: raftlog.v1.QueryRequest
+	(*HistoryQuestion)(nil),                   // 25: raftlog.v1.HistoryQuestion
+	(*Entry)(nil),                             // 26: raftlog.v1.Entry
+	(*Member)(nil),                            // 27: raftlog.v1.Member
+	(*OperationTrace)(nil),                    // 28: raftlog.v1.OperationTrace
+	(*HistoryAnswer)(nil),                     // 29: raftlog.v1.HistoryAnswer
+	(*QueryResponse)(nil),                     // 30: raftlog.v1.QueryResponse
 }
 var file_raftlog_v1_raft_proto_depIdxs = []int32{
-	19, // 0: raftlog.v1.ReadHistoryRequest.header:type_name -> raftlog.v1.Header
-	20, // 1: raftlog.v1.ReadHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	19, // 2: raftlog.v1.RequestVoteRequest.header:type_name -> raftlog.v1.Header
-	19, // 3: raftlog.v1.RequestVoteResponse.header:type_name -> raftlog.v1.Header
-	19, // 4: raftlog.v1.AppendEntriesRequest.header:type_name -> raftlog.v1.Header
-	21, // 5: raftlog.v1.AppendEntriesRequest.entries:type_name -> raftlog.v1.Entry
-	4,  // 6: raftlog.v1.AppendEntriesRequest.read_answers:type_name -> raftlog.v1.ReadAnswer
-	22, // 7: raftlog.v1.AppendEntriesRequest.bootstrap:type_name -> raftlog.v1.Member
-	23, // 8: raftlog.v1.AppendEntriesRequest.traces:type_name -> raftlog.v1.OperationTrace
-	19, // 9: raftlog.v1.AppendEntriesResponse.header:type_name -> raftlog.v1.Header
-	6,  // 10: raftlog.v1.AppendEntriesResponse.conflict:type_name -> raftlog.v1.Conflict
-	19, // 11: raftlog.v1.TimeoutNowRequest.header:type_name -> raftlog.v1.Header
-	19, // 12: raftlog.v1.CompareHashRequest.header:type_name -> raftlog.v1.Header
-	19, // 13: raftlog.v1.CompareHashResponse.header:type_name -> raftlog.v1.Header
-	19, // 14: raftlog.v1.AnnounceAddressesRequest.header:type_name -> raftlog.v1.Header
-	19, // 15: raftlog.v1.InstallSnapshotRequest.header:type_name -> raftlog.v1.Header
-	14, // 16: raftlog.v1.InstallSnapshotRequest.offer:type_name -> raftlog.v1.SnapshotManifest
-	15, // 17: raftlog.v1.InstallSnapshotRequest.data:type_name -> raftlog.v1.SnapshotPart
-	19, // 18: raftlog.v1.InstallSnapshotResponse.header:type_name -> raftlog.v1.Header
-	17, // 19: raftlog.v1.InstallSnapshotResponse.installed:type_name -> raftlog.v1.InstallSnapshotResponse.Installed
-	18, // 20: raftlog.v1.InstallSnapshotResponse.refused:type_name -> raftlog.v1.InstallSnapshotResponse.Refused
-	1,  // 21: raftlog.v1.Raft.RequestVote:input_type -> raftlog.v1.RequestVoteRequest
-	3,  // 22: raftlog.v1.Raft.AppendEntries:input_type -> raftlog.v1.AppendEntriesRequest
-	13, // 23: raftlog.v1.Raft.InstallSnapshot:input_type -> raftlog.v1.InstallSnapshotRequest
-	7,  // 24: raftlog.v1.Raft.TimeoutNow:input_type -> raftlog.v1.TimeoutNowRequest
-	9,  // 25: raftlog.v1.Raft.CompareHash:input_type -> raftlog.v1.CompareHashRequest
-	11, // 26: raftlog.v1.Raft.AnnounceAddresses:input_type -> raftlog.v1.AnnounceAddressesRequest
-	0,  // 27: raftlog.v1.Raft.ReadHistory:input_type -> raftlog.v1.ReadHistoryRequest
-	2,  // 28: raftlog.v1.Raft.RequestVote:output_type -> raftlog.v1.RequestVoteResponse
-	5,  // 29: raftlog.v1.Raft.AppendEntries:output_type -> raftlog.v1.AppendEntriesResponse
-	16, // 30: raftlog.v1.Raft.InstallSnapshot:output_type -> raftlog.v1.InstallSnapshotResponse
-	8,  // 31: raftlog.v1.Raft.TimeoutNow:output_type -> raftlog.v1.TimeoutNowResponse
-	10, // 32: raftlog.v1.Raft.CompareHash:output_type -> raftlog.v1.CompareHashResponse
-	12, // 33: raftlog.v1.Raft.AnnounceAddresses:output_type -> raftlog.v1.AnnounceAddressesResponse
-	24, // 34: raftlog.v1.Raft.ReadHistory:output_type -> raftlog.v1.HistoryAnswer
-	28, // [28:35] is the sub-list for method output_type
-	21, // [21:28] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	22, // 0: raftlog.v1.ReadResultsRequest.header:type_name -> raftlog.v1.Header
+	23, // 1: raftlog.v1.ReadResultsResponse.state:type_name -> raftlog.v1.StateResults
+	22, // 2: raftlog.v1.ForwardQueryRequest.header:type_name -> raftlog.v1.Header
+	24, // 3: raftlog.v1.ForwardQueryRequest.query:type_name -> raftlog.v1.QueryRequest
+	22, // 4: raftlog.v1.ReadHistoryRequest.header:type_name -> raftlog.v1.Header
+	25, // 5: raftlog.v1.ReadHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	22, // 6: raftlog.v1.RequestVoteRequest.header:type_name -> raftlog.v1.Header
+	22, // 7: raftlog.v1.RequestVoteResponse.header:type_name -> raftlog.v1.Header
+	22, // 8: raftlog.v1.AppendEntriesRequest.header:type_name -> raftlog.v1.Header
+	26, // 9: raftlog.v1.AppendEntriesRequest.entries:type_name -> raftlog.v1.Entry
+	7,  // 10: raftlog.v1.AppendEntriesRequest.read_answers:type_name -> raftlog.v1.ReadAnswer
+	27, // 11: raftlog.v1.AppendEntriesRequest.bootstrap:type_name -> raftlog.v1.Member
+	28, // 12: raftlog.v1.AppendEntriesRequest.traces:type_name -> raftlog.v1.OperationTrace
+	22, // 13: raftlog.v1.AppendEntriesResponse.header:type_name -> raftlog.v1.Header
+	9,  // 14: raftlog.v1.AppendEntriesResponse.conflict:type_name -> raftlog.v1.Conflict
+	22, // 15: raftlog.v1.TimeoutNowRequest.header:type_name -> raftlog.v1.Header
+	22, // 16: raftlog.v1.CompareHashRequest.header:type_name -> raftlog.v1.Header
+	22, // 17: raftlog.v1.CompareHashResponse.header:type_name -> raftlog.v1.Header
+	22, // 18: raftlog.v1.AnnounceAddressesRequest.header:type_name -> raftlog.v1.Header
+	22, // 19: raftlog.v1.InstallSnapshotRequest.header:type_name -> raftlog.v1.Header
+	17, // 20: raftlog.v1.InstallSnapshotRequest.offer:type_name -> raftlog.v1.SnapshotManifest
+	18, // 21: raftlog.v1.InstallSnapshotRequest.data:type_name -> raftlog.v1.SnapshotPart
+	22, // 22: raftlog.v1.InstallSnapshotResponse.header:type_name -> raftlog.v1.Header
+	20, // 23: raftlog.v1.InstallSnapshotResponse.installed:type_name -> raftlog.v1.InstallSnapshotResponse.Installed
+	21, // 24: raftlog.v1.InstallSnapshotResponse.refused:type_name -> raftlog.v1.InstallSnapshotResponse.Refused
+	4,  // 25: raftlog.v1.Raft.RequestVote:input_type -> raftlog.v1.RequestVoteRequest
+	6,  // 26: raftlog.v1.Raft.AppendEntries:input_type -> raftlog.v1.AppendEntriesRequest
+	16, // 27: raftlog.v1.Raft.InstallSnapshot:input_type -> raftlog.v1.InstallSnapshotRequest
+	10, // 28: raftlog.v1.Raft.TimeoutNow:input_type -> raftlog.v1.TimeoutNowRequest
+	12, // 29: raftlog.v1.Raft.CompareHash:input_type -> raftlog.v1.CompareHashRequest
+	14, // 30: raftlog.v1.Raft.AnnounceAddresses:input_type -> raftlog.v1.AnnounceAddressesRequest
+	3,  // 31: raftlog.v1.Raft.ReadHistory:input_type -> raftlog.v1.ReadHistoryRequest
+	0,  // 32: raftlog.v1.Raft.ReadResults:input_type -> raftlog.v1.ReadResultsRequest
+	2,  // 33: raftlog.v1.Raft.ForwardQuery:input_type -> raftlog.v1.ForwardQueryRequest
+	5,  // 34: raftlog.v1.Raft.RequestVote:output_type -> raftlog.v1.RequestVoteResponse
+	8,  // 35: raftlog.v1.Raft.AppendEntries:output_type -> raftlog.v1.AppendEntriesResponse
+	19, // 36: raftlog.v1.Raft.InstallSnapshot:output_type -> raftlog.v1.InstallSnapshotResponse
+	11, // 37: raftlog.v1.Raft.TimeoutNow:output_type -> raftlog.v1.TimeoutNowResponse
+	13, // 38: raftlog.v1.Raft.CompareHash:output_type -> raftlog.v1.CompareHashResponse
+	15, // 39: raftlog.v1.Raft.AnnounceAddresses:output_type -> raftlog.v1.AnnounceAddressesResponse
+	29, // 40: raftlog.v1.Raft.ReadHistory:output_type -> raftlog.v1.HistoryAnswer
+	1,  // 41: raftlog.v1.Raft.ReadResults:output_type -> raftlog.v1.ReadResultsResponse
+	30, // 42: raftlog.v1.Raft.ForwardQuery:output_type -> raftlog.v1.QueryResponse
+	34, // [34:43] is the sub-list for method output_type
+	25, // [25:34] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_raft_proto_init() }
@@ -1786,15 +1979,16 @@ func file_raftlog_v1_raft_proto_init() {
 	}
 	file_raftlog_v1_entry_proto_init()
 	file_raftlog_v1_member_proto_init()
+	file_raftlog_v1_operations_proto_init()
 	file_raftlog_v1_replicator_proto_init()
 	file_raftlog_v1_trace_proto_init()
-	file_raftlog_v1_raft_proto_msgTypes[3].OneofWrappers = []any{}
-	file_raftlog_v1_raft_proto_msgTypes[5].OneofWrappers = []any{}
-	file_raftlog_v1_raft_proto_msgTypes[13].OneofWrappers = []any{
+	file_raftlog_v1_raft_proto_msgTypes[6].OneofWrappers = []any{}
+	file_raftlog_v1_raft_proto_msgTypes[8].OneofWrappers = []any{}
+	file_raftlog_v1_raft_proto_msgTypes[16].OneofWrappers = []any{
 		(*InstallSnapshotRequest_Offer)(nil),
 		(*InstallSnapshotRequest_Data)(nil),
 	}
-	file_raftlog_v1_raft_proto_msgTypes[16].OneofWrappers = []any{
+	file_raftlog_v1_raft_proto_msgTypes[19].OneofWrappers = []any{
 		(*InstallSnapshotResponse_GoOnAt)(nil),
 		(*InstallSnapshotResponse_Received)(nil),
 		(*InstallSnapshotResponse_Installed_)(nil),
@@ -1806,7 +2000,7 @@ func file_raftlog_v1_raft_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_raft_proto_rawDesc), len(file_raftlog_v1_raft_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

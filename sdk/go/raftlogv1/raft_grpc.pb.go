@@ -25,6 +25,8 @@ const (
 	Raft_CompareHash_FullMethodName       = "/raftlog.v1.Raft/CompareHash"
 	Raft_AnnounceAddresses_FullMethodName = "/raftlog.v1.Raft/AnnounceAddresses"
 	Raft_ReadHistory_FullMethodName       = "/raftlog.v1.Raft/ReadHistory"
+	Raft_ReadResults_FullMethodName       = "/raftlog.v1.Raft/ReadResults"
+	Raft_ForwardQuery_FullMethodName      = "/raftlog.v1.Raft/ForwardQuery"
 )
 
 // RaftClient is the client API for Raft service.
@@ -48,6 +50,11 @@ type RaftClient interface {
 	AnnounceAddresses(ctx context.Context, in *AnnounceAddressesRequest, opts ...grpc.CallOption) (*AnnounceAddressesResponse, error)
 	// Passes a question to this member's replicator, for a leader whose own replicator lacks operations that a consumer needs.
 	ReadHistory(ctx context.Context, in *ReadHistoryRequest, opts ...grpc.CallOption) (*HistoryAnswer, error)
+	// Returns hashes of the results of this member's state machine, so that the caller learns whether its own differs from a majority.
+	ReadResults(ctx context.Context, in *ReadResultsRequest, opts ...grpc.CallOption) (*ReadResultsResponse, error)
+	// Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
+	// unless this member's state machine is sound.
+	ForwardQuery(ctx context.Context, in *ForwardQueryRequest, opts ...grpc.CallOption) (*QueryResponse, error)
 }
 
 type raftClient struct {
@@ -134,6 +141,26 @@ func (c *raftClient) ReadHistory(ctx context.Context, in *ReadHistoryRequest, op
 	return out, nil
 }
 
+func (c *raftClient) ReadResults(ctx context.Context, in *ReadResultsRequest, opts ...grpc.CallOption) (*ReadResultsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadResultsResponse)
+	err := c.cc.Invoke(ctx, Raft_ReadResults_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *raftClient) ForwardQuery(ctx context.Context, in *ForwardQueryRequest, opts ...grpc.CallOption) (*QueryResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(QueryResponse)
+	err := c.cc.Invoke(ctx, Raft_ForwardQuery_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RaftServer is the server API for Raft service.
 // All implementations must embed UnimplementedRaftServer
 // for forward compatibility.
@@ -155,6 +182,11 @@ type RaftServer interface {
 	AnnounceAddresses(context.Context, *AnnounceAddressesRequest) (*AnnounceAddressesResponse, error)
 	// Passes a question to this member's replicator, for a leader whose own replicator lacks operations that a consumer needs.
 	ReadHistory(context.Context, *ReadHistoryRequest) (*HistoryAnswer, error)
+	// Returns hashes of the results of this member's state machine, so that the caller learns whether its own differs from a majority.
+	ReadResults(context.Context, *ReadResultsRequest) (*ReadResultsResponse, error)
+	// Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
+	// unless this member's state machine is sound.
+	ForwardQuery(context.Context, *ForwardQueryRequest) (*QueryResponse, error)
 	mustEmbedUnimplementedRaftServer()
 }
 
@@ -185,6 +217,12 @@ func (UnimplementedRaftServer) AnnounceAddresses(context.Context, *AnnounceAddre
 }
 func (UnimplementedRaftServer) ReadHistory(context.Context, *ReadHistoryRequest) (*HistoryAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadHistory not implemented")
+}
+func (UnimplementedRaftServer) ReadResults(context.Context, *ReadResultsRequest) (*ReadResultsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadResults not implemented")
+}
+func (UnimplementedRaftServer) ForwardQuery(context.Context, *ForwardQueryRequest) (*QueryResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ForwardQuery not implemented")
 }
 func (UnimplementedRaftServer) mustEmbedUnimplementedRaftServer() {}
 func (UnimplementedRaftServer) testEmbeddedByValue()              {}
@@ -311,6 +349,42 @@ func _Raft_ReadHistory_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Raft_ReadResults_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadResultsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RaftServer).ReadResults(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Raft_ReadResults_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RaftServer).ReadResults(ctx, req.(*ReadResultsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Raft_ForwardQuery_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ForwardQueryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RaftServer).ForwardQuery(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Raft_ForwardQuery_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RaftServer).ForwardQuery(ctx, req.(*ForwardQueryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Raft_ServiceDesc is the grpc.ServiceDesc for Raft service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -337,6 +411,14 @@ var Raft_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReadHistory",
 			Handler:    _Raft_ReadHistory_Handler,
+		},
+		{
+			MethodName: "ReadResults",
+			Handler:    _Raft_ReadResults_Handler,
+		},
+		{
+			MethodName: "ForwardQuery",
+			Handler:    _Raft_ForwardQuery_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

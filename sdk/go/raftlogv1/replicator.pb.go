@@ -76,6 +76,139 @@ func (QueryRefusal) EnumDescriptor() ([]byte, []int) {
 	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{0}
 }
 
+type ReadOwnResultsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only the replicator that is paired with this member answers.
+	MemberId uint64 `protobuf:"fixed64,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	// Inclusive. The range may be empty.
+	FromIndex     uint64 `protobuf:"varint,2,opt,name=from_index,json=fromIndex,proto3" json:"from_index,omitempty"`
+	ToIndex       uint64 `protobuf:"varint,3,opt,name=to_index,json=toIndex,proto3" json:"to_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadOwnResultsRequest) Reset() {
+	*x = ReadOwnResultsRequest{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadOwnResultsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadOwnResultsRequest) ProtoMessage() {}
+
+func (x *ReadOwnResultsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadOwnResultsRequest.ProtoReflect.Descriptor instead.
+func (*ReadOwnResultsRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ReadOwnResultsRequest) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *ReadOwnResultsRequest) GetFromIndex() uint64 {
+	if x != nil {
+		return x.FromIndex
+	}
+	return 0
+}
+
+func (x *ReadOwnResultsRequest) GetToIndex() uint64 {
+	if x != nil {
+		return x.ToIndex
+	}
+	return 0
+}
+
+type StateResults struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Changes whenever the state is restored or rebuilt, and when the replicator restarts. 0 until a state machine has connected.
+	StateId uint64 `protobuf:"fixed64,1,opt,name=state_id,json=stateId,proto3" json:"state_id,omitempty"`
+	// The last operation that the state includes.
+	AppliedIndex uint64 `protobuf:"varint,2,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	// As in GetResultHashesResponse.
+	ResultsMayDiffer bool            `protobuf:"varint,3,opt,name=results_may_differ,json=resultsMayDiffer,proto3" json:"results_may_differ,omitempty"`
+	Results          []*ResultHashes `protobuf:"bytes,4,rep,name=results,proto3" json:"results,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *StateResults) Reset() {
+	*x = StateResults{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StateResults) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StateResults) ProtoMessage() {}
+
+func (x *StateResults) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StateResults.ProtoReflect.Descriptor instead.
+func (*StateResults) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StateResults) GetStateId() uint64 {
+	if x != nil {
+		return x.StateId
+	}
+	return 0
+}
+
+func (x *StateResults) GetAppliedIndex() uint64 {
+	if x != nil {
+		return x.AppliedIndex
+	}
+	return 0
+}
+
+func (x *StateResults) GetResultsMayDiffer() bool {
+	if x != nil {
+		return x.ResultsMayDiffer
+	}
+	return false
+}
+
+func (x *StateResults) GetResults() []*ResultHashes {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
 // The leader's replicator lacks operations that a consumer needs. Its node asks the other members with Raft.ReadHistory.
 type HistoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -87,7 +220,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[0]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -99,7 +232,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[0]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -112,7 +245,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{0}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *HistoryRequest) GetId() uint64 {
@@ -151,7 +284,7 @@ type HistoryQuestion struct {
 
 func (x *HistoryQuestion) Reset() {
 	*x = HistoryQuestion{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[1]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -163,7 +296,7 @@ func (x *HistoryQuestion) String() string {
 func (*HistoryQuestion) ProtoMessage() {}
 
 func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[1]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -176,7 +309,7 @@ func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryQuestion.ProtoReflect.Descriptor instead.
 func (*HistoryQuestion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *HistoryQuestion) GetFromIndex() uint64 {
@@ -309,7 +442,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[2]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -321,7 +454,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[2]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -334,7 +467,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HistoryAnswer) GetOutcome() isHistoryAnswer_Outcome {
@@ -392,7 +525,7 @@ type HistoryPart struct {
 
 func (x *HistoryPart) Reset() {
 	*x = HistoryPart{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[3]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -404,7 +537,7 @@ func (x *HistoryPart) String() string {
 func (*HistoryPart) ProtoMessage() {}
 
 func (x *HistoryPart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[3]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -417,7 +550,7 @@ func (x *HistoryPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPart.ProtoReflect.Descriptor instead.
 func (*HistoryPart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HistoryPart) GetThroughIndex() uint64 {
@@ -452,7 +585,7 @@ type ReadOwnHistoryRequest struct {
 
 func (x *ReadOwnHistoryRequest) Reset() {
 	*x = ReadOwnHistoryRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[4]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -464,7 +597,7 @@ func (x *ReadOwnHistoryRequest) String() string {
 func (*ReadOwnHistoryRequest) ProtoMessage() {}
 
 func (x *ReadOwnHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[4]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -477,7 +610,7 @@ func (x *ReadOwnHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOwnHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadOwnHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReadOwnHistoryRequest) GetMemberId() uint64 {
@@ -505,7 +638,7 @@ type DeliverHistoryRequest struct {
 
 func (x *DeliverHistoryRequest) Reset() {
 	*x = DeliverHistoryRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[5]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -517,7 +650,7 @@ func (x *DeliverHistoryRequest) String() string {
 func (*DeliverHistoryRequest) ProtoMessage() {}
 
 func (x *DeliverHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[5]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -530,7 +663,7 @@ func (x *DeliverHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverHistoryRequest.ProtoReflect.Descriptor instead.
 func (*DeliverHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeliverHistoryRequest) GetId() uint64 {
@@ -555,7 +688,7 @@ type DeliverHistoryResponse struct {
 
 func (x *DeliverHistoryResponse) Reset() {
 	*x = DeliverHistoryResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -567,7 +700,7 @@ func (x *DeliverHistoryResponse) String() string {
 func (*DeliverHistoryResponse) ProtoMessage() {}
 
 func (x *DeliverHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -580,7 +713,7 @@ func (x *DeliverHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverHistoryResponse.ProtoReflect.Descriptor instead.
 func (*DeliverHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{8}
 }
 
 type ConsumerCall struct {
@@ -609,7 +742,7 @@ type ConsumerCall struct {
 
 func (x *ConsumerCall) Reset() {
 	*x = ConsumerCall{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +754,7 @@ func (x *ConsumerCall) String() string {
 func (*ConsumerCall) ProtoMessage() {}
 
 func (x *ConsumerCall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +767,7 @@ func (x *ConsumerCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCall.ProtoReflect.Descriptor instead.
 func (*ConsumerCall) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ConsumerCall) GetMemberId() uint64 {
@@ -832,14 +965,18 @@ type ConsumerCaller struct {
 	ConsumesAll bool     `protobuf:"varint,4,opt,name=consumes_all,json=consumesAll,proto3" json:"consumes_all,omitempty"`
 	Prefixes    []string `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
 	// The Kubernetes namespace of a ServiceAccount; empty for other clients.
-	Namespace     string `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// All names of the client's certificate, each in the form of name.
+	CertificateNames []string `protobuf:"bytes,7,rep,name=certificate_names,json=certificateNames,proto3" json:"certificate_names,omitempty"`
+	// Those of them to which a rule gives consume, read or admin. Empty below feature level 5.
+	NamesInRules  []string `protobuf:"bytes,8,rep,name=names_in_rules,json=namesInRules,proto3" json:"names_in_rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsumerCaller) Reset() {
 	*x = ConsumerCaller{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +988,7 @@ func (x *ConsumerCaller) String() string {
 func (*ConsumerCaller) ProtoMessage() {}
 
 func (x *ConsumerCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +1001,7 @@ func (x *ConsumerCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCaller.ProtoReflect.Descriptor instead.
 func (*ConsumerCaller) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConsumerCaller) GetName() string {
@@ -909,6 +1046,20 @@ func (x *ConsumerCaller) GetNamespace() string {
 	return ""
 }
 
+func (x *ConsumerCaller) GetCertificateNames() []string {
+	if x != nil {
+		return x.CertificateNames
+	}
+	return nil
+}
+
+func (x *ConsumerCaller) GetNamesInRules() []string {
+	if x != nil {
+		return x.NamesInRules
+	}
+	return nil
+}
+
 type ConsumerAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Response:
@@ -930,7 +1081,7 @@ type ConsumerAnswer struct {
 
 func (x *ConsumerAnswer) Reset() {
 	*x = ConsumerAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -942,7 +1093,7 @@ func (x *ConsumerAnswer) String() string {
 func (*ConsumerAnswer) ProtoMessage() {}
 
 func (x *ConsumerAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -955,7 +1106,7 @@ func (x *ConsumerAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerAnswer.ProtoReflect.Descriptor instead.
 func (*ConsumerAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ConsumerAnswer) GetResponse() isConsumerAnswer_Response {
@@ -1131,7 +1282,7 @@ type HashOperationsRequest struct {
 
 func (x *HashOperationsRequest) Reset() {
 	*x = HashOperationsRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1294,7 @@ func (x *HashOperationsRequest) String() string {
 func (*HashOperationsRequest) ProtoMessage() {}
 
 func (x *HashOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1307,7 @@ func (x *HashOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashOperationsRequest.ProtoReflect.Descriptor instead.
 func (*HashOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HashOperationsRequest) GetClusterId() uint64 {
@@ -1184,7 +1335,7 @@ type HashOperationsResponse struct {
 
 func (x *HashOperationsResponse) Reset() {
 	*x = HashOperationsResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1196,7 +1347,7 @@ func (x *HashOperationsResponse) String() string {
 func (*HashOperationsResponse) ProtoMessage() {}
 
 func (x *HashOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1209,7 +1360,7 @@ func (x *HashOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashOperationsResponse.ProtoReflect.Descriptor instead.
 func (*HashOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HashOperationsResponse) GetHashes() map[uint64]uint64 {
@@ -1233,7 +1384,7 @@ type LookUpSubjectsRequest struct {
 
 func (x *LookUpSubjectsRequest) Reset() {
 	*x = LookUpSubjectsRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1245,7 +1396,7 @@ func (x *LookUpSubjectsRequest) String() string {
 func (*LookUpSubjectsRequest) ProtoMessage() {}
 
 func (x *LookUpSubjectsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1258,7 +1409,7 @@ func (x *LookUpSubjectsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookUpSubjectsRequest.ProtoReflect.Descriptor instead.
 func (*LookUpSubjectsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LookUpSubjectsRequest) GetClusterId() uint64 {
@@ -1295,7 +1446,7 @@ type LookUpSubjectsResponse struct {
 
 func (x *LookUpSubjectsResponse) Reset() {
 	*x = LookUpSubjectsResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1458,7 @@ func (x *LookUpSubjectsResponse) String() string {
 func (*LookUpSubjectsResponse) ProtoMessage() {}
 
 func (x *LookUpSubjectsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1471,7 @@ func (x *LookUpSubjectsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookUpSubjectsResponse.ProtoReflect.Descriptor instead.
 func (*LookUpSubjectsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LookUpSubjectsResponse) GetLastIndexes() []uint64 {
@@ -1369,7 +1520,7 @@ type ReplicateLogRequest struct {
 
 func (x *ReplicateLogRequest) Reset() {
 	*x = ReplicateLogRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1381,7 +1532,7 @@ func (x *ReplicateLogRequest) String() string {
 func (*ReplicateLogRequest) ProtoMessage() {}
 
 func (x *ReplicateLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1394,7 +1545,7 @@ func (x *ReplicateLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogRequest.ProtoReflect.Descriptor instead.
 func (*ReplicateLogRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReplicateLogRequest) GetMessage() isReplicateLogRequest_Message {
@@ -1635,7 +1786,7 @@ type NodeHello struct {
 
 func (x *NodeHello) Reset() {
 	*x = NodeHello{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1647,7 +1798,7 @@ func (x *NodeHello) String() string {
 func (*NodeHello) ProtoMessage() {}
 
 func (x *NodeHello) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1660,7 +1811,7 @@ func (x *NodeHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHello.ProtoReflect.Descriptor instead.
 func (*NodeHello) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NodeHello) GetClusterId() uint64 {
@@ -1710,7 +1861,7 @@ type Parent struct {
 
 func (x *Parent) Reset() {
 	*x = Parent{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1722,7 +1873,7 @@ func (x *Parent) String() string {
 func (*Parent) ProtoMessage() {}
 
 func (x *Parent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1735,7 +1886,7 @@ func (x *Parent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parent.ProtoReflect.Descriptor instead.
 func (*Parent) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Parent) GetClusterId() uint64 {
@@ -1782,7 +1933,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1794,7 +1945,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1807,7 +1958,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Start) GetAction() isStart_Action {
@@ -1922,7 +2073,7 @@ type Feed struct {
 
 func (x *Feed) Reset() {
 	*x = Feed{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1934,7 +2085,7 @@ func (x *Feed) String() string {
 func (*Feed) ProtoMessage() {}
 
 func (x *Feed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +2098,7 @@ func (x *Feed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Feed.ProtoReflect.Descriptor instead.
 func (*Feed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Feed) GetOperations() []*ReplicatedOperation {
@@ -1988,7 +2139,7 @@ type PackedFeed struct {
 
 func (x *PackedFeed) Reset() {
 	*x = PackedFeed{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2000,7 +2151,7 @@ func (x *PackedFeed) String() string {
 func (*PackedFeed) ProtoMessage() {}
 
 func (x *PackedFeed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2013,7 +2164,7 @@ func (x *PackedFeed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedFeed.ProtoReflect.Descriptor instead.
 func (*PackedFeed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PackedFeed) GetEntries() []byte {
@@ -2064,7 +2215,7 @@ type ReplicatedOperation struct {
 
 func (x *ReplicatedOperation) Reset() {
 	*x = ReplicatedOperation{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2076,7 +2227,7 @@ func (x *ReplicatedOperation) String() string {
 func (*ReplicatedOperation) ProtoMessage() {}
 
 func (x *ReplicatedOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2089,7 +2240,7 @@ func (x *ReplicatedOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatedOperation.ProtoReflect.Descriptor instead.
 func (*ReplicatedOperation) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReplicatedOperation) GetIndex() uint64 {
@@ -2167,7 +2318,7 @@ type TakeSnapshot struct {
 
 func (x *TakeSnapshot) Reset() {
 	*x = TakeSnapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2179,7 +2330,7 @@ func (x *TakeSnapshot) String() string {
 func (*TakeSnapshot) ProtoMessage() {}
 
 func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2192,7 +2343,7 @@ func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshot.ProtoReflect.Descriptor instead.
 func (*TakeSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TakeSnapshot) GetId() uint64 {
@@ -2215,7 +2366,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2227,7 +2378,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2240,7 +2391,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Snapshot) GetPlace() *Place {
@@ -2274,7 +2425,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2437,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2450,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SnapshotChunk) GetId() uint64 {
@@ -2340,7 +2491,7 @@ type SnapshotKept struct {
 
 func (x *SnapshotKept) Reset() {
 	*x = SnapshotKept{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2503,7 @@ func (x *SnapshotKept) String() string {
 func (*SnapshotKept) ProtoMessage() {}
 
 func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2516,7 @@ func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotKept.ProtoReflect.Descriptor instead.
 func (*SnapshotKept) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SnapshotKept) GetIndex() uint64 {
@@ -2388,7 +2539,7 @@ type ReadIndexAnswer struct {
 
 func (x *ReadIndexAnswer) Reset() {
 	*x = ReadIndexAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2551,7 @@ func (x *ReadIndexAnswer) String() string {
 func (*ReadIndexAnswer) ProtoMessage() {}
 
 func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2564,7 @@ func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexAnswer.ProtoReflect.Descriptor instead.
 func (*ReadIndexAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadIndexAnswer) GetId() uint64 {
@@ -2450,7 +2601,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2613,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2626,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Query) GetId() uint64 {
@@ -2503,7 +2654,7 @@ type ResultsWanted struct {
 
 func (x *ResultsWanted) Reset() {
 	*x = ResultsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2666,7 @@ func (x *ResultsWanted) String() string {
 func (*ResultsWanted) ProtoMessage() {}
 
 func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2679,7 @@ func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultsWanted.ProtoReflect.Descriptor instead.
 func (*ResultsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ResultsWanted) GetIndexes() []uint64 {
@@ -2559,7 +2710,7 @@ type Leading struct {
 
 func (x *Leading) Reset() {
 	*x = Leading{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2571,7 +2722,7 @@ func (x *Leading) String() string {
 func (*Leading) ProtoMessage() {}
 
 func (x *Leading) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2584,7 +2735,7 @@ func (x *Leading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leading.ProtoReflect.Descriptor instead.
 func (*Leading) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Leading) GetLeads() bool {
@@ -2624,7 +2775,7 @@ type CommittedParking struct {
 
 func (x *CommittedParking) Reset() {
 	*x = CommittedParking{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2636,7 +2787,7 @@ func (x *CommittedParking) String() string {
 func (*CommittedParking) ProtoMessage() {}
 
 func (x *CommittedParking) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2649,7 +2800,7 @@ func (x *CommittedParking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedParking.ProtoReflect.Descriptor instead.
 func (*CommittedParking) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CommittedParking) GetSet() []byte {
@@ -2688,7 +2839,7 @@ type ParkingReport struct {
 
 func (x *ParkingReport) Reset() {
 	*x = ParkingReport{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +2851,7 @@ func (x *ParkingReport) String() string {
 func (*ParkingReport) ProtoMessage() {}
 
 func (x *ParkingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +2864,7 @@ func (x *ParkingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParkingReport.ProtoReflect.Descriptor instead.
 func (*ParkingReport) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ParkingReport) GetSet() []byte {
@@ -2755,7 +2906,7 @@ type ConsumersControl struct {
 
 func (x *ConsumersControl) Reset() {
 	*x = ConsumersControl{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2767,7 +2918,7 @@ func (x *ConsumersControl) String() string {
 func (*ConsumersControl) ProtoMessage() {}
 
 func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2780,7 +2931,7 @@ func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersControl.ProtoReflect.Descriptor instead.
 func (*ConsumersControl) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ConsumersControl) GetEvent() isConsumersControl_Event {
@@ -2904,7 +3055,7 @@ type ConsumersCheckpoint struct {
 
 func (x *ConsumersCheckpoint) Reset() {
 	*x = ConsumersCheckpoint{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2916,7 +3067,7 @@ func (x *ConsumersCheckpoint) String() string {
 func (*ConsumersCheckpoint) ProtoMessage() {}
 
 func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2929,7 +3080,7 @@ func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersCheckpoint.ProtoReflect.Descriptor instead.
 func (*ConsumersCheckpoint) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ConsumersCheckpoint) GetEpoch() uint64 {
@@ -2965,7 +3116,7 @@ type OutputsWanted struct {
 
 func (x *OutputsWanted) Reset() {
 	*x = OutputsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2977,7 +3128,7 @@ func (x *OutputsWanted) String() string {
 func (*OutputsWanted) ProtoMessage() {}
 
 func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2990,7 +3141,7 @@ func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputsWanted.ProtoReflect.Descriptor instead.
 func (*OutputsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *OutputsWanted) GetAfter() uint64 {
@@ -3015,7 +3166,7 @@ type EmittedOutputs struct {
 
 func (x *EmittedOutputs) Reset() {
 	*x = EmittedOutputs{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3027,7 +3178,7 @@ func (x *EmittedOutputs) String() string {
 func (*EmittedOutputs) ProtoMessage() {}
 
 func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3040,7 +3191,7 @@ func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmittedOutputs.ProtoReflect.Descriptor instead.
 func (*EmittedOutputs) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EmittedOutputs) GetAfter() uint64 {
@@ -3086,7 +3237,7 @@ type ReplicateLogResponse struct {
 
 func (x *ReplicateLogResponse) Reset() {
 	*x = ReplicateLogResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3098,7 +3249,7 @@ func (x *ReplicateLogResponse) String() string {
 func (*ReplicateLogResponse) ProtoMessage() {}
 
 func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3111,7 +3262,7 @@ func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogResponse.ProtoReflect.Descriptor instead.
 func (*ReplicateLogResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReplicateLogResponse) GetMessage() isReplicateLogResponse_Message {
@@ -3300,7 +3451,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3312,7 +3463,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3325,7 +3476,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Results) GetResults() []*OperationResult {
@@ -3354,7 +3505,7 @@ type OperationResult struct {
 
 func (x *OperationResult) Reset() {
 	*x = OperationResult{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3366,7 +3517,7 @@ func (x *OperationResult) String() string {
 func (*OperationResult) ProtoMessage() {}
 
 func (x *OperationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3379,7 +3530,7 @@ func (x *OperationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationResult.ProtoReflect.Descriptor instead.
 func (*OperationResult) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *OperationResult) GetIndex() uint64 {
@@ -3430,7 +3581,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3442,7 +3593,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3455,7 +3606,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Place) GetIndex() uint64 {
@@ -3517,7 +3668,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3529,7 +3680,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3542,7 +3693,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Position) GetClusterId() uint64 {
@@ -3664,7 +3815,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +3827,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +3840,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Progress) GetLastIndex() uint64 {
@@ -3778,7 +3929,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3790,7 +3941,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3803,7 +3954,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReadIndexRequest) GetId() uint64 {
@@ -3831,7 +3982,7 @@ type QueryAnswer struct {
 
 func (x *QueryAnswer) Reset() {
 	*x = QueryAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3843,7 +3994,7 @@ func (x *QueryAnswer) String() string {
 func (*QueryAnswer) ProtoMessage() {}
 
 func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3856,7 +4007,7 @@ func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryAnswer.ProtoReflect.Descriptor instead.
 func (*QueryAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *QueryAnswer) GetId() uint64 {
@@ -3905,7 +4056,7 @@ type QueryRefused struct {
 
 func (x *QueryRefused) Reset() {
 	*x = QueryRefused{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +4068,7 @@ func (x *QueryRefused) String() string {
 func (*QueryRefused) ProtoMessage() {}
 
 func (x *QueryRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +4081,7 @@ func (x *QueryRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRefused.ProtoReflect.Descriptor instead.
 func (*QueryRefused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *QueryRefused) GetWhy() QueryRefusal {
@@ -3952,7 +4103,17 @@ var File_raftlog_v1_replicator_proto protoreflect.FileDescriptor
 const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\n" +
 	"\x1braftlog/v1/replicator.proto\x12\n" +
-	"raftlog.v1\x1a\x1araftlog/v1/consumers.proto\x1a\x19raftlog/v1/executor.proto\x1a\x1braftlog/v1/operations.proto\x1a\x16raftlog/v1/trace.proto\"Y\n" +
+	"raftlog.v1\x1a\x1araftlog/v1/consumers.proto\x1a\x19raftlog/v1/executor.proto\x1a\x1eraftlog/v1/operation_log.proto\x1a\x1braftlog/v1/operations.proto\x1a\x16raftlog/v1/trace.proto\"n\n" +
+	"\x15ReadOwnResultsRequest\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x12\x1d\n" +
+	"\n" +
+	"from_index\x18\x02 \x01(\x04R\tfromIndex\x12\x19\n" +
+	"\bto_index\x18\x03 \x01(\x04R\atoIndex\"\xb0\x01\n" +
+	"\fStateResults\x12\x19\n" +
+	"\bstate_id\x18\x01 \x01(\x06R\astateId\x12#\n" +
+	"\rapplied_index\x18\x02 \x01(\x04R\fappliedIndex\x12,\n" +
+	"\x12results_may_differ\x18\x03 \x01(\bR\x10resultsMayDiffer\x122\n" +
+	"\aresults\x18\x04 \x03(\v2\x18.raftlog.v1.ResultHashesR\aresults\"Y\n" +
 	"\x0eHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x127\n" +
 	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\x9e\x02\n" +
@@ -4000,14 +4161,16 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05retry\x18\v \x01(\v2\x1e.raftlog.v1.RetryQueuesRequestH\x00R\x05retry\x127\n" +
 	"\x04drop\x18\f \x01(\v2!.raftlog.v1.DropOperationsRequestH\x00R\x04drop\x128\n" +
 	"\x05reset\x18\r \x01(\v2 .raftlog.v1.ResetConsumerRequestH\x00R\x05resetB\t\n" +
-	"\arequest\"\xb4\x01\n" +
+	"\arequest\"\x87\x02\n" +
 	"\x0eConsumerCaller\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05admin\x18\x02 \x01(\bR\x05admin\x12\x1b\n" +
 	"\tviews_all\x18\x03 \x01(\bR\bviewsAll\x12!\n" +
 	"\fconsumes_all\x18\x04 \x01(\bR\vconsumesAll\x12\x1a\n" +
 	"\bprefixes\x18\x05 \x03(\tR\bprefixes\x12\x1c\n" +
-	"\tnamespace\x18\x06 \x01(\tR\tnamespace\"\xe6\x04\n" +
+	"\tnamespace\x18\x06 \x01(\tR\tnamespace\x12+\n" +
+	"\x11certificate_names\x18\a \x03(\tR\x10certificateNames\x12$\n" +
+	"\x0enames_in_rules\x18\b \x03(\tR\fnamesInRules\"\xe6\x04\n" +
 	"\x0eConsumerAnswer\x12?\n" +
 	"\adeclare\x18\x04 \x01(\v2#.raftlog.v1.DeclareConsumerResponseH\x00R\adeclare\x123\n" +
 	"\x03get\x18\x05 \x01(\v2\x1f.raftlog.v1.GetConsumerResponseH\x00R\x03get\x127\n" +
@@ -4246,7 +4409,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x12QUERY_REFUSAL_BUSY\x10\x00\x12\x19\n" +
 	"\x15QUERY_REFUSAL_INVALID\x10\x01\x12\x1e\n" +
 	"\x1aQUERY_REFUSAL_OUT_OF_RANGE\x10\x02\x12\x1a\n" +
-	"\x16QUERY_REFUSAL_TOO_LONG\x10\x032\xb7\x05\n" +
+	"\x16QUERY_REFUSAL_TOO_LONG\x10\x032\x86\x06\n" +
 	"\n" +
 	"Replicator\x12U\n" +
 	"\fReplicateLog\x12\x1f.raftlog.v1.ReplicateLogRequest\x1a .raftlog.v1.ReplicateLogResponse(\x010\x01\x12W\n" +
@@ -4256,7 +4419,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x13ControlOwnExecution\x12#.raftlog.v1.ControlExecutionRequest\x1a$.raftlog.v1.ControlExecutionResponse\x12E\n" +
 	"\rCallConsumers\x12\x18.raftlog.v1.ConsumerCall\x1a\x1a.raftlog.v1.ConsumerAnswer\x12N\n" +
 	"\x0eReadOwnHistory\x12!.raftlog.v1.ReadOwnHistoryRequest\x1a\x19.raftlog.v1.HistoryAnswer\x12W\n" +
-	"\x0eDeliverHistory\x12!.raftlog.v1.DeliverHistoryRequest\x1a\".raftlog.v1.DeliverHistoryResponseB8\n" +
+	"\x0eDeliverHistory\x12!.raftlog.v1.DeliverHistoryRequest\x1a\".raftlog.v1.DeliverHistoryResponse\x12M\n" +
+	"\x0eReadOwnResults\x12!.raftlog.v1.ReadOwnResultsRequest\x1a\x18.raftlog.v1.StateResultsB8\n" +
 	"\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3"
 
 var (
@@ -4272,173 +4436,179 @@ func file_raftlog_v1_replicator_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(QueryRefusal)(0),                // 0: raftlog.v1.QueryRefusal
-	(*HistoryRequest)(nil),           // 1: raftlog.v1.HistoryRequest
-	(*HistoryQuestion)(nil),          // 2: raftlog.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),            // 3: raftlog.v1.HistoryAnswer
-	(*HistoryPart)(nil),              // 4: raftlog.v1.HistoryPart
-	(*ReadOwnHistoryRequest)(nil),    // 5: raftlog.v1.ReadOwnHistoryRequest
-	(*DeliverHistoryRequest)(nil),    // 6: raftlog.v1.DeliverHistoryRequest
-	(*DeliverHistoryResponse)(nil),   // 7: raftlog.v1.DeliverHistoryResponse
-	(*ConsumerCall)(nil),             // 8: raftlog.v1.ConsumerCall
-	(*ConsumerCaller)(nil),           // 9: raftlog.v1.ConsumerCaller
-	(*ConsumerAnswer)(nil),           // 10: raftlog.v1.ConsumerAnswer
-	(*HashOperationsRequest)(nil),    // 11: raftlog.v1.HashOperationsRequest
-	(*HashOperationsResponse)(nil),   // 12: raftlog.v1.HashOperationsResponse
-	(*LookUpSubjectsRequest)(nil),    // 13: raftlog.v1.LookUpSubjectsRequest
-	(*LookUpSubjectsResponse)(nil),   // 14: raftlog.v1.LookUpSubjectsResponse
-	(*ReplicateLogRequest)(nil),      // 15: raftlog.v1.ReplicateLogRequest
-	(*NodeHello)(nil),                // 16: raftlog.v1.NodeHello
-	(*Parent)(nil),                   // 17: raftlog.v1.Parent
-	(*Start)(nil),                    // 18: raftlog.v1.Start
-	(*Feed)(nil),                     // 19: raftlog.v1.Feed
-	(*PackedFeed)(nil),               // 20: raftlog.v1.PackedFeed
-	(*ReplicatedOperation)(nil),      // 21: raftlog.v1.ReplicatedOperation
-	(*TakeSnapshot)(nil),             // 22: raftlog.v1.TakeSnapshot
-	(*Snapshot)(nil),                 // 23: raftlog.v1.Snapshot
-	(*SnapshotChunk)(nil),            // 24: raftlog.v1.SnapshotChunk
-	(*SnapshotKept)(nil),             // 25: raftlog.v1.SnapshotKept
-	(*ReadIndexAnswer)(nil),          // 26: raftlog.v1.ReadIndexAnswer
-	(*Query)(nil),                    // 27: raftlog.v1.Query
-	(*ResultsWanted)(nil),            // 28: raftlog.v1.ResultsWanted
-	(*Leading)(nil),                  // 29: raftlog.v1.Leading
-	(*CommittedParking)(nil),         // 30: raftlog.v1.CommittedParking
-	(*ParkingReport)(nil),            // 31: raftlog.v1.ParkingReport
-	(*ConsumersControl)(nil),         // 32: raftlog.v1.ConsumersControl
-	(*ConsumersCheckpoint)(nil),      // 33: raftlog.v1.ConsumersCheckpoint
-	(*OutputsWanted)(nil),            // 34: raftlog.v1.OutputsWanted
-	(*EmittedOutputs)(nil),           // 35: raftlog.v1.EmittedOutputs
-	(*ReplicateLogResponse)(nil),     // 36: raftlog.v1.ReplicateLogResponse
-	(*Results)(nil),                  // 37: raftlog.v1.Results
-	(*OperationResult)(nil),          // 38: raftlog.v1.OperationResult
-	(*Place)(nil),                    // 39: raftlog.v1.Place
-	(*Position)(nil),                 // 40: raftlog.v1.Position
-	(*Progress)(nil),                 // 41: raftlog.v1.Progress
-	(*ReadIndexRequest)(nil),         // 42: raftlog.v1.ReadIndexRequest
-	(*QueryAnswer)(nil),              // 43: raftlog.v1.QueryAnswer
-	(*QueryRefused)(nil),             // 44: raftlog.v1.QueryRefused
-	nil,                              // 45: raftlog.v1.HashOperationsResponse.HashesEntry
-	(*ConsumerFilter)(nil),           // 46: raftlog.v1.ConsumerFilter
-	(*DeclareConsumerRequest)(nil),   // 47: raftlog.v1.DeclareConsumerRequest
-	(*GetConsumerRequest)(nil),       // 48: raftlog.v1.GetConsumerRequest
-	(*ListConsumersRequest)(nil),     // 49: raftlog.v1.ListConsumersRequest
-	(*DeleteConsumerRequest)(nil),    // 50: raftlog.v1.DeleteConsumerRequest
-	(*PullRequest)(nil),              // 51: raftlog.v1.PullRequest
-	(*AcknowledgeRequest)(nil),       // 52: raftlog.v1.AcknowledgeRequest
-	(*ListQueuesRequest)(nil),        // 53: raftlog.v1.ListQueuesRequest
-	(*RetryQueuesRequest)(nil),       // 54: raftlog.v1.RetryQueuesRequest
-	(*DropOperationsRequest)(nil),    // 55: raftlog.v1.DropOperationsRequest
-	(*ResetConsumerRequest)(nil),     // 56: raftlog.v1.ResetConsumerRequest
-	(*DeclareConsumerResponse)(nil),  // 57: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerResponse)(nil),      // 58: raftlog.v1.GetConsumerResponse
-	(*ListConsumersResponse)(nil),    // 59: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerResponse)(nil),   // 60: raftlog.v1.DeleteConsumerResponse
-	(*PullResponse)(nil),             // 61: raftlog.v1.PullResponse
-	(*AcknowledgeResponse)(nil),      // 62: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesResponse)(nil),       // 63: raftlog.v1.ListQueuesResponse
-	(*RetryQueuesResponse)(nil),      // 64: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsResponse)(nil),   // 65: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerResponse)(nil),    // 66: raftlog.v1.ResetConsumerResponse
-	(*Condition)(nil),                // 67: raftlog.v1.Condition
-	(*OperationTrace)(nil),           // 68: raftlog.v1.OperationTrace
-	(*ExecutorStatus)(nil),           // 69: raftlog.v1.ExecutorStatus
-	(ExecutionOutcome)(0),            // 70: raftlog.v1.ExecutionOutcome
-	(*ListParkedRequest)(nil),        // 71: raftlog.v1.ListParkedRequest
-	(*ControlExecutionRequest)(nil),  // 72: raftlog.v1.ControlExecutionRequest
-	(*ListParkedResponse)(nil),       // 73: raftlog.v1.ListParkedResponse
-	(*ControlExecutionResponse)(nil), // 74: raftlog.v1.ControlExecutionResponse
+	(*ReadOwnResultsRequest)(nil),    // 1: raftlog.v1.ReadOwnResultsRequest
+	(*StateResults)(nil),             // 2: raftlog.v1.StateResults
+	(*HistoryRequest)(nil),           // 3: raftlog.v1.HistoryRequest
+	(*HistoryQuestion)(nil),          // 4: raftlog.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),            // 5: raftlog.v1.HistoryAnswer
+	(*HistoryPart)(nil),              // 6: raftlog.v1.HistoryPart
+	(*ReadOwnHistoryRequest)(nil),    // 7: raftlog.v1.ReadOwnHistoryRequest
+	(*DeliverHistoryRequest)(nil),    // 8: raftlog.v1.DeliverHistoryRequest
+	(*DeliverHistoryResponse)(nil),   // 9: raftlog.v1.DeliverHistoryResponse
+	(*ConsumerCall)(nil),             // 10: raftlog.v1.ConsumerCall
+	(*ConsumerCaller)(nil),           // 11: raftlog.v1.ConsumerCaller
+	(*ConsumerAnswer)(nil),           // 12: raftlog.v1.ConsumerAnswer
+	(*HashOperationsRequest)(nil),    // 13: raftlog.v1.HashOperationsRequest
+	(*HashOperationsResponse)(nil),   // 14: raftlog.v1.HashOperationsResponse
+	(*LookUpSubjectsRequest)(nil),    // 15: raftlog.v1.LookUpSubjectsRequest
+	(*LookUpSubjectsResponse)(nil),   // 16: raftlog.v1.LookUpSubjectsResponse
+	(*ReplicateLogRequest)(nil),      // 17: raftlog.v1.ReplicateLogRequest
+	(*NodeHello)(nil),                // 18: raftlog.v1.NodeHello
+	(*Parent)(nil),                   // 19: raftlog.v1.Parent
+	(*Start)(nil),                    // 20: raftlog.v1.Start
+	(*Feed)(nil),                     // 21: raftlog.v1.Feed
+	(*PackedFeed)(nil),               // 22: raftlog.v1.PackedFeed
+	(*ReplicatedOperation)(nil),      // 23: raftlog.v1.ReplicatedOperation
+	(*TakeSnapshot)(nil),             // 24: raftlog.v1.TakeSnapshot
+	(*Snapshot)(nil),                 // 25: raftlog.v1.Snapshot
+	(*SnapshotChunk)(nil),            // 26: raftlog.v1.SnapshotChunk
+	(*SnapshotKept)(nil),             // 27: raftlog.v1.SnapshotKept
+	(*ReadIndexAnswer)(nil),          // 28: raftlog.v1.ReadIndexAnswer
+	(*Query)(nil),                    // 29: raftlog.v1.Query
+	(*ResultsWanted)(nil),            // 30: raftlog.v1.ResultsWanted
+	(*Leading)(nil),                  // 31: raftlog.v1.Leading
+	(*CommittedParking)(nil),         // 32: raftlog.v1.CommittedParking
+	(*ParkingReport)(nil),            // 33: raftlog.v1.ParkingReport
+	(*ConsumersControl)(nil),         // 34: raftlog.v1.ConsumersControl
+	(*ConsumersCheckpoint)(nil),      // 35: raftlog.v1.ConsumersCheckpoint
+	(*OutputsWanted)(nil),            // 36: raftlog.v1.OutputsWanted
+	(*EmittedOutputs)(nil),           // 37: raftlog.v1.EmittedOutputs
+	(*ReplicateLogResponse)(nil),     // 38: raftlog.v1.ReplicateLogResponse
+	(*Results)(nil),                  // 39: raftlog.v1.Results
+	(*OperationResult)(nil),          // 40: raftlog.v1.OperationResult
+	(*Place)(nil),                    // 41: raftlog.v1.Place
+	(*Position)(nil),                 // 42: raftlog.v1.Position
+	(*Progress)(nil),                 // 43: raftlog.v1.Progress
+	(*ReadIndexRequest)(nil),         // 44: raftlog.v1.ReadIndexRequest
+	(*QueryAnswer)(nil),              // 45: raftlog.v1.QueryAnswer
+	(*QueryRefused)(nil),             // 46: raftlog.v1.QueryRefused
+	nil,                              // 47: raftlog.v1.HashOperationsResponse.HashesEntry
+	(*ResultHashes)(nil),             // 48: raftlog.v1.ResultHashes
+	(*ConsumerFilter)(nil),           // 49: raftlog.v1.ConsumerFilter
+	(*DeclareConsumerRequest)(nil),   // 50: raftlog.v1.DeclareConsumerRequest
+	(*GetConsumerRequest)(nil),       // 51: raftlog.v1.GetConsumerRequest
+	(*ListConsumersRequest)(nil),     // 52: raftlog.v1.ListConsumersRequest
+	(*DeleteConsumerRequest)(nil),    // 53: raftlog.v1.DeleteConsumerRequest
+	(*PullRequest)(nil),              // 54: raftlog.v1.PullRequest
+	(*AcknowledgeRequest)(nil),       // 55: raftlog.v1.AcknowledgeRequest
+	(*ListQueuesRequest)(nil),        // 56: raftlog.v1.ListQueuesRequest
+	(*RetryQueuesRequest)(nil),       // 57: raftlog.v1.RetryQueuesRequest
+	(*DropOperationsRequest)(nil),    // 58: raftlog.v1.DropOperationsRequest
+	(*ResetConsumerRequest)(nil),     // 59: raftlog.v1.ResetConsumerRequest
+	(*DeclareConsumerResponse)(nil),  // 60: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerResponse)(nil),      // 61: raftlog.v1.GetConsumerResponse
+	(*ListConsumersResponse)(nil),    // 62: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerResponse)(nil),   // 63: raftlog.v1.DeleteConsumerResponse
+	(*PullResponse)(nil),             // 64: raftlog.v1.PullResponse
+	(*AcknowledgeResponse)(nil),      // 65: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesResponse)(nil),       // 66: raftlog.v1.ListQueuesResponse
+	(*RetryQueuesResponse)(nil),      // 67: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsResponse)(nil),   // 68: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerResponse)(nil),    // 69: raftlog.v1.ResetConsumerResponse
+	(*Condition)(nil),                // 70: raftlog.v1.Condition
+	(*OperationTrace)(nil),           // 71: raftlog.v1.OperationTrace
+	(*ExecutorStatus)(nil),           // 72: raftlog.v1.ExecutorStatus
+	(ExecutionOutcome)(0),            // 73: raftlog.v1.ExecutionOutcome
+	(*ListParkedRequest)(nil),        // 74: raftlog.v1.ListParkedRequest
+	(*ControlExecutionRequest)(nil),  // 75: raftlog.v1.ControlExecutionRequest
+	(*ListParkedResponse)(nil),       // 76: raftlog.v1.ListParkedResponse
+	(*ControlExecutionResponse)(nil), // 77: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_replicator_proto_depIdxs = []int32{
-	2,  // 0: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	46, // 1: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
-	4,  // 2: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
-	2,  // 3: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	3,  // 4: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
-	9,  // 5: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
-	47, // 6: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
-	48, // 7: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
-	49, // 8: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
-	50, // 9: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
-	51, // 10: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
-	52, // 11: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
-	53, // 12: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
-	54, // 13: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
-	55, // 14: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
-	56, // 15: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
-	57, // 16: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
-	58, // 17: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
-	59, // 18: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
-	60, // 19: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
-	61, // 20: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
-	62, // 21: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
-	63, // 22: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
-	64, // 23: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
-	65, // 24: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
-	66, // 25: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
-	45, // 26: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
-	67, // 27: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
-	16, // 28: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
-	18, // 29: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
-	19, // 30: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
-	26, // 31: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
-	22, // 32: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
-	24, // 33: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
-	25, // 34: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
-	27, // 35: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
-	28, // 36: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
-	29, // 37: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
-	30, // 38: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
-	20, // 39: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
-	32, // 40: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
-	34, // 41: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
-	17, // 42: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	23, // 43: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	21, // 44: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
-	68, // 45: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
-	68, // 46: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	39, // 47: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	23, // 48: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	40, // 49: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	41, // 50: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	42, // 51: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	24, // 52: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	43, // 53: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	37, // 54: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	69, // 55: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	31, // 56: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
-	33, // 57: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
-	1,  // 58: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	35, // 59: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
-	38, // 60: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	70, // 61: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	39, // 62: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
-	39, // 63: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	39, // 64: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	44, // 65: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	0,  // 66: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	15, // 67: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	11, // 68: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	13, // 69: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	71, // 70: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	72, // 71: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	8,  // 72: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	5,  // 73: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	6,  // 74: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	36, // 75: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	12, // 76: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	14, // 77: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	73, // 78: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	74, // 79: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	10, // 80: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	3,  // 81: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	7,  // 82: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	75, // [75:83] is the sub-list for method output_type
-	67, // [67:75] is the sub-list for method input_type
-	67, // [67:67] is the sub-list for extension type_name
-	67, // [67:67] is the sub-list for extension extendee
-	0,  // [0:67] is the sub-list for field type_name
+	48, // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
+	4,  // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	49, // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
+	6,  // 3: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
+	4,  // 4: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	5,  // 5: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
+	11, // 6: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
+	50, // 7: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
+	51, // 8: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
+	52, // 9: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
+	53, // 10: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
+	54, // 11: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
+	55, // 12: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
+	56, // 13: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
+	57, // 14: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
+	58, // 15: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
+	59, // 16: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
+	60, // 17: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
+	61, // 18: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
+	62, // 19: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
+	63, // 20: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
+	64, // 21: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
+	65, // 22: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
+	66, // 23: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
+	67, // 24: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
+	68, // 25: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
+	69, // 26: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
+	47, // 27: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
+	70, // 28: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
+	18, // 29: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
+	20, // 30: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
+	21, // 31: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
+	28, // 32: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
+	24, // 33: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
+	26, // 34: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
+	27, // 35: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
+	29, // 36: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
+	30, // 37: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
+	31, // 38: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
+	32, // 39: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
+	22, // 40: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
+	34, // 41: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
+	36, // 42: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
+	19, // 43: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
+	25, // 44: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	23, // 45: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
+	71, // 46: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
+	71, // 47: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	41, // 48: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	25, // 49: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	42, // 50: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	43, // 51: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	44, // 52: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	26, // 53: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	45, // 54: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	39, // 55: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	72, // 56: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	33, // 57: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
+	35, // 58: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	3,  // 59: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
+	37, // 60: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
+	40, // 61: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	73, // 62: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	41, // 63: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
+	41, // 64: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	41, // 65: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	46, // 66: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	0,  // 67: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	17, // 68: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	13, // 69: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	15, // 70: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	74, // 71: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	75, // 72: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	10, // 73: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	7,  // 74: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	8,  // 75: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	1,  // 76: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	38, // 77: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	14, // 78: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	16, // 79: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	76, // 80: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	77, // 81: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	12, // 82: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	5,  // 83: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	9,  // 84: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	2,  // 85: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	77, // [77:86] is the sub-list for method output_type
+	68, // [68:77] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }
@@ -4448,20 +4618,21 @@ func file_raftlog_v1_replicator_proto_init() {
 	}
 	file_raftlog_v1_consumers_proto_init()
 	file_raftlog_v1_executor_proto_init()
+	file_raftlog_v1_operation_log_proto_init()
 	file_raftlog_v1_operations_proto_init()
 	file_raftlog_v1_trace_proto_init()
-	file_raftlog_v1_replicator_proto_msgTypes[1].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[3].OneofWrappers = []any{
 		(*HistoryQuestion_Filter)(nil),
 		(*HistoryQuestion_Subject)(nil),
 		(*HistoryQuestion_OperationsBytes)(nil),
 		(*HistoryQuestion_Count)(nil),
 		(*HistoryQuestion_SinceMicros)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[2].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[4].OneofWrappers = []any{
 		(*HistoryAnswer_Part)(nil),
 		(*HistoryAnswer_FirstIndex)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[7].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[9].OneofWrappers = []any{
 		(*ConsumerCall_Declare)(nil),
 		(*ConsumerCall_Get)(nil),
 		(*ConsumerCall_List)(nil),
@@ -4473,7 +4644,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumerCall_Drop)(nil),
 		(*ConsumerCall_Reset_)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[9].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[11].OneofWrappers = []any{
 		(*ConsumerAnswer_Declare)(nil),
 		(*ConsumerAnswer_Get)(nil),
 		(*ConsumerAnswer_List)(nil),
@@ -4485,7 +4656,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumerAnswer_Drop)(nil),
 		(*ConsumerAnswer_Reset_)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[14].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[16].OneofWrappers = []any{
 		(*ReplicateLogRequest_Hello)(nil),
 		(*ReplicateLogRequest_Start)(nil),
 		(*ReplicateLogRequest_Feed)(nil),
@@ -4501,14 +4672,14 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogRequest_Consumers)(nil),
 		(*ReplicateLogRequest_OutputsWanted)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[17].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[19].OneofWrappers = []any{
 		(*Start_ResumeFrom)(nil),
 		(*Start_CutTo)(nil),
 		(*Start_WaitUntil)(nil),
 		(*Start_Restore)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[29].OneofWrappers = []any{}
-	file_raftlog_v1_replicator_proto_msgTypes[31].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[31].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[33].OneofWrappers = []any{
 		(*ConsumersControl_Load)(nil),
 		(*ConsumersControl_Begin)(nil),
 		(*ConsumersControl_Committed)(nil),
@@ -4516,7 +4687,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumersControl_Handover)(nil),
 		(*ConsumersControl_End)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[35].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[37].OneofWrappers = []any{
 		(*ReplicateLogResponse_Position)(nil),
 		(*ReplicateLogResponse_Progress)(nil),
 		(*ReplicateLogResponse_ReadIndex)(nil),
@@ -4529,14 +4700,14 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogResponse_History)(nil),
 		(*ReplicateLogResponse_Outputs)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[37].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[39].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_replicator_proto_rawDesc), len(file_raftlog_v1_replicator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   45,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

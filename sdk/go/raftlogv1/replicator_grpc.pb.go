@@ -26,6 +26,7 @@ const (
 	Replicator_CallConsumers_FullMethodName       = "/raftlog.v1.Replicator/CallConsumers"
 	Replicator_ReadOwnHistory_FullMethodName      = "/raftlog.v1.Replicator/ReadOwnHistory"
 	Replicator_DeliverHistory_FullMethodName      = "/raftlog.v1.Replicator/DeliverHistory"
+	Replicator_ReadOwnResults_FullMethodName      = "/raftlog.v1.Replicator/ReadOwnResults"
 )
 
 // ReplicatorClient is the client API for Replicator service.
@@ -49,6 +50,8 @@ type ReplicatorClient interface {
 	ReadOwnHistory(ctx context.Context, in *ReadOwnHistoryRequest, opts ...grpc.CallOption) (*HistoryAnswer, error)
 	// Brings the answer to a HistoryRequest. It is a call of its own, so that it does not delay the operations on the stream.
 	DeliverHistory(ctx context.Context, in *DeliverHistoryRequest, opts ...grpc.CallOption) (*DeliverHistoryResponse, error)
+	// Returns hashes of the results of this replicator's state machine, which the nodes compare.
+	ReadOwnResults(ctx context.Context, in *ReadOwnResultsRequest, opts ...grpc.CallOption) (*StateResults, error)
 }
 
 type replicatorClient struct {
@@ -142,6 +145,16 @@ func (c *replicatorClient) DeliverHistory(ctx context.Context, in *DeliverHistor
 	return out, nil
 }
 
+func (c *replicatorClient) ReadOwnResults(ctx context.Context, in *ReadOwnResultsRequest, opts ...grpc.CallOption) (*StateResults, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StateResults)
+	err := c.cc.Invoke(ctx, Replicator_ReadOwnResults_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ReplicatorServer is the server API for Replicator service.
 // All implementations must embed UnimplementedReplicatorServer
 // for forward compatibility.
@@ -163,6 +176,8 @@ type ReplicatorServer interface {
 	ReadOwnHistory(context.Context, *ReadOwnHistoryRequest) (*HistoryAnswer, error)
 	// Brings the answer to a HistoryRequest. It is a call of its own, so that it does not delay the operations on the stream.
 	DeliverHistory(context.Context, *DeliverHistoryRequest) (*DeliverHistoryResponse, error)
+	// Returns hashes of the results of this replicator's state machine, which the nodes compare.
+	ReadOwnResults(context.Context, *ReadOwnResultsRequest) (*StateResults, error)
 	mustEmbedUnimplementedReplicatorServer()
 }
 
@@ -196,6 +211,9 @@ func (UnimplementedReplicatorServer) ReadOwnHistory(context.Context, *ReadOwnHis
 }
 func (UnimplementedReplicatorServer) DeliverHistory(context.Context, *DeliverHistoryRequest) (*DeliverHistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeliverHistory not implemented")
+}
+func (UnimplementedReplicatorServer) ReadOwnResults(context.Context, *ReadOwnResultsRequest) (*StateResults, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadOwnResults not implemented")
 }
 func (UnimplementedReplicatorServer) mustEmbedUnimplementedReplicatorServer() {}
 func (UnimplementedReplicatorServer) testEmbeddedByValue()                    {}
@@ -351,6 +369,24 @@ func _Replicator_DeliverHistory_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Replicator_ReadOwnResults_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadOwnResultsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ReplicatorServer).ReadOwnResults(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Replicator_ReadOwnResults_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ReplicatorServer).ReadOwnResults(ctx, req.(*ReadOwnResultsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Replicator_ServiceDesc is the grpc.ServiceDesc for Replicator service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -385,6 +421,10 @@ var Replicator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeliverHistory",
 			Handler:    _Replicator_DeliverHistory_Handler,
+		},
+		{
+			MethodName: "ReadOwnResults",
+			Handler:    _Replicator_ReadOwnResults_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -428,9 +428,14 @@ type ApplyPosition struct {
 	// The earliest deadline of the state, as Unix time in microseconds; 0 if it has none. Ignored in version 1.
 	WakeAtMicros uint64 `protobuf:"varint,5,opt,name=wake_at_micros,json=wakeAtMicros,proto3" json:"wake_at_micros,omitempty"`
 	// The number of the newest output that the state has emitted, also if it has left the queue; 0 if there is none. Ignored below version 3.
-	LastOutput    uint64 `protobuf:"varint,6,opt,name=last_output,json=lastOutput,proto3" json:"last_output,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LastOutput uint64 `protobuf:"varint,6,opt,name=last_output,json=lastOutput,proto3" json:"last_output,omitempty"`
+	// The names of up to 16 fields whose stored values this state has lost in a restore, without those that the application accepts. A name
+	// has up to 64 ASCII letters, digits, "_", "." and "-".
+	DroppedFields []string `protobuf:"bytes,7,rep,name=dropped_fields,json=droppedFields,proto3" json:"dropped_fields,omitempty"`
+	// The first operation that is an output and was not the head of the queue; 0 if there is none. It need not survive a restart.
+	DifferingOutputIndex uint64 `protobuf:"varint,8,opt,name=differing_output_index,json=differingOutputIndex,proto3" json:"differing_output_index,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *ApplyPosition) Reset() {
@@ -505,6 +510,20 @@ func (x *ApplyPosition) GetLastOutput() uint64 {
 	return 0
 }
 
+func (x *ApplyPosition) GetDroppedFields() []string {
+	if x != nil {
+		return x.DroppedFields
+	}
+	return nil
+}
+
+func (x *ApplyPosition) GetDifferingOutputIndex() uint64 {
+	if x != nil {
+		return x.DifferingOutputIndex
+	}
+	return 0
+}
+
 // The operations up to applied_index are applied. If the state is stored, they would survive a crash.
 type ApplyResults struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -516,9 +535,11 @@ type ApplyResults struct {
 	// message replaces the deadline that was reported before. Ignored in version 1.
 	WakeAtMicros uint64 `protobuf:"varint,3,opt,name=wake_at_micros,json=wakeAtMicros,proto3" json:"wake_at_micros,omitempty"`
 	// As in ApplyPosition, after applied_index or after a later operation that is applied already.
-	LastOutput    uint64 `protobuf:"varint,4,opt,name=last_output,json=lastOutput,proto3" json:"last_output,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LastOutput uint64 `protobuf:"varint,4,opt,name=last_output,json=lastOutput,proto3" json:"last_output,omitempty"`
+	// As in ApplyPosition.
+	DifferingOutputIndex uint64 `protobuf:"varint,5,opt,name=differing_output_index,json=differingOutputIndex,proto3" json:"differing_output_index,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *ApplyResults) Reset() {
@@ -575,6 +596,13 @@ func (x *ApplyResults) GetWakeAtMicros() uint64 {
 func (x *ApplyResults) GetLastOutput() uint64 {
 	if x != nil {
 		return x.LastOutput
+	}
+	return 0
+}
+
+func (x *ApplyResults) GetDifferingOutputIndex() uint64 {
+	if x != nil {
+		return x.DifferingOutputIndex
 	}
 	return 0
 }
@@ -1199,7 +1227,7 @@ const file_raftlog_v1_state_machine_proto_rawDesc = "" +
 	"\bposition\x18\x01 \x01(\v2\x19.raftlog.v1.ApplyPositionH\x00R\bposition\x124\n" +
 	"\aresults\x18\x02 \x01(\v2\x18.raftlog.v1.ApplyResultsH\x00R\aresults\x121\n" +
 	"\x06failed\x18\x03 \x01(\v2\x17.raftlog.v1.ApplyFailedH\x00R\x06failedB\t\n" +
-	"\amessage\"\xf3\x01\n" +
+	"\amessage\"\xd0\x02\n" +
 	"\rApplyPosition\x12)\n" +
 	"\x10protocol_version\x18\x01 \x01(\rR\x0fprotocolVersion\x12#\n" +
 	"\rapplied_index\x18\x02 \x01(\x04R\fappliedIndex\x12\x1d\n" +
@@ -1208,13 +1236,16 @@ const file_raftlog_v1_state_machine_proto_rawDesc = "" +
 	"\x12results_may_differ\x18\x04 \x01(\bR\x10resultsMayDiffer\x12$\n" +
 	"\x0ewake_at_micros\x18\x05 \x01(\x04R\fwakeAtMicros\x12\x1f\n" +
 	"\vlast_output\x18\x06 \x01(\x04R\n" +
-	"lastOutput\"\x94\x01\n" +
+	"lastOutput\x12%\n" +
+	"\x0edropped_fields\x18\a \x03(\tR\rdroppedFields\x124\n" +
+	"\x16differing_output_index\x18\b \x01(\x04R\x14differingOutputIndex\"\xca\x01\n" +
 	"\fApplyResults\x12#\n" +
 	"\rapplied_index\x18\x01 \x01(\x04R\fappliedIndex\x12\x18\n" +
 	"\aresults\x18\x02 \x03(\fR\aresults\x12$\n" +
 	"\x0ewake_at_micros\x18\x03 \x01(\x04R\fwakeAtMicros\x12\x1f\n" +
 	"\vlast_output\x18\x04 \x01(\x04R\n" +
-	"lastOutput\"=\n" +
+	"lastOutput\x124\n" +
+	"\x16differing_output_index\x18\x05 \x01(\x04R\x14differingOutputIndex\"=\n" +
 	"\vApplyFailed\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\x1d\n" +

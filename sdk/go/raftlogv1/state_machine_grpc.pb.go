@@ -49,6 +49,8 @@ const (
 // appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
 // that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
 // empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+// If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+// remove a later output that matches instead of the head.
 type StateMachineClient interface {
 	// The replicator sends a hello, and the container answers with its position. Then the replicator sends operations, and the container
 	// sends their results. A container that cannot apply an operation answers ApplyFailed and may end the stream. The replicator calls again
@@ -166,6 +168,8 @@ func (c *stateMachineClient) Outputs(ctx context.Context, in *StateMachineOutput
 // appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
 // that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
 // empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+// If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+// remove a later output that matches instead of the head.
 type StateMachineServer interface {
 	// The replicator sends a hello, and the container answers with its position. Then the replicator sends operations, and the container
 	// sends their results. A container that cannot apply an operation answers ApplyFailed and may end the stream. The replicator calls again

@@ -164,6 +164,8 @@ const (
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_DELAY FeatureLevelWaitKind = 5
 	// The leader is about to raise the level.
 	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_RAISING FeatureLevelWaitKind = 6
+	// All members support the level. The cluster keeps all operations, so only RaiseFeatureLevel raises it.
+	FeatureLevelWaitKind_FEATURE_LEVEL_WAIT_KIND_COMMAND FeatureLevelWaitKind = 7
 )
 
 // Enum value maps for FeatureLevelWaitKind.
@@ -176,6 +178,7 @@ var (
 		4: "FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR",
 		5: "FEATURE_LEVEL_WAIT_KIND_DELAY",
 		6: "FEATURE_LEVEL_WAIT_KIND_RAISING",
+		7: "FEATURE_LEVEL_WAIT_KIND_COMMAND",
 	}
 	FeatureLevelWaitKind_value = map[string]int32{
 		"FEATURE_LEVEL_WAIT_KIND_UNSPECIFIED":    0,
@@ -185,6 +188,7 @@ var (
 		"FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR": 4,
 		"FEATURE_LEVEL_WAIT_KIND_DELAY":          5,
 		"FEATURE_LEVEL_WAIT_KIND_RAISING":        6,
+		"FEATURE_LEVEL_WAIT_KIND_COMMAND":        7,
 	}
 )
 
@@ -1574,7 +1578,7 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x19NOT_READY_KIND_RECOVERING\x10\x04\x12'\n" +
 	"#NOT_READY_KIND_NOT_IN_CONFIGURATION\x10\x05\x12\x1c\n" +
 	"\x18NOT_READY_KIND_NO_LEADER\x10\x06\x12*\n" +
-	"&NOT_READY_KIND_REPLICATOR_DISCONNECTED\x10\a*\xab\x02\n" +
+	"&NOT_READY_KIND_REPLICATOR_DISCONNECTED\x10\a*\xd0\x02\n" +
 	"\x14FeatureLevelWaitKind\x12'\n" +
 	"#FEATURE_LEVEL_WAIT_KIND_UNSPECIFIED\x10\x00\x12%\n" +
 	"!FEATURE_LEVEL_WAIT_KIND_NO_ANSWER\x10\x01\x12$\n" +
@@ -1582,7 +1586,8 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"%FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR\x10\x03\x12*\n" +
 	"&FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR\x10\x04\x12!\n" +
 	"\x1dFEATURE_LEVEL_WAIT_KIND_DELAY\x10\x05\x12#\n" +
-	"\x1fFEATURE_LEVEL_WAIT_KIND_RAISING\x10\x06*\x83\x01\n" +
+	"\x1fFEATURE_LEVEL_WAIT_KIND_RAISING\x10\x06\x12#\n" +
+	"\x1fFEATURE_LEVEL_WAIT_KIND_COMMAND\x10\a*\x83\x01\n" +
 	"\rExecutionPace\x12\x1e\n" +
 	"\x1aEXECUTION_PACE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_PACE_KEEPS_UP\x10\x01\x12\x19\n" +

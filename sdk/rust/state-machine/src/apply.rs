@@ -97,6 +97,7 @@ fn position_message(version: u32, begun: &Begun) -> apply_response::Message {
         results_may_differ: begun.results_may_differ,
         wake_at_micros: deadline(version, begun.wake_at_micros),
         last_output: output_number(version, begun.last_output),
+        ..ApplyPosition::default()
     })
 }
 

@@ -233,6 +233,7 @@ async fn a_new_stream_replaces_an_older_stream() {
         results_may_differ: false,
         wake_at_micros: 0,
         last_output: 0,
+        ..ApplyPosition::default()
     };
     assert_eq!(position, apply_response::Message::Position(expected));
     older.operations(2, &["x"]).await;

@@ -288,6 +288,7 @@ class TakeSnapshotResponse(_message.Message):
     TERM_FIELD_NUMBER: _builtins.int
     RUNNING_HASH_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
+    CAUGHT_UP_CONSUMERS_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     """Index and term of the last operation in the snapshot, and the running hash up to and including it."""
     term: _builtins.int
@@ -296,6 +297,12 @@ class TakeSnapshotResponse(_message.Message):
     """As in LoggedOperation."""
     @_builtins.property
     def snapshot(self) -> _raft_pb2.SnapshotManifest: ...
+    @_builtins.property
+    def caught_up_consumers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The consumers whose position in the snapshot is before index, although no operation in between matches their filter. A backup moves
+        these positions to index, because a cluster that is restored from it has no operations to search.
+        """
+
     def __init__(
         self,
         *,
@@ -304,10 +311,11 @@ class TakeSnapshotResponse(_message.Message):
         term: _builtins.int = ...,
         running_hash: _builtins.int = ...,
         attributes_hash: _builtins.int = ...,
+        caught_up_consumers: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "index", b"index", "running_hash", b"running_hash", "snapshot", b"snapshot", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "caught_up_consumers", b"caught_up_consumers", "index", b"index", "running_hash", b"running_hash", "snapshot", b"snapshot", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

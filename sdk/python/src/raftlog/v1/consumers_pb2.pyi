@@ -142,7 +142,9 @@ class ConsumerSettings(_message.Message):
     max_attempts: _builtins.int
     """A queue is parked after this many failed attempts of one operation. 0, the default: no limit."""
     owner: _builtins.str
-    """The client that may use the consumer, in the form of LoggedOperation.submitter. By default its creator. Only admin may name another."""
+    """The client that may use the consumer, in the form of LoggedOperation.submitter. By default its creator. Only admin may name another.
+    If the access rules know a certificate by further names, the owner has those too: certificate:cn:workload,uri:spiffe://shop/billing.
+    """
     @_builtins.property
     def filter(self) -> Global___ConsumerFilter: ...
     @_builtins.property
@@ -297,6 +299,7 @@ class ConsumerStatus(_message.Message):
     STALLED_FIELD_NUMBER: _builtins.int
     SERVED_MILLISECONDS_FIELD_NUMBER: _builtins.int
     RETENTION_USED_FIELD_NUMBER: _builtins.int
+    NEXT_KEPT_INDEX_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     """Operations up to this index are done, except those that are left in open queues."""
     pending: _builtins.int
@@ -319,6 +322,10 @@ class ConsumerStatus(_message.Message):
     """How near the oldest pending operation is to the first retention limit that it will reach, from 0 to 1. At 1 it may be dropped at any
     time, or is gone. 0 with --retain-all, and if nothing is pending.
     """
+    next_kept_index: _builtins.int
+    """If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
+    Otherwise 0, and from version 0.3.0.
+    """
     def __init__(
         self,
         *,
@@ -335,10 +342,11 @@ class ConsumerStatus(_message.Message):
         stalled: Global___ConsumerStall.ValueType = ...,
         served_milliseconds: _builtins.int = ...,
         retention_used: _builtins.float = ...,
+        next_kept_index: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "pending", b"pending"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "parked", b"parked", "pending", b"pending", "position", b"position", "ready", b"ready", "retention_used", b"retention_used", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "next_kept_index", b"next_kept_index", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "parked", b"parked", "pending", b"pending", "position", b"position", "ready", b"ready", "retention_used", b"retention_used", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__pending: _TypeAlias = _typing.Literal["pending"]  # noqa: Y015
     _WhichOneofArgType__pending: _TypeAlias = _typing.Literal["_pending", b"_pending"]  # noqa: Y015

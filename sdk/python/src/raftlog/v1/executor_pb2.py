@@ -13,7 +13,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19raftlog/v1/executor.proto\x12\nraftlog.v1\"\x9d\x03\n\x0e\x45xecutorStatus\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x11\n\tconnected\x18\x02 \x01(\x08\x12,\n\x07\x66\x61ilure\x18\x03 \x01(\x0b\x32\x1b.raftlog.v1.ExecutorFailure\x12,\n\x07restore\x18\x04 \x01(\x0b\x32\x1b.raftlog.v1.RestoreProgress\x12\x1a\n\x12skipped_operations\x18\x05 \x01(\x04\x12\x0f\n\x07stopped\x18\x06 \x01(\x08\x12\x11\n\ton_leader\x18\x07 \x01(\x08\x12\x35\n\x10snapshot_failure\x18\x08 \x01(\x0b\x32\x1b.raftlog.v1.ExecutorFailure\x12/\n\x08outcomes\x18\t \x01(\x0b\x32\x1d.raftlog.v1.ExecutionOutcomes\x12*\n\x07parking\x18\n \x01(\x0b\x32\x19.raftlog.v1.ParkingStatus\x12\x1c\n\x14\x63ompleted_operations\x18\x0b \x01(\x04\x12\x1c\n\x14\x63hanged_result_index\x18\x0c \x01(\x04\"|\n\rParkingStatus\x12\x12\n\noperations\x18\x01 \x01(\x04\x12\x10\n\x08given_up\x18\x02 \x01(\x04\x12\r\n\x05\x62ytes\x18\x03 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x04 \x01(\x04\x12\x0c\n\x04\x66ull\x18\x05 \x01(\x08\x12\x13\n\x0bunavailable\x18\x06 \x01(\t\"]\n\x11\x45xecutionOutcomes\x12$\n\x04runs\x18\x01 \x03(\x0b\x32\x16.raftlog.v1.OutcomeRun\x12\x10\n\x08may_skip\x18\x02 \x01(\x08\x12\x10\n\x08may_park\x18\x03 \x01(\x08\"P\n\nOutcomeRun\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12-\n\x07outcome\x18\x02 \x01(\x0e\x32\x1c.raftlog.v1.ExecutionOutcome\"r\n\x0f\x45xecutorFailure\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x10\n\x08\x61ttempts\x18\x03 \x01(\x04\x12-\n\x04kind\x18\x04 \x01(\x0e\x32\x1f.raftlog.v1.ExecutorFailureKind\"M\n\x0fRestoreProgress\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x16\n\x0ereceived_bytes\x18\x02 \x01(\x04\x12\x13\n\x0btotal_bytes\x18\x03 \x01(\x04\"u\n\x11ListParkedRequest\x12\x0c\n\x04node\x18\x01 \x01(\r\x12.\n\tselection\x18\x02 \x01(\x0b\x32\x1b.raftlog.v1.ParkedSelection\x12\x13\n\x0b\x61\x66ter_index\x18\x03 \x01(\x04\x12\r\n\x05limit\x18\x04 \x01(\r\"\x83\x02\n\x12ListParkedResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.ParkedOperation\x12\x0c\n\x04more\x18\x02 \x01(\x08\x12\x0c\n\x04node\x18\x03 \x01(\r\x12\x11\n\ton_leader\x18\x04 \x01(\x08\x12>\n\x08outcomes\x18\x05 \x03(\x0b\x32,.raftlog.v1.ListParkedResponse.OutcomesEntry\x1aM\n\rOutcomesEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12+\n\x05value\x18\x02 \x01(\x0e\x32\x1c.raftlog.v1.ExecutionOutcome:\x02\x38\x01\"Q\n\x0fParkedSelection\x12\x0f\n\x07indexes\x18\x01 \x03(\x04\x12\x14\n\x07subject\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x0b\n\x03\x61ll\x18\x03 \x01(\x08\x42\n\n\x08_subject\"\xb2\x01\n\x0fParkedOperation\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12&\n\x05state\x18\x03 \x01(\x0e\x32\x17.raftlog.v1.ParkedState\x12\x10\n\x08\x61ttempts\x18\x04 \x01(\x04\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\x13\n\x0btime_micros\x18\x06 \x01(\x04\x12\r\n\x05\x62ytes\x18\x07 \x01(\x04\x12\x12\n\nerror_term\x18\x08 \x01(\x04\"\xaf\x01\n\x17\x43ontrolExecutionRequest\x12\x0c\n\x04node\x18\x01 \x01(\r\x12,\n\x05retry\x18\x02 \x01(\x0b\x32\x1b.raftlog.v1.ParkedSelectionH\x00\x12+\n\x04\x64rop\x18\x03 \x01(\x0b\x32\x1b.raftlog.v1.ParkedSelectionH\x00\x12\x10\n\x06resume\x18\x04 \x01(\x08H\x00\x12\x0e\n\x04skip\x18\x05 \x01(\x04H\x00\x42\t\n\x07\x63ommand\"O\n\x18\x43ontrolExecutionResponse\x12\x12\n\noperations\x18\x01 \x01(\x04\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x11\n\ton_leader\x18\x03 \x01(\x08*\xd2\x01\n\x10\x45xecutionOutcome\x12!\n\x1d\x45XECUTION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1e\n\x1a\x45XECUTION_OUTCOME_EXECUTED\x10\x01\x12\x1d\n\x19\x45XECUTION_OUTCOME_SKIPPED\x10\x02\x12\x1f\n\x1b\x45XECUTION_OUTCOME_ELSEWHERE\x10\x03\x12\x1c\n\x18\x45XECUTION_OUTCOME_PARKED\x10\x04\x12\x1d\n\x19\x45XECUTION_OUTCOME_DROPPED\x10\x05*\x85\x01\n\x13\x45xecutorFailureKind\x12%\n!EXECUTOR_FAILURE_KIND_UNSPECIFIED\x10\x00\x12%\n!EXECUTOR_FAILURE_KIND_UNREACHABLE\x10\x01\x12 \n\x1c\x45XECUTOR_FAILURE_KIND_FAILED\x10\x02*{\n\x0bParkedState\x12\x1c\n\x18PARKED_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14PARKED_STATE_WAITING\x10\x01\x12\x19\n\x15PARKED_STATE_RETRYING\x10\x02\x12\x19\n\x15PARKED_STATE_GIVEN_UP\x10\x03\x42\x38\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19raftlog/v1/executor.proto\x12\nraftlog.v1\"\xf4\x03\n\x0e\x45xecutorStatus\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x11\n\tconnected\x18\x02 \x01(\x08\x12,\n\x07\x66\x61ilure\x18\x03 \x01(\x0b\x32\x1b.raftlog.v1.ExecutorFailure\x12,\n\x07restore\x18\x04 \x01(\x0b\x32\x1b.raftlog.v1.RestoreProgress\x12\x1a\n\x12skipped_operations\x18\x05 \x01(\x04\x12\x0f\n\x07stopped\x18\x06 \x01(\x08\x12\x11\n\ton_leader\x18\x07 \x01(\x08\x12\x35\n\x10snapshot_failure\x18\x08 \x01(\x0b\x32\x1b.raftlog.v1.ExecutorFailure\x12/\n\x08outcomes\x18\t \x01(\x0b\x32\x1d.raftlog.v1.ExecutionOutcomes\x12*\n\x07parking\x18\n \x01(\x0b\x32\x19.raftlog.v1.ParkingStatus\x12\x1c\n\x14\x63ompleted_operations\x18\x0b \x01(\x04\x12\x1c\n\x14\x63hanged_result_index\x18\x0c \x01(\x04\x12\x16\n\x0e\x64ropped_fields\x18\r \x03(\t\x12\x1e\n\x16\x64iffering_output_index\x18\x0e \x01(\x04\x12\x1d\n\x15minority_result_index\x18\x0f \x01(\x04\"|\n\rParkingStatus\x12\x12\n\noperations\x18\x01 \x01(\x04\x12\x10\n\x08given_up\x18\x02 \x01(\x04\x12\r\n\x05\x62ytes\x18\x03 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x04 \x01(\x04\x12\x0c\n\x04\x66ull\x18\x05 \x01(\x08\x12\x13\n\x0bunavailable\x18\x06 \x01(\t\"]\n\x11\x45xecutionOutcomes\x12$\n\x04runs\x18\x01 \x03(\x0b\x32\x16.raftlog.v1.OutcomeRun\x12\x10\n\x08may_skip\x18\x02 \x01(\x08\x12\x10\n\x08may_park\x18\x03 \x01(\x08\"P\n\nOutcomeRun\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12-\n\x07outcome\x18\x02 \x01(\x0e\x32\x1c.raftlog.v1.ExecutionOutcome\"r\n\x0f\x45xecutorFailure\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x10\n\x08\x61ttempts\x18\x03 \x01(\x04\x12-\n\x04kind\x18\x04 \x01(\x0e\x32\x1f.raftlog.v1.ExecutorFailureKind\"M\n\x0fRestoreProgress\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x16\n\x0ereceived_bytes\x18\x02 \x01(\x04\x12\x13\n\x0btotal_bytes\x18\x03 \x01(\x04\"u\n\x11ListParkedRequest\x12\x0c\n\x04node\x18\x01 \x01(\r\x12.\n\tselection\x18\x02 \x01(\x0b\x32\x1b.raftlog.v1.ParkedSelection\x12\x13\n\x0b\x61\x66ter_index\x18\x03 \x01(\x04\x12\r\n\x05limit\x18\x04 \x01(\r\"\x83\x02\n\x12ListParkedResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.ParkedOperation\x12\x0c\n\x04more\x18\x02 \x01(\x08\x12\x0c\n\x04node\x18\x03 \x01(\r\x12\x11\n\ton_leader\x18\x04 \x01(\x08\x12>\n\x08outcomes\x18\x05 \x03(\x0b\x32,.raftlog.v1.ListParkedResponse.OutcomesEntry\x1aM\n\rOutcomesEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12+\n\x05value\x18\x02 \x01(\x0e\x32\x1c.raftlog.v1.ExecutionOutcome:\x02\x38\x01\"Q\n\x0fParkedSelection\x12\x0f\n\x07indexes\x18\x01 \x03(\x04\x12\x14\n\x07subject\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x0b\n\x03\x61ll\x18\x03 \x01(\x08\x42\n\n\x08_subject\"\xb2\x01\n\x0fParkedOperation\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12&\n\x05state\x18\x03 \x01(\x0e\x32\x17.raftlog.v1.ParkedState\x12\x10\n\x08\x61ttempts\x18\x04 \x01(\x04\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\x13\n\x0btime_micros\x18\x06 \x01(\x04\x12\r\n\x05\x62ytes\x18\x07 \x01(\x04\x12\x12\n\nerror_term\x18\x08 \x01(\x04\"\xaf\x01\n\x17\x43ontrolExecutionRequest\x12\x0c\n\x04node\x18\x01 \x01(\r\x12,\n\x05retry\x18\x02 \x01(\x0b\x32\x1b.raftlog.v1.ParkedSelectionH\x00\x12+\n\x04\x64rop\x18\x03 \x01(\x0b\x32\x1b.raftlog.v1.ParkedSelectionH\x00\x12\x10\n\x06resume\x18\x04 \x01(\x08H\x00\x12\x0e\n\x04skip\x18\x05 \x01(\x04H\x00\x42\t\n\x07\x63ommand\"O\n\x18\x43ontrolExecutionResponse\x12\x12\n\noperations\x18\x01 \x01(\x04\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x11\n\ton_leader\x18\x03 \x01(\x08*\xd2\x01\n\x10\x45xecutionOutcome\x12!\n\x1d\x45XECUTION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1e\n\x1a\x45XECUTION_OUTCOME_EXECUTED\x10\x01\x12\x1d\n\x19\x45XECUTION_OUTCOME_SKIPPED\x10\x02\x12\x1f\n\x1b\x45XECUTION_OUTCOME_ELSEWHERE\x10\x03\x12\x1c\n\x18\x45XECUTION_OUTCOME_PARKED\x10\x04\x12\x1d\n\x19\x45XECUTION_OUTCOME_DROPPED\x10\x05*\x85\x01\n\x13\x45xecutorFailureKind\x12%\n!EXECUTOR_FAILURE_KIND_UNSPECIFIED\x10\x00\x12%\n!EXECUTOR_FAILURE_KIND_UNREACHABLE\x10\x01\x12 \n\x1c\x45XECUTOR_FAILURE_KIND_FAILED\x10\x02*{\n\x0bParkedState\x12\x1c\n\x18PARKED_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14PARKED_STATE_WAITING\x10\x01\x12\x19\n\x15PARKED_STATE_RETRYING\x10\x02\x12\x19\n\x15PARKED_STATE_GIVEN_UP\x10\x03\x42\x38\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftlog.v1.executor_pb2', globals())
@@ -23,36 +23,36 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._serialized_options = b'\n\rio.raftlog.v1P\001Z%raftlog.io/proto/raftlog/v1;raftlogv1'
   _LISTPARKEDRESPONSE_OUTCOMESENTRY._options = None
   _LISTPARKEDRESPONSE_OUTCOMESENTRY._serialized_options = b'8\001'
-  _EXECUTIONOUTCOME._serialized_start=1860
-  _EXECUTIONOUTCOME._serialized_end=2070
-  _EXECUTORFAILUREKIND._serialized_start=2073
-  _EXECUTORFAILUREKIND._serialized_end=2206
-  _PARKEDSTATE._serialized_start=2208
-  _PARKEDSTATE._serialized_end=2331
+  _EXECUTIONOUTCOME._serialized_start=1947
+  _EXECUTIONOUTCOME._serialized_end=2157
+  _EXECUTORFAILUREKIND._serialized_start=2160
+  _EXECUTORFAILUREKIND._serialized_end=2293
+  _PARKEDSTATE._serialized_start=2295
+  _PARKEDSTATE._serialized_end=2418
   _EXECUTORSTATUS._serialized_start=42
-  _EXECUTORSTATUS._serialized_end=455
-  _PARKINGSTATUS._serialized_start=457
-  _PARKINGSTATUS._serialized_end=581
-  _EXECUTIONOUTCOMES._serialized_start=583
-  _EXECUTIONOUTCOMES._serialized_end=676
-  _OUTCOMERUN._serialized_start=678
-  _OUTCOMERUN._serialized_end=758
-  _EXECUTORFAILURE._serialized_start=760
-  _EXECUTORFAILURE._serialized_end=874
-  _RESTOREPROGRESS._serialized_start=876
-  _RESTOREPROGRESS._serialized_end=953
-  _LISTPARKEDREQUEST._serialized_start=955
-  _LISTPARKEDREQUEST._serialized_end=1072
-  _LISTPARKEDRESPONSE._serialized_start=1075
-  _LISTPARKEDRESPONSE._serialized_end=1334
-  _LISTPARKEDRESPONSE_OUTCOMESENTRY._serialized_start=1257
-  _LISTPARKEDRESPONSE_OUTCOMESENTRY._serialized_end=1334
-  _PARKEDSELECTION._serialized_start=1336
-  _PARKEDSELECTION._serialized_end=1417
-  _PARKEDOPERATION._serialized_start=1420
-  _PARKEDOPERATION._serialized_end=1598
-  _CONTROLEXECUTIONREQUEST._serialized_start=1601
-  _CONTROLEXECUTIONREQUEST._serialized_end=1776
-  _CONTROLEXECUTIONRESPONSE._serialized_start=1778
-  _CONTROLEXECUTIONRESPONSE._serialized_end=1857
+  _EXECUTORSTATUS._serialized_end=542
+  _PARKINGSTATUS._serialized_start=544
+  _PARKINGSTATUS._serialized_end=668
+  _EXECUTIONOUTCOMES._serialized_start=670
+  _EXECUTIONOUTCOMES._serialized_end=763
+  _OUTCOMERUN._serialized_start=765
+  _OUTCOMERUN._serialized_end=845
+  _EXECUTORFAILURE._serialized_start=847
+  _EXECUTORFAILURE._serialized_end=961
+  _RESTOREPROGRESS._serialized_start=963
+  _RESTOREPROGRESS._serialized_end=1040
+  _LISTPARKEDREQUEST._serialized_start=1042
+  _LISTPARKEDREQUEST._serialized_end=1159
+  _LISTPARKEDRESPONSE._serialized_start=1162
+  _LISTPARKEDRESPONSE._serialized_end=1421
+  _LISTPARKEDRESPONSE_OUTCOMESENTRY._serialized_start=1344
+  _LISTPARKEDRESPONSE_OUTCOMESENTRY._serialized_end=1421
+  _PARKEDSELECTION._serialized_start=1423
+  _PARKEDSELECTION._serialized_end=1504
+  _PARKEDOPERATION._serialized_start=1507
+  _PARKEDOPERATION._serialized_end=1685
+  _CONTROLEXECUTIONREQUEST._serialized_start=1688
+  _CONTROLEXECUTIONREQUEST._serialized_end=1863
+  _CONTROLEXECUTIONRESPONSE._serialized_start=1865
+  _CONTROLEXECUTIONRESPONSE._serialized_end=1944
 # @@protoc_insertion_point(module_scope)

@@ -118,6 +118,9 @@ class ExecutorStatus(_message.Message):
     PARKING_FIELD_NUMBER: _builtins.int
     COMPLETED_OPERATIONS_FIELD_NUMBER: _builtins.int
     CHANGED_RESULT_INDEX_FIELD_NUMBER: _builtins.int
+    DROPPED_FIELDS_FIELD_NUMBER: _builtins.int
+    DIFFERING_OUTPUT_INDEX_FIELD_NUMBER: _builtins.int
+    MINORITY_RESULT_INDEX_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """log, none, http, exec or state-machine."""
     connected: _builtins.bool
@@ -135,6 +138,14 @@ class ExecutorStatus(_message.Message):
     changed_result_index: _builtins.int
     """The first operation that the state machine has applied again with another result than it gave first; 0 if there is none, or if its
     results may differ (state-machine). The replicator forgets this when it restarts.
+    """
+    differing_output_index: _builtins.int
+    """The first output in the log that differs from the one that the state machine has emitted; 0 if there is none, or if its results may
+    differ (state-machine).
+    """
+    minority_result_index: _builtins.int
+    """An operation for which a majority of the members agree on another result than this state machine gave; 0 if none is known
+    (state-machine). The node sets it.
     """
     @_builtins.property
     def failure(self) -> Global___ExecutorFailure:
@@ -158,6 +169,10 @@ class ExecutorStatus(_message.Message):
     def parking(self) -> Global___ParkingStatus:
         """The parked operations that the replicator holds. Absent if it holds none and does not park (--on-failure park)."""
 
+    @_builtins.property
+    def dropped_fields(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The fields whose stored values the state machine has dropped in a restore, as in ApplyPosition (state-machine)."""
+
     def __init__(
         self,
         *,
@@ -173,10 +188,13 @@ class ExecutorStatus(_message.Message):
         parking: Global___ParkingStatus | None = ...,
         completed_operations: _builtins.int = ...,
         changed_result_index: _builtins.int = ...,
+        dropped_fields: _abc.Iterable[_builtins.str] | None = ...,
+        differing_output_index: _builtins.int = ...,
+        minority_result_index: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "outcomes", b"outcomes", "parking", b"parking", "restore", b"restore", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed_result_index", b"changed_result_index", "completed_operations", b"completed_operations", "connected", b"connected", "failure", b"failure", "kind", b"kind", "on_leader", b"on_leader", "outcomes", b"outcomes", "parking", b"parking", "restore", b"restore", "skipped_operations", b"skipped_operations", "snapshot_failure", b"snapshot_failure", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed_result_index", b"changed_result_index", "completed_operations", b"completed_operations", "connected", b"connected", "differing_output_index", b"differing_output_index", "dropped_fields", b"dropped_fields", "failure", b"failure", "kind", b"kind", "minority_result_index", b"minority_result_index", "on_leader", b"on_leader", "outcomes", b"outcomes", "parking", b"parking", "restore", b"restore", "skipped_operations", b"skipped_operations", "snapshot_failure", b"snapshot_failure", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -617,7 +617,7 @@ class NewOperation(_message.Message):
     """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """Up to 16 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters."""
+        """Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters."""
 
     def __init__(
         self,

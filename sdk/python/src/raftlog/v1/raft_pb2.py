@@ -13,11 +13,12 @@ _sym_db = _symbol_database.Default()
 
 from raftlog.v1 import entry_pb2 as raftlog_dot_v1_dot_entry__pb2
 from raftlog.v1 import member_pb2 as raftlog_dot_v1_dot_member__pb2
+from raftlog.v1 import operations_pb2 as raftlog_dot_v1_dot_operations__pb2
 from raftlog.v1 import replicator_pb2 as raftlog_dot_v1_dot_replicator__pb2
 from raftlog.v1 import trace_pb2 as raftlog_dot_v1_dot_trace__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15raftlog/v1/raft.proto\x12\nraftlog.v1\x1a\x16raftlog/v1/entry.proto\x1a\x17raftlog/v1/member.proto\x1a\x1braftlog/v1/replicator.proto\x1a\x16raftlog/v1/trace.proto\"g\n\x12ReadHistoryRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12-\n\x08question\x18\x02 \x01(\x0b\x32\x1b.raftlog.v1.HistoryQuestion\"\x99\x01\n\x12RequestVoteRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x16\n\x0elast_log_index\x18\x03 \x01(\x04\x12\x15\n\rlast_log_term\x18\x04 \x01(\x04\x12\x10\n\x08pre_vote\x18\x05 \x01(\x08\x12\x10\n\x08transfer\x18\x06 \x01(\x08\"\x96\x01\n\x13RequestVoteResponse\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07granted\x18\x03 \x01(\x08\x12\x10\n\x08pre_vote\x18\x04 \x01(\x08\x12\x12\n\nremoved_by\x18\x05 \x01(\x04\x12\x16\n\x0egranted_if_all\x18\x06 \x01(\x08\"\xfa\x03\n\x14\x41ppendEntriesRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x1a\n\x12previous_log_index\x18\x03 \x01(\x04\x12\x19\n\x11previous_log_term\x18\x04 \x01(\x04\x12\"\n\x07\x65ntries\x18\x05 \x03(\x0b\x32\x11.raftlog.v1.Entry\x12\x18\n\x10\x63ommit_log_index\x18\x06 \x01(\x04\x12\r\n\x05round\x18\x07 \x01(\x04\x12\x11\n\theartbeat\x18\x08 \x01(\x08\x12\'\n\x1fminimum_election_timeout_micros\x18\t \x01(\x04\x12,\n\x0cread_answers\x18\n \x03(\x0b\x32\x16.raftlog.v1.ReadAnswer\x12%\n\tbootstrap\x18\x0b \x03(\x0b\x32\x12.raftlog.v1.Member\x12\"\n\x15previous_running_hash\x18\x0c \x01(\x06H\x00\x88\x01\x01\x12*\n\x06traces\x18\r \x03(\x0b\x32\x1a.raftlog.v1.OperationTrace\x12\x19\n\x11packed_operations\x18\x0e \x01(\x0c\x12\x16\n\x0epacked_entries\x18\x0f \x01(\x0c\x42\x18\n\x16_previous_running_hash\"B\n\nReadAnswer\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x17\n\x0foperation_index\x18\x02 \x01(\x04\x12\x0f\n\x07refused\x18\x03 \x01(\x08\"\x94\x04\n\x15\x41ppendEntriesResponse\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\r\n\x05round\x18\x03 \x01(\x04\x12\x17\n\x0fmatch_log_index\x18\x04 \x01(\x04\x12\x1a\n\x12received_log_index\x18\x05 \x01(\x04\x12&\n\x08\x63onflict\x18\x06 \x01(\x0b\x32\x14.raftlog.v1.Conflict\x12\x15\n\rread_requests\x18\x07 \x03(\x04\x12\x11\n\tdisk_full\x18\x08 \x01(\x08\x12\x10\n\x08log_full\x18\t \x01(\x08\x12\x19\n\x11\x66\x65\x61ture_level_min\x18\n \x01(\r\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x0b \x01(\r\x12\"\n\x15wants_snapshot_behind\x18\x0c \x01(\x04H\x00\x88\x01\x01\x12\x17\n\x0f\x65xecution_fails\x18\r \x01(\x08\x12 \n\x18replicator_feature_level\x18\x0e \x01(\r\x12\x12\n\nretain_all\x18\x0f \x01(\x08\x12\x1f\n\x17history_after_log_index\x18\x10 \x01(\x04\x12\x14\n\x0c\x65xecutes_all\x18\x11 \x01(\x08\x12\x0f\n\x07watched\x18\x12 \x01(\x08\x12\x16\n\x0ereserved_bytes\x18\x13 \x01(\x04\x42\x18\n\x16_wants_snapshot_behind\"Q\n\x08\x43onflict\x12\x1a\n\x12previous_log_index\x18\x01 \x01(\x04\x12\x16\n\x0ehint_log_index\x18\x02 \x01(\x04\x12\x11\n\thint_term\x18\x03 \x01(\x04\"E\n\x11TimeoutNowRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\"\x14\n\x12TimeoutNowResponse\"s\n\x12\x43ompareHashRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x11\n\tlog_index\x18\x02 \x01(\x04\x12\x10\n\x08log_term\x18\x03 \x01(\x04\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\"t\n\x13\x43ompareHashResponse\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x11\n\tlog_index\x18\x02 \x01(\x04\x12\x10\n\x08log_term\x18\x03 \x01(\x04\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\"l\n\x18\x41nnounceAddressesRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x14\n\x0cpeer_address\x18\x02 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x03 \x01(\t\"\x1b\n\x19\x41nnounceAddressesResponse\"\xab\x01\n\x16InstallSnapshotRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12-\n\x05offer\x18\x03 \x01(\x0b\x32\x1c.raftlog.v1.SnapshotManifestH\x00\x12(\n\x04\x64\x61ta\x18\x04 \x01(\x0b\x32\x18.raftlog.v1.SnapshotPartH\x00\x42\x06\n\x04part\"o\n\x10SnapshotManifest\x12\x16\n\x0elast_log_index\x18\x01 \x01(\x04\x12\x15\n\rlast_log_term\x18\x02 \x01(\x04\x12\x10\n\x08metadata\x18\x03 \x01(\x0c\x12\r\n\x05\x62ytes\x18\x04 \x01(\x04\x12\x0b\n\x03\x63rc\x18\x05 \x01(\x07\"Q\n\x0cSnapshotPart\x12\x16\n\x0elast_log_index\x18\x01 \x01(\x04\x12\x0b\n\x03\x63rc\x18\x02 \x01(\x07\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\"\xcb\x02\n\x17InstallSnapshotResponse\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x16\n\x0elast_log_index\x18\x03 \x01(\x04\x12\x0b\n\x03\x63rc\x18\x04 \x01(\x07\x12\x12\n\x08go_on_at\x18\x05 \x01(\x04H\x00\x12\x12\n\x08received\x18\x06 \x01(\x04H\x00\x12\x42\n\tinstalled\x18\x07 \x01(\x0b\x32-.raftlog.v1.InstallSnapshotResponse.InstalledH\x00\x12>\n\x07refused\x18\x08 \x01(\x0b\x32+.raftlog.v1.InstallSnapshotResponse.RefusedH\x00\x1a\x0b\n\tInstalled\x1a\x16\n\x07Refused\x12\x0b\n\x03why\x18\x01 \x01(\tB\x08\n\x06\x61nswer2\xd9\x04\n\x04Raft\x12N\n\x0bRequestVote\x12\x1e.raftlog.v1.RequestVoteRequest\x1a\x1f.raftlog.v1.RequestVoteResponse\x12X\n\rAppendEntries\x12 .raftlog.v1.AppendEntriesRequest\x1a!.raftlog.v1.AppendEntriesResponse(\x01\x30\x01\x12^\n\x0fInstallSnapshot\x12\".raftlog.v1.InstallSnapshotRequest\x1a#.raftlog.v1.InstallSnapshotResponse(\x01\x30\x01\x12K\n\nTimeoutNow\x12\x1d.raftlog.v1.TimeoutNowRequest\x1a\x1e.raftlog.v1.TimeoutNowResponse\x12N\n\x0b\x43ompareHash\x12\x1e.raftlog.v1.CompareHashRequest\x1a\x1f.raftlog.v1.CompareHashResponse\x12`\n\x11\x41nnounceAddresses\x12$.raftlog.v1.AnnounceAddressesRequest\x1a%.raftlog.v1.AnnounceAddressesResponse\x12H\n\x0bReadHistory\x12\x1e.raftlog.v1.ReadHistoryRequest\x1a\x19.raftlog.v1.HistoryAnswerB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15raftlog/v1/raft.proto\x12\nraftlog.v1\x1a\x16raftlog/v1/entry.proto\x1a\x17raftlog/v1/member.proto\x1a\x1braftlog/v1/operations.proto\x1a\x1braftlog/v1/replicator.proto\x1a\x16raftlog/v1/trace.proto\"^\n\x12ReadResultsRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x12\n\nfrom_index\x18\x02 \x01(\x04\x12\x10\n\x08to_index\x18\x03 \x01(\x04\"P\n\x13ReadResultsResponse\x12\'\n\x05state\x18\x01 \x01(\x0b\x32\x18.raftlog.v1.StateResults\x12\x10\n\x08\x66lawless\x18\x02 \x01(\x08\"b\n\x13\x46orwardQueryRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\'\n\x05query\x18\x02 \x01(\x0b\x32\x18.raftlog.v1.QueryRequest\"g\n\x12ReadHistoryRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12-\n\x08question\x18\x02 \x01(\x0b\x32\x1b.raftlog.v1.HistoryQuestion\"\x99\x01\n\x12RequestVoteRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x16\n\x0elast_log_index\x18\x03 \x01(\x04\x12\x15\n\rlast_log_term\x18\x04 \x01(\x04\x12\x10\n\x08pre_vote\x18\x05 \x01(\x08\x12\x10\n\x08transfer\x18\x06 \x01(\x08\"\x96\x01\n\x13RequestVoteResponse\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07granted\x18\x03 \x01(\x08\x12\x10\n\x08pre_vote\x18\x04 \x01(\x08\x12\x12\n\nremoved_by\x18\x05 \x01(\x04\x12\x16\n\x0egranted_if_all\x18\x06 \x01(\x08\"\xfa\x03\n\x14\x41ppendEntriesRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x1a\n\x12previous_log_index\x18\x03 \x01(\x04\x12\x19\n\x11previous_log_term\x18\x04 \x01(\x04\x12\"\n\x07\x65ntries\x18\x05 \x03(\x0b\x32\x11.raftlog.v1.Entry\x12\x18\n\x10\x63ommit_log_index\x18\x06 \x01(\x04\x12\r\n\x05round\x18\x07 \x01(\x04\x12\x11\n\theartbeat\x18\x08 \x01(\x08\x12\'\n\x1fminimum_election_timeout_micros\x18\t \x01(\x04\x12,\n\x0cread_answers\x18\n \x03(\x0b\x32\x16.raftlog.v1.ReadAnswer\x12%\n\tbootstrap\x18\x0b \x03(\x0b\x32\x12.raftlog.v1.Member\x12\"\n\x15previous_running_hash\x18\x0c \x01(\x06H\x00\x88\x01\x01\x12*\n\x06traces\x18\r \x03(\x0b\x32\x1a.raftlog.v1.OperationTrace\x12\x19\n\x11packed_operations\x18\x0e \x01(\x0c\x12\x16\n\x0epacked_entries\x18\x0f \x01(\x0c\x42\x18\n\x16_previous_running_hash\"B\n\nReadAnswer\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x17\n\x0foperation_index\x18\x02 \x01(\x04\x12\x0f\n\x07refused\x18\x03 \x01(\x08\"\x94\x04\n\x15\x41ppendEntriesResponse\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\r\n\x05round\x18\x03 \x01(\x04\x12\x17\n\x0fmatch_log_index\x18\x04 \x01(\x04\x12\x1a\n\x12received_log_index\x18\x05 \x01(\x04\x12&\n\x08\x63onflict\x18\x06 \x01(\x0b\x32\x14.raftlog.v1.Conflict\x12\x15\n\rread_requests\x18\x07 \x03(\x04\x12\x11\n\tdisk_full\x18\x08 \x01(\x08\x12\x10\n\x08log_full\x18\t \x01(\x08\x12\x19\n\x11\x66\x65\x61ture_level_min\x18\n \x01(\r\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x0b \x01(\r\x12\"\n\x15wants_snapshot_behind\x18\x0c \x01(\x04H\x00\x88\x01\x01\x12\x17\n\x0f\x65xecution_fails\x18\r \x01(\x08\x12 \n\x18replicator_feature_level\x18\x0e \x01(\r\x12\x12\n\nretain_all\x18\x0f \x01(\x08\x12\x1f\n\x17history_after_log_index\x18\x10 \x01(\x04\x12\x14\n\x0c\x65xecutes_all\x18\x11 \x01(\x08\x12\x0f\n\x07watched\x18\x12 \x01(\x08\x12\x16\n\x0ereserved_bytes\x18\x13 \x01(\x04\x42\x18\n\x16_wants_snapshot_behind\"Q\n\x08\x43onflict\x12\x1a\n\x12previous_log_index\x18\x01 \x01(\x04\x12\x16\n\x0ehint_log_index\x18\x02 \x01(\x04\x12\x11\n\thint_term\x18\x03 \x01(\x04\"E\n\x11TimeoutNowRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\"\x14\n\x12TimeoutNowResponse\"s\n\x12\x43ompareHashRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x11\n\tlog_index\x18\x02 \x01(\x04\x12\x10\n\x08log_term\x18\x03 \x01(\x04\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\"t\n\x13\x43ompareHashResponse\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x11\n\tlog_index\x18\x02 \x01(\x04\x12\x10\n\x08log_term\x18\x03 \x01(\x04\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\"l\n\x18\x41nnounceAddressesRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x14\n\x0cpeer_address\x18\x02 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x03 \x01(\t\"\x1b\n\x19\x41nnounceAddressesResponse\"\xab\x01\n\x16InstallSnapshotRequest\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12-\n\x05offer\x18\x03 \x01(\x0b\x32\x1c.raftlog.v1.SnapshotManifestH\x00\x12(\n\x04\x64\x61ta\x18\x04 \x01(\x0b\x32\x18.raftlog.v1.SnapshotPartH\x00\x42\x06\n\x04part\"o\n\x10SnapshotManifest\x12\x16\n\x0elast_log_index\x18\x01 \x01(\x04\x12\x15\n\rlast_log_term\x18\x02 \x01(\x04\x12\x10\n\x08metadata\x18\x03 \x01(\x0c\x12\r\n\x05\x62ytes\x18\x04 \x01(\x04\x12\x0b\n\x03\x63rc\x18\x05 \x01(\x07\"Q\n\x0cSnapshotPart\x12\x16\n\x0elast_log_index\x18\x01 \x01(\x04\x12\x0b\n\x03\x63rc\x18\x02 \x01(\x07\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\"\xcb\x02\n\x17InstallSnapshotResponse\x12\"\n\x06header\x18\x01 \x01(\x0b\x32\x12.raftlog.v1.Header\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x16\n\x0elast_log_index\x18\x03 \x01(\x04\x12\x0b\n\x03\x63rc\x18\x04 \x01(\x07\x12\x12\n\x08go_on_at\x18\x05 \x01(\x04H\x00\x12\x12\n\x08received\x18\x06 \x01(\x04H\x00\x12\x42\n\tinstalled\x18\x07 \x01(\x0b\x32-.raftlog.v1.InstallSnapshotResponse.InstalledH\x00\x12>\n\x07refused\x18\x08 \x01(\x0b\x32+.raftlog.v1.InstallSnapshotResponse.RefusedH\x00\x1a\x0b\n\tInstalled\x1a\x16\n\x07Refused\x12\x0b\n\x03why\x18\x01 \x01(\tB\x08\n\x06\x61nswer2\xf5\x05\n\x04Raft\x12N\n\x0bRequestVote\x12\x1e.raftlog.v1.RequestVoteRequest\x1a\x1f.raftlog.v1.RequestVoteResponse\x12X\n\rAppendEntries\x12 .raftlog.v1.AppendEntriesRequest\x1a!.raftlog.v1.AppendEntriesResponse(\x01\x30\x01\x12^\n\x0fInstallSnapshot\x12\".raftlog.v1.InstallSnapshotRequest\x1a#.raftlog.v1.InstallSnapshotResponse(\x01\x30\x01\x12K\n\nTimeoutNow\x12\x1d.raftlog.v1.TimeoutNowRequest\x1a\x1e.raftlog.v1.TimeoutNowResponse\x12N\n\x0b\x43ompareHash\x12\x1e.raftlog.v1.CompareHashRequest\x1a\x1f.raftlog.v1.CompareHashResponse\x12`\n\x11\x41nnounceAddresses\x12$.raftlog.v1.AnnounceAddressesRequest\x1a%.raftlog.v1.AnnounceAddressesResponse\x12H\n\x0bReadHistory\x12\x1e.raftlog.v1.ReadHistoryRequest\x1a\x19.raftlog.v1.HistoryAnswer\x12N\n\x0bReadResults\x12\x1e.raftlog.v1.ReadResultsRequest\x1a\x1f.raftlog.v1.ReadResultsResponse\x12J\n\x0c\x46orwardQuery\x12\x1f.raftlog.v1.ForwardQueryRequest\x1a\x19.raftlog.v1.QueryResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftlog.v1.raft_pb2', globals())
@@ -25,44 +26,50 @@ if _descriptor._USE_C_DESCRIPTORS == False:
 
   DESCRIPTOR._options = None
   DESCRIPTOR._serialized_options = b'\n\rio.raftlog.v1P\001Z%raftlog.io/proto/raftlog/v1;raftlogv1'
-  _READHISTORYREQUEST._serialized_start=139
-  _READHISTORYREQUEST._serialized_end=242
-  _REQUESTVOTEREQUEST._serialized_start=245
-  _REQUESTVOTEREQUEST._serialized_end=398
-  _REQUESTVOTERESPONSE._serialized_start=401
-  _REQUESTVOTERESPONSE._serialized_end=551
-  _APPENDENTRIESREQUEST._serialized_start=554
-  _APPENDENTRIESREQUEST._serialized_end=1060
-  _READANSWER._serialized_start=1062
-  _READANSWER._serialized_end=1128
-  _APPENDENTRIESRESPONSE._serialized_start=1131
-  _APPENDENTRIESRESPONSE._serialized_end=1663
-  _CONFLICT._serialized_start=1665
-  _CONFLICT._serialized_end=1746
-  _TIMEOUTNOWREQUEST._serialized_start=1748
-  _TIMEOUTNOWREQUEST._serialized_end=1817
-  _TIMEOUTNOWRESPONSE._serialized_start=1819
-  _TIMEOUTNOWRESPONSE._serialized_end=1839
-  _COMPAREHASHREQUEST._serialized_start=1841
-  _COMPAREHASHREQUEST._serialized_end=1956
-  _COMPAREHASHRESPONSE._serialized_start=1958
-  _COMPAREHASHRESPONSE._serialized_end=2074
-  _ANNOUNCEADDRESSESREQUEST._serialized_start=2076
-  _ANNOUNCEADDRESSESREQUEST._serialized_end=2184
-  _ANNOUNCEADDRESSESRESPONSE._serialized_start=2186
-  _ANNOUNCEADDRESSESRESPONSE._serialized_end=2213
-  _INSTALLSNAPSHOTREQUEST._serialized_start=2216
-  _INSTALLSNAPSHOTREQUEST._serialized_end=2387
-  _SNAPSHOTMANIFEST._serialized_start=2389
-  _SNAPSHOTMANIFEST._serialized_end=2500
-  _SNAPSHOTPART._serialized_start=2502
-  _SNAPSHOTPART._serialized_end=2583
-  _INSTALLSNAPSHOTRESPONSE._serialized_start=2586
-  _INSTALLSNAPSHOTRESPONSE._serialized_end=2917
-  _INSTALLSNAPSHOTRESPONSE_INSTALLED._serialized_start=2872
-  _INSTALLSNAPSHOTRESPONSE_INSTALLED._serialized_end=2883
-  _INSTALLSNAPSHOTRESPONSE_REFUSED._serialized_start=2885
-  _INSTALLSNAPSHOTRESPONSE_REFUSED._serialized_end=2907
-  _RAFT._serialized_start=2920
-  _RAFT._serialized_end=3521
+  _READRESULTSREQUEST._serialized_start=168
+  _READRESULTSREQUEST._serialized_end=262
+  _READRESULTSRESPONSE._serialized_start=264
+  _READRESULTSRESPONSE._serialized_end=344
+  _FORWARDQUERYREQUEST._serialized_start=346
+  _FORWARDQUERYREQUEST._serialized_end=444
+  _READHISTORYREQUEST._serialized_start=446
+  _READHISTORYREQUEST._serialized_end=549
+  _REQUESTVOTEREQUEST._serialized_start=552
+  _REQUESTVOTEREQUEST._serialized_end=705
+  _REQUESTVOTERESPONSE._serialized_start=708
+  _REQUESTVOTERESPONSE._serialized_end=858
+  _APPENDENTRIESREQUEST._serialized_start=861
+  _APPENDENTRIESREQUEST._serialized_end=1367
+  _READANSWER._serialized_start=1369
+  _READANSWER._serialized_end=1435
+  _APPENDENTRIESRESPONSE._serialized_start=1438
+  _APPENDENTRIESRESPONSE._serialized_end=1970
+  _CONFLICT._serialized_start=1972
+  _CONFLICT._serialized_end=2053
+  _TIMEOUTNOWREQUEST._serialized_start=2055
+  _TIMEOUTNOWREQUEST._serialized_end=2124
+  _TIMEOUTNOWRESPONSE._serialized_start=2126
+  _TIMEOUTNOWRESPONSE._serialized_end=2146
+  _COMPAREHASHREQUEST._serialized_start=2148
+  _COMPAREHASHREQUEST._serialized_end=2263
+  _COMPAREHASHRESPONSE._serialized_start=2265
+  _COMPAREHASHRESPONSE._serialized_end=2381
+  _ANNOUNCEADDRESSESREQUEST._serialized_start=2383
+  _ANNOUNCEADDRESSESREQUEST._serialized_end=2491
+  _ANNOUNCEADDRESSESRESPONSE._serialized_start=2493
+  _ANNOUNCEADDRESSESRESPONSE._serialized_end=2520
+  _INSTALLSNAPSHOTREQUEST._serialized_start=2523
+  _INSTALLSNAPSHOTREQUEST._serialized_end=2694
+  _SNAPSHOTMANIFEST._serialized_start=2696
+  _SNAPSHOTMANIFEST._serialized_end=2807
+  _SNAPSHOTPART._serialized_start=2809
+  _SNAPSHOTPART._serialized_end=2890
+  _INSTALLSNAPSHOTRESPONSE._serialized_start=2893
+  _INSTALLSNAPSHOTRESPONSE._serialized_end=3224
+  _INSTALLSNAPSHOTRESPONSE_INSTALLED._serialized_start=3179
+  _INSTALLSNAPSHOTRESPONSE_INSTALLED._serialized_end=3190
+  _INSTALLSNAPSHOTRESPONSE_REFUSED._serialized_start=3192
+  _INSTALLSNAPSHOTRESPONSE_REFUSED._serialized_end=3214
+  _RAFT._serialized_start=3227
+  _RAFT._serialized_end=3984
 # @@protoc_insertion_point(module_scope)

@@ -9,6 +9,7 @@ from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from raftlog.v1 import entry_pb2 as _entry_pb2
 from raftlog.v1 import member_pb2 as _member_pb2
+from raftlog.v1 import operations_pb2 as _operations_pb2
 from raftlog.v1 import replicator_pb2 as _replicator_pb2
 from raftlog.v1 import trace_pb2 as _trace_pb2
 import builtins as _builtins
@@ -21,6 +22,81 @@ else:
     from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+@_typing.final
+class ReadResultsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HEADER_FIELD_NUMBER: _builtins.int
+    FROM_INDEX_FIELD_NUMBER: _builtins.int
+    TO_INDEX_FIELD_NUMBER: _builtins.int
+    from_index: _builtins.int
+    """Inclusive. The range may be empty."""
+    to_index: _builtins.int
+    @_builtins.property
+    def header(self) -> _member_pb2.Header: ...
+    def __init__(
+        self,
+        *,
+        header: _member_pb2.Header | None = ...,
+        from_index: _builtins.int = ...,
+        to_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["header", b"header"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["from_index", b"from_index", "header", b"header", "to_index", b"to_index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadResultsRequest: _TypeAlias = ReadResultsRequest  # noqa: Y015
+
+@_typing.final
+class ReadResultsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATE_FIELD_NUMBER: _builtins.int
+    FLAWLESS_FIELD_NUMBER: _builtins.int
+    flawless: _builtins.bool
+    """The state machine works, has dropped no values, and neither its outputs nor its results are known to differ."""
+    @_builtins.property
+    def state(self) -> _replicator_pb2.StateResults: ...
+    def __init__(
+        self,
+        *,
+        state: _replicator_pb2.StateResults | None = ...,
+        flawless: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["state", b"state"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["flawless", b"flawless", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadResultsResponse: _TypeAlias = ReadResultsResponse  # noqa: Y015
+
+@_typing.final
+class ForwardQueryRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HEADER_FIELD_NUMBER: _builtins.int
+    QUERY_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def header(self) -> _member_pb2.Header: ...
+    @_builtins.property
+    def query(self) -> _operations_pb2.QueryRequest: ...
+    def __init__(
+        self,
+        *,
+        header: _member_pb2.Header | None = ...,
+        query: _operations_pb2.QueryRequest | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["header", b"header", "query", b"query"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["header", b"header", "query", b"query"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ForwardQueryRequest: _TypeAlias = ForwardQueryRequest  # noqa: Y015
 
 @_typing.final
 class ReadHistoryRequest(_message.Message):

@@ -2,6 +2,7 @@
 """Client and server classes corresponding to protobuf-defined services."""
 import grpc
 
+from raftlog.v1 import operations_pb2 as raftlog_dot_v1_dot_operations__pb2
 from raftlog.v1 import raft_pb2 as raftlog_dot_v1_dot_raft__pb2
 from raftlog.v1 import replicator_pb2 as raftlog_dot_v1_dot_replicator__pb2
 
@@ -50,6 +51,16 @@ class RaftStub(object):
                 '/raftlog.v1.Raft/ReadHistory',
                 request_serializer=raftlog_dot_v1_dot_raft__pb2.ReadHistoryRequest.SerializeToString,
                 response_deserializer=raftlog_dot_v1_dot_replicator__pb2.HistoryAnswer.FromString,
+                )
+        self.ReadResults = channel.unary_unary(
+                '/raftlog.v1.Raft/ReadResults',
+                request_serializer=raftlog_dot_v1_dot_raft__pb2.ReadResultsRequest.SerializeToString,
+                response_deserializer=raftlog_dot_v1_dot_raft__pb2.ReadResultsResponse.FromString,
+                )
+        self.ForwardQuery = channel.unary_unary(
+                '/raftlog.v1.Raft/ForwardQuery',
+                request_serializer=raftlog_dot_v1_dot_raft__pb2.ForwardQueryRequest.SerializeToString,
+                response_deserializer=raftlog_dot_v1_dot_operations__pb2.QueryResponse.FromString,
                 )
 
 
@@ -107,6 +118,21 @@ class RaftServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadResults(self, request, context):
+        """Returns hashes of the results of this member's state machine, so that the caller learns whether its own differs from a majority.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ForwardQuery(self, request, context):
+        """Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
+        unless this member's state machine is sound.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RaftServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -144,6 +170,16 @@ def add_RaftServicer_to_server(servicer, server):
                     servicer.ReadHistory,
                     request_deserializer=raftlog_dot_v1_dot_raft__pb2.ReadHistoryRequest.FromString,
                     response_serializer=raftlog_dot_v1_dot_replicator__pb2.HistoryAnswer.SerializeToString,
+            ),
+            'ReadResults': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadResults,
+                    request_deserializer=raftlog_dot_v1_dot_raft__pb2.ReadResultsRequest.FromString,
+                    response_serializer=raftlog_dot_v1_dot_raft__pb2.ReadResultsResponse.SerializeToString,
+            ),
+            'ForwardQuery': grpc.unary_unary_rpc_method_handler(
+                    servicer.ForwardQuery,
+                    request_deserializer=raftlog_dot_v1_dot_raft__pb2.ForwardQueryRequest.FromString,
+                    response_serializer=raftlog_dot_v1_dot_operations__pb2.QueryResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -272,5 +308,39 @@ class Raft(object):
         return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Raft/ReadHistory',
             raftlog_dot_v1_dot_raft__pb2.ReadHistoryRequest.SerializeToString,
             raftlog_dot_v1_dot_replicator__pb2.HistoryAnswer.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ReadResults(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Raft/ReadResults',
+            raftlog_dot_v1_dot_raft__pb2.ReadResultsRequest.SerializeToString,
+            raftlog_dot_v1_dot_raft__pb2.ReadResultsResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ForwardQuery(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Raft/ForwardQuery',
+            raftlog_dot_v1_dot_raft__pb2.ForwardQueryRequest.SerializeToString,
+            raftlog_dot_v1_dot_operations__pb2.QueryResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

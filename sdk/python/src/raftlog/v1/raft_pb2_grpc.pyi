@@ -5,6 +5,7 @@ isort:skip_file
 
 from collections import abc as _abc
 from grpc import aio as _aio
+from raftlog.v1 import operations_pb2 as _operations_pb2
 from raftlog.v1 import raft_pb2 as _raft_pb2
 from raftlog.v1 import replicator_pb2 as _replicator_pb2
 import abc as _abc_1
@@ -51,6 +52,12 @@ class RaftStub:
     """
     ReadHistory: _grpc.UnaryUnaryMultiCallable[_raft_pb2.ReadHistoryRequest, _replicator_pb2.HistoryAnswer]
     """Passes a question to this member's replicator, for a leader whose own replicator lacks operations that a consumer needs."""
+    ReadResults: _grpc.UnaryUnaryMultiCallable[_raft_pb2.ReadResultsRequest, _raft_pb2.ReadResultsResponse]
+    """Returns hashes of the results of this member's state machine, so that the caller learns whether its own differs from a majority."""
+    ForwardQuery: _grpc.UnaryUnaryMultiCallable[_raft_pb2.ForwardQueryRequest, _operations_pb2.QueryResponse]
+    """Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
+    unless this member's state machine is sound.
+    """
 
 @_typing.type_check_only
 class RaftAsyncStub(RaftStub):
@@ -74,6 +81,12 @@ class RaftAsyncStub(RaftStub):
     """
     ReadHistory: _aio.UnaryUnaryMultiCallable[_raft_pb2.ReadHistoryRequest, _replicator_pb2.HistoryAnswer]  # type: ignore[assignment]
     """Passes a question to this member's replicator, for a leader whose own replicator lacks operations that a consumer needs."""
+    ReadResults: _aio.UnaryUnaryMultiCallable[_raft_pb2.ReadResultsRequest, _raft_pb2.ReadResultsResponse]  # type: ignore[assignment]
+    """Returns hashes of the results of this member's state machine, so that the caller learns whether its own differs from a majority."""
+    ForwardQuery: _aio.UnaryUnaryMultiCallable[_raft_pb2.ForwardQueryRequest, _operations_pb2.QueryResponse]  # type: ignore[assignment]
+    """Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
+    unless this member's state machine is sound.
+    """
 
 class RaftServicer(metaclass=_abc_1.ABCMeta):
     """For the other members of a cluster."""
@@ -136,5 +149,23 @@ class RaftServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_replicator_pb2.HistoryAnswer, _abc.Awaitable[_replicator_pb2.HistoryAnswer]]:
         """Passes a question to this member's replicator, for a leader whose own replicator lacks operations that a consumer needs."""
+
+    @_abc_1.abstractmethod
+    def ReadResults(
+        self,
+        request: _raft_pb2.ReadResultsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_raft_pb2.ReadResultsResponse, _abc.Awaitable[_raft_pb2.ReadResultsResponse]]:
+        """Returns hashes of the results of this member's state machine, so that the caller learns whether its own differs from a majority."""
+
+    @_abc_1.abstractmethod
+    def ForwardQuery(
+        self,
+        request: _raft_pb2.ForwardQueryRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_operations_pb2.QueryResponse, _abc.Awaitable[_operations_pb2.QueryResponse]]:
+        """Answers a query for a member whose state machine cannot. That member has checked the client's permission. Fails with NO_REPLICATOR
+        unless this member's state machine is sound.
+        """
 
 def add_RaftServicer_to_server(servicer: RaftServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -10,6 +10,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from raftlog.v1 import consumers_pb2 as _consumers_pb2
 from raftlog.v1 import executor_pb2 as _executor_pb2
+from raftlog.v1 import operation_log_pb2 as _operation_log_pb2
 from raftlog.v1 import operations_pb2 as _operations_pb2
 from raftlog.v1 import trace_pb2 as _trace_pb2
 import builtins as _builtins
@@ -49,6 +50,65 @@ QUERY_REFUSAL_OUT_OF_RANGE: QueryRefusal.ValueType  # 2
 QUERY_REFUSAL_TOO_LONG: QueryRefusal.ValueType  # 3
 """The result is too long."""
 Global___QueryRefusal: _TypeAlias = QueryRefusal  # noqa: Y015
+
+@_typing.final
+class ReadOwnResultsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MEMBER_ID_FIELD_NUMBER: _builtins.int
+    FROM_INDEX_FIELD_NUMBER: _builtins.int
+    TO_INDEX_FIELD_NUMBER: _builtins.int
+    member_id: _builtins.int
+    """Only the replicator that is paired with this member answers."""
+    from_index: _builtins.int
+    """Inclusive. The range may be empty."""
+    to_index: _builtins.int
+    def __init__(
+        self,
+        *,
+        member_id: _builtins.int = ...,
+        from_index: _builtins.int = ...,
+        to_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["from_index", b"from_index", "member_id", b"member_id", "to_index", b"to_index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadOwnResultsRequest: _TypeAlias = ReadOwnResultsRequest  # noqa: Y015
+
+@_typing.final
+class StateResults(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATE_ID_FIELD_NUMBER: _builtins.int
+    APPLIED_INDEX_FIELD_NUMBER: _builtins.int
+    RESULTS_MAY_DIFFER_FIELD_NUMBER: _builtins.int
+    RESULTS_FIELD_NUMBER: _builtins.int
+    state_id: _builtins.int
+    """Changes whenever the state is restored or rebuilt, and when the replicator restarts. 0 until a state machine has connected."""
+    applied_index: _builtins.int
+    """The last operation that the state includes."""
+    results_may_differ: _builtins.bool
+    """As in GetResultHashesResponse."""
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[_operation_log_pb2.ResultHashes]: ...
+    def __init__(
+        self,
+        *,
+        state_id: _builtins.int = ...,
+        applied_index: _builtins.int = ...,
+        results_may_differ: _builtins.bool = ...,
+        results: _abc.Iterable[_operation_log_pb2.ResultHashes] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "results", b"results", "results_may_differ", b"results_may_differ", "state_id", b"state_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StateResults: _TypeAlias = StateResults  # noqa: Y015
 
 @_typing.final
 class HistoryRequest(_message.Message):
@@ -327,6 +387,8 @@ class ConsumerCaller(_message.Message):
     CONSUMES_ALL_FIELD_NUMBER: _builtins.int
     PREFIXES_FIELD_NUMBER: _builtins.int
     NAMESPACE_FIELD_NUMBER: _builtins.int
+    CERTIFICATE_NAMES_FIELD_NUMBER: _builtins.int
+    NAMES_IN_RULES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """In the form of LoggedOperation.submitter."""
     admin: _builtins.bool
@@ -339,6 +401,14 @@ class ConsumerCaller(_message.Message):
     """The Kubernetes namespace of a ServiceAccount; empty for other clients."""
     @_builtins.property
     def prefixes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def certificate_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """All names of the client's certificate, each in the form of name."""
+
+    @_builtins.property
+    def names_in_rules(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those of them to which a rule gives consume, read or admin. Empty below feature level 5."""
+
     def __init__(
         self,
         *,
@@ -348,10 +418,12 @@ class ConsumerCaller(_message.Message):
         consumes_all: _builtins.bool = ...,
         prefixes: _abc.Iterable[_builtins.str] | None = ...,
         namespace: _builtins.str = ...,
+        certificate_names: _abc.Iterable[_builtins.str] | None = ...,
+        names_in_rules: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["admin", b"admin", "consumes_all", b"consumes_all", "name", b"name", "namespace", b"namespace", "prefixes", b"prefixes", "views_all", b"views_all"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["admin", b"admin", "certificate_names", b"certificate_names", "consumes_all", b"consumes_all", "name", b"name", "names_in_rules", b"names_in_rules", "namespace", b"namespace", "prefixes", b"prefixes", "views_all", b"views_all"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

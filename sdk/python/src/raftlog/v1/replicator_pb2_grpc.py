@@ -57,6 +57,11 @@ class ReplicatorStub(object):
                 request_serializer=raftlog_dot_v1_dot_replicator__pb2.DeliverHistoryRequest.SerializeToString,
                 response_deserializer=raftlog_dot_v1_dot_replicator__pb2.DeliverHistoryResponse.FromString,
                 )
+        self.ReadOwnResults = channel.unary_unary(
+                '/raftlog.v1.Replicator/ReadOwnResults',
+                request_serializer=raftlog_dot_v1_dot_replicator__pb2.ReadOwnResultsRequest.SerializeToString,
+                response_deserializer=raftlog_dot_v1_dot_replicator__pb2.StateResults.FromString,
+                )
 
 
 class ReplicatorServicer(object):
@@ -118,6 +123,13 @@ class ReplicatorServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadOwnResults(self, request, context):
+        """Returns hashes of the results of this replicator's state machine, which the nodes compare.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ReplicatorServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -160,6 +172,11 @@ def add_ReplicatorServicer_to_server(servicer, server):
                     servicer.DeliverHistory,
                     request_deserializer=raftlog_dot_v1_dot_replicator__pb2.DeliverHistoryRequest.FromString,
                     response_serializer=raftlog_dot_v1_dot_replicator__pb2.DeliverHistoryResponse.SerializeToString,
+            ),
+            'ReadOwnResults': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadOwnResults,
+                    request_deserializer=raftlog_dot_v1_dot_replicator__pb2.ReadOwnResultsRequest.FromString,
+                    response_serializer=raftlog_dot_v1_dot_replicator__pb2.StateResults.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -306,5 +323,22 @@ class Replicator(object):
         return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Replicator/DeliverHistory',
             raftlog_dot_v1_dot_replicator__pb2.DeliverHistoryRequest.SerializeToString,
             raftlog_dot_v1_dot_replicator__pb2.DeliverHistoryResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ReadOwnResults(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Replicator/ReadOwnResults',
+            raftlog_dot_v1_dot_replicator__pb2.ReadOwnResultsRequest.SerializeToString,
+            raftlog_dot_v1_dot_replicator__pb2.StateResults.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

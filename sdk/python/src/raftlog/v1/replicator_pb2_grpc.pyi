@@ -50,6 +50,8 @@ class ReplicatorStub:
     """Answers the question of another member from this replicator's log."""
     DeliverHistory: _grpc.UnaryUnaryMultiCallable[_replicator_pb2.DeliverHistoryRequest, _replicator_pb2.DeliverHistoryResponse]
     """Brings the answer to a HistoryRequest. It is a call of its own, so that it does not delay the operations on the stream."""
+    ReadOwnResults: _grpc.UnaryUnaryMultiCallable[_replicator_pb2.ReadOwnResultsRequest, _replicator_pb2.StateResults]
+    """Returns hashes of the results of this replicator's state machine, which the nodes compare."""
 
 @_typing.type_check_only
 class ReplicatorAsyncStub(ReplicatorStub):
@@ -72,6 +74,8 @@ class ReplicatorAsyncStub(ReplicatorStub):
     """Answers the question of another member from this replicator's log."""
     DeliverHistory: _aio.UnaryUnaryMultiCallable[_replicator_pb2.DeliverHistoryRequest, _replicator_pb2.DeliverHistoryResponse]  # type: ignore[assignment]
     """Brings the answer to a HistoryRequest. It is a call of its own, so that it does not delay the operations on the stream."""
+    ReadOwnResults: _aio.UnaryUnaryMultiCallable[_replicator_pb2.ReadOwnResultsRequest, _replicator_pb2.StateResults]  # type: ignore[assignment]
+    """Returns hashes of the results of this replicator's state machine, which the nodes compare."""
 
 class ReplicatorServicer(metaclass=_abc_1.ABCMeta):
     """For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
@@ -139,5 +143,13 @@ class ReplicatorServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_replicator_pb2.DeliverHistoryResponse, _abc.Awaitable[_replicator_pb2.DeliverHistoryResponse]]:
         """Brings the answer to a HistoryRequest. It is a call of its own, so that it does not delay the operations on the stream."""
+
+    @_abc_1.abstractmethod
+    def ReadOwnResults(
+        self,
+        request: _replicator_pb2.ReadOwnResultsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_replicator_pb2.StateResults, _abc.Awaitable[_replicator_pb2.StateResults]]:
+        """Returns hashes of the results of this replicator's state machine, which the nodes compare."""
 
 def add_ReplicatorServicer_to_server(servicer: ReplicatorServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -203,6 +203,8 @@ class ApplyPosition(_message.Message):
     RESULTS_MAY_DIFFER_FIELD_NUMBER: _builtins.int
     WAKE_AT_MICROS_FIELD_NUMBER: _builtins.int
     LAST_OUTPUT_FIELD_NUMBER: _builtins.int
+    DROPPED_FIELDS_FIELD_NUMBER: _builtins.int
+    DIFFERING_OUTPUT_INDEX_FIELD_NUMBER: _builtins.int
     protocol_version: _builtins.int
     """The version to use on this stream: the lower of the replicator's version and the container's."""
     applied_index: _builtins.int
@@ -217,6 +219,14 @@ class ApplyPosition(_message.Message):
     """The earliest deadline of the state, as Unix time in microseconds; 0 if it has none. Ignored in version 1."""
     last_output: _builtins.int
     """The number of the newest output that the state has emitted, also if it has left the queue; 0 if there is none. Ignored below version 3."""
+    differing_output_index: _builtins.int
+    """The first operation that is an output and was not the head of the queue; 0 if there is none. It need not survive a restart."""
+    @_builtins.property
+    def dropped_fields(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The names of up to 16 fields whose stored values this state has lost in a restore, without those that the application accepts. A name
+        has up to 64 ASCII letters, digits, "_", "." and "-".
+        """
+
     def __init__(
         self,
         *,
@@ -226,10 +236,12 @@ class ApplyPosition(_message.Message):
         results_may_differ: _builtins.bool = ...,
         wake_at_micros: _builtins.int = ...,
         last_output: _builtins.int = ...,
+        dropped_fields: _abc.Iterable[_builtins.str] | None = ...,
+        differing_output_index: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "cluster_id", b"cluster_id", "last_output", b"last_output", "protocol_version", b"protocol_version", "results_may_differ", b"results_may_differ", "wake_at_micros", b"wake_at_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "cluster_id", b"cluster_id", "differing_output_index", b"differing_output_index", "dropped_fields", b"dropped_fields", "last_output", b"last_output", "protocol_version", b"protocol_version", "results_may_differ", b"results_may_differ", "wake_at_micros", b"wake_at_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -245,6 +257,7 @@ class ApplyResults(_message.Message):
     RESULTS_FIELD_NUMBER: _builtins.int
     WAKE_AT_MICROS_FIELD_NUMBER: _builtins.int
     LAST_OUTPUT_FIELD_NUMBER: _builtins.int
+    DIFFERING_OUTPUT_INDEX_FIELD_NUMBER: _builtins.int
     applied_index: _builtins.int
     wake_at_micros: _builtins.int
     """The earliest deadline of the state after applied_index, or after a later operation that is applied already; 0 if it has none. Every
@@ -252,6 +265,8 @@ class ApplyResults(_message.Message):
     """
     last_output: _builtins.int
     """As in ApplyPosition, after applied_index or after a later operation that is applied already."""
+    differing_output_index: _builtins.int
+    """As in ApplyPosition."""
     @_builtins.property
     def results(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Either empty, or a result for each operation applied since the previous message, in order, so that the last result is that of
@@ -265,10 +280,11 @@ class ApplyResults(_message.Message):
         results: _abc.Iterable[_builtins.bytes] | None = ...,
         wake_at_micros: _builtins.int = ...,
         last_output: _builtins.int = ...,
+        differing_output_index: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "last_output", b"last_output", "results", b"results", "wake_at_micros", b"wake_at_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_index", b"applied_index", "differing_output_index", b"differing_output_index", "last_output", b"last_output", "results", b"results", "wake_at_micros", b"wake_at_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

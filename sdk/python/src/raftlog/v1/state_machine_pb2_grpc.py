@@ -26,6 +26,8 @@ class StateMachineStub(object):
     appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+    If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+    remove a later output that matches instead of the head.
     """
 
     def __init__(self, channel):
@@ -82,6 +84,8 @@ class StateMachineServicer(object):
     appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+    If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+    remove a later output that matches instead of the head.
     """
 
     def Apply(self, request_iterator, context):
@@ -182,6 +186,8 @@ class StateMachine(object):
     appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+    If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+    remove a later output that matches instead of the head.
     """
 
     @staticmethod

@@ -47,6 +47,8 @@ class StateMachineStub:
     appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+    If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+    remove a later output that matches instead of the head.
     """
 
     @_typing.overload
@@ -97,6 +99,8 @@ class StateMachineAsyncStub(StateMachineStub):
     appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+    If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+    remove a later output that matches instead of the head.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -143,6 +147,8 @@ class StateMachineServicer(metaclass=_abc_1.ABCMeta):
     appends each output exactly once and in order, as an operation with the submitter "state-machine", which no client can have. A container
     that is given such an operation fires the deadlines that are due, removes the head of its queue, and does nothing else; the result is
     empty. If the queue is empty, the operation uses up the next number. A container of version 1 or 2 is never given such an operation.
+    If the operation is not the head of the queue, another version has emitted it. The container then reports differing_output_index, and may
+    remove a later output that matches instead of the head.
     """
 
     @_abc_1.abstractmethod

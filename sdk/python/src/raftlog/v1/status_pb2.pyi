@@ -101,6 +101,8 @@ class _FeatureLevelWaitKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_
     """All members support the level, and the upgrade can still be undone."""
     FEATURE_LEVEL_WAIT_KIND_RAISING: _FeatureLevelWaitKind.ValueType  # 6
     """The leader is about to raise the level."""
+    FEATURE_LEVEL_WAIT_KIND_COMMAND: _FeatureLevelWaitKind.ValueType  # 7
+    """All members support the level. The cluster keeps all operations, so only RaiseFeatureLevel raises it."""
 
 class FeatureLevelWaitKind(_FeatureLevelWaitKind, metaclass=_FeatureLevelWaitKindEnumTypeWrapper): ...
 
@@ -114,6 +116,8 @@ FEATURE_LEVEL_WAIT_KIND_DELAY: FeatureLevelWaitKind.ValueType  # 5
 """All members support the level, and the upgrade can still be undone."""
 FEATURE_LEVEL_WAIT_KIND_RAISING: FeatureLevelWaitKind.ValueType  # 6
 """The leader is about to raise the level."""
+FEATURE_LEVEL_WAIT_KIND_COMMAND: FeatureLevelWaitKind.ValueType  # 7
+"""All members support the level. The cluster keeps all operations, so only RaiseFeatureLevel raises it."""
 Global___FeatureLevelWaitKind: _TypeAlias = FeatureLevelWaitKind  # noqa: Y015
 
 class _ExecutionPace:
