@@ -2,9 +2,9 @@
 //!
 //! A caller gathers an [`Observation`] of each node. [`member`] has the rules that need a single status, and [`Situation`] those that need
 //! all: the leader, the majority, and what becomes of [`Writes`]. [`findings()`] says in sentences what these rules find, with the next
-//! step for a user of `raftctl`. The operator has sentences of its own, about pods. [`Raft`] has the stricter facts that it needs before
-//! it restarts a pod or changes the members. [`Consumers`] have findings of their own, which the operator does not use. It reads
-//! the [`DeliverStatus`] of their workers instead.
+//! step for a user of `raftctl`. The operator maps each [`Problem`] to a condition, with sentences about pods.
+//! [`Raft`] has the stricter facts that it needs before it restarts a pod or changes the members. [`Consumers`] have findings of their own,
+//! which the operator does not use. It reads the [`DeliverStatus`] of their workers instead.
 //!
 //! Nothing here knows Kubernetes, reads a clock, or remembers an earlier status.
 

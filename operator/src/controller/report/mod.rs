@@ -10,6 +10,7 @@ mod election;
 pub mod events;
 pub mod executors;
 mod failure_message;
+pub mod findings;
 pub mod lag;
 mod members;
 pub mod metrics;

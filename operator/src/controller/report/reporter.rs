@@ -18,6 +18,7 @@ use super::disks;
 use super::election::Election;
 use super::events::Events;
 use super::executors::FailingExecutors;
+use super::findings::Findings;
 use super::lag::Lag;
 use super::stall::Stall;
 use super::status;
@@ -46,6 +47,7 @@ pub struct Reporter {
     conditions: ClusterConditions,
     lag: Lag,
     stall: Stall,
+    findings: Findings,
     absence: Absence,
     executors: FailingExecutors,
     election: Election,
@@ -63,6 +65,7 @@ impl Reporter {
             key,
             lag: Lag::default(),
             stall: Stall::default(),
+            findings: Findings::default(),
             absence: Absence::default(),
             executors: FailingExecutors::default(),
             election: Election::default(),
@@ -76,6 +79,7 @@ impl Reporter {
         self.written = None;
         self.lag = Lag::default();
         self.stall = Stall::default();
+        self.findings = Findings::default();
         self.absence = Absence::default();
         self.executors = FailingExecutors::default();
         self.election = Election::default();
@@ -116,6 +120,7 @@ impl Reporter {
         let disks = disks::disks(&observed.pods, last);
         let nodes = observations(&observed.pods, &raft);
         let situation = Situation::new(&nodes);
+        let finding = self.findings.update(&situation, &self.key.name, last, now);
         let context = Context {
             now: clock,
             desired,
@@ -127,6 +132,7 @@ impl Reporter {
             watch_failure,
             lagging: self.lag.update(&observed.pods, now),
             is_stalled: self.stall.update(&situation, now),
+            finding: finding.as_ref(),
             disks: &disks,
             missing: self.absence.update(desired, observed, &raft, last, now),
             failing: self.executors.update(&observed.pods, last, now, clock),

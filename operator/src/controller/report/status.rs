@@ -207,6 +207,7 @@ mod tests {
             watch_failure: None,
             lagging: None,
             is_stalled: false,
+            finding: None,
             missing: None,
             disks: &disks::disks(&world.observed.pods, last),
             failing: executors.update(&world.observed.pods, last, Instant::now(), Timestamp::UNIX_EPOCH),

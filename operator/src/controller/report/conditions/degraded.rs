@@ -46,7 +46,9 @@ impl Context<'_> {
             .or_else(|| self.unusable_certificate())
             .or_else(|| self.not_restored(RESTORE_SKIPPED))
             .or_else(|| self.other_condition())
+            .or_else(|| self.finding.filter(|finding| finding.is == Some(true)).cloned())
             .or_else(|| self.filling_disks())
+            .or_else(|| self.finding.cloned())
             .unwrap_or_else(|| ConditionState::new("Degraded", false, "Fine", "nothing is wrong"))
     }
 

@@ -60,6 +60,8 @@ pub struct Context<'a> {
     pub lagging: Option<&'a str>,
     /// Whether writes have waited for stalled disks for a while.
     pub is_stalled: bool,
+    /// Condition Degraded for a finding of `raftctl health` that no other rule reports.
+    pub finding: Option<&'a ConditionState>,
     /// The number of a node that has been missing for a while.
     pub missing: Option<u32>,
     /// Use of volumes by node number.

@@ -12,8 +12,8 @@ use crate::text::excerpt;
 
 /// Reason: disks are full.
 pub const DISK_FULL: &str = "DiskFull";
-/// Reason: too many disks complete no writes.
-const DISK_STALLED: &str = "DiskStalled";
+/// Reason: disks complete no writes.
+pub const DISK_STALLED: &str = "DiskStalled";
 /// Reason: logs have reached their maximum size.
 pub const LOG_FULL: &str = "LogFull";
 /// Reason: a node gets no new snapshots.

@@ -17,10 +17,11 @@ use crate::controller::observe::missing_pods::CreationError;
 use crate::controller::plan::step::Step;
 use crate::controller::report::absence::Absence;
 use crate::controller::report::condition::{
-    ACCESS_APPLIED, ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, RECONCILING, STALLED,
+    ACCESS_APPLIED, ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, RECONCILING, STALLED, dated,
 };
 use crate::controller::report::disks;
 use crate::controller::report::executors::FailingExecutors;
+use crate::controller::report::findings::Findings;
 use crate::controller::view::claim::LostMachine;
 use crate::controller::view::container::Problem;
 use crate::controller::view::raft::{observations, raft_of};
@@ -55,6 +56,9 @@ fn states(
     let nodes = observations(&world.observed.pods, &raft);
     let situation = Situation::new(&nodes);
     assert!(!stall.update(&situation, start));
+    let mut findings = Findings::default();
+    let mut finding = |now| findings.update(&situation, "demo", &RaftClusterStatus::default(), now);
+    assert_eq!(finding(start), None);
     conditions(&Context {
         now: Timestamp::UNIX_EPOCH,
         desired: &desired,
@@ -66,6 +70,7 @@ fn states(
         watch_failure,
         lagging,
         is_stalled: stall.update(&situation, start + Duration::from_mins(1)),
+        finding: finding(start + Duration::from_mins(1)).as_ref(),
         missing: missing(60),
         disks: &disks::disks(&world.observed.pods, &RaftClusterStatus::default()),
         failing: FailingExecutors::default().update(
@@ -694,6 +699,41 @@ fn a_cluster_is_unavailable_while_the_disks_of_a_majority_stall() {
         state.is == Some(false) && state.message.contains("demo-1, demo-2"),
         "{state:?}"
     );
+}
+
+#[test]
+fn a_wrong_time_of_the_log_is_reported_by_its_direction_and_size() {
+    for (seconds, is_degraded, reason) in [
+        (2, false, "Fine"),
+        (30, false, "LogTimeAhead"),
+        (86_400, true, "LogTimeAhead"),
+        (-61, true, "LogTimeBehind"),
+    ] {
+        let mut world = ready_world(3);
+        world.status(1, |status| {
+            status.log_time_offset_micros = Some(seconds * 1_000_000)
+        });
+        let degraded = find(&world, &Failures::default(), "Degraded");
+        assert_eq!((degraded.is, &*degraded.reason), (Some(is_degraded), reason));
+    }
+}
+
+#[test]
+fn a_single_stalled_disk_is_reported_and_stays_so_after_a_restart_of_the_operator() {
+    let mut world = ready_world(3);
+    world.status(2, |status| status.disk_stalled = true);
+    let degraded = find(&world, &Failures::default(), "Degraded");
+    assert_eq!((degraded.is, &*degraded.reason), (Some(true), "DiskStalled"));
+    assert!(degraded.message.starts_with("in demo-1, "), "{degraded:?}");
+
+    let last = RaftClusterStatus {
+        conditions: dated(vec![degraded.clone()], &[], None, Timestamp::UNIX_EPOCH),
+        ..RaftClusterStatus::default()
+    };
+    let raft = raft_of(&world.observed.pods, world.desired().patience());
+    let nodes = observations(&world.observed.pods, &raft);
+    let at_once = Findings::default().update(&Situation::new(&nodes), "demo", &last, Instant::now());
+    assert_eq!(at_once, Some(degraded));
 }
 
 #[test]

@@ -1,0 +1,179 @@
+//! Maps the findings of `raftctl health` to conditions, so that the operator misses no problem that `raftctl` knows.
+
+use std::time::Instant;
+
+use raftlog_health::{Advice, Finding, Impact, Problem, Situation};
+
+use super::condition::ConditionState;
+use super::conditions::space::DISK_STALLED;
+use super::debounce::Debounce;
+use crate::crd::status::RaftClusterStatus;
+use crate::resources::names;
+
+/// The operator uses no sentence of a finding: those speak of hosts, and have numbers that would change the status all the time.
+const NO_ADVICE: Advice = Advice {
+    without_answer: |_| "",
+    of_the_operator: |_| None,
+};
+
+/// The condition that shows a problem. All but the last have rules of their own, which also know pods, volumes and rollouts.
+enum ShownBy {
+    Available,
+    Ready,
+    Degraded,
+    ExecutionLagging,
+    ExecutorFailing,
+    OperationsParked,
+    StateDiverged,
+    HistoryIncomplete,
+    /// The conditions of a RaftConsumer. The statuses of nodes do not show consumers.
+    RaftConsumer,
+    /// Degraded, by the finding alone.
+    Finding {
+        reason: &'static str,
+        message: &'static str,
+    },
+}
+
+/// This `match` has no wildcard, so a new problem does not compile until it has a condition.
+fn shown_by(problem: Problem) -> ShownBy {
+    match problem {
+        Problem::Tls
+        | Problem::NoAnswer
+        | Problem::NotFormed
+        | Problem::LeaderSilent
+        | Problem::NoLeaderKnown
+        | Problem::Election
+        | Problem::NoMajority
+        | Problem::NoLeaderDisconnected
+        | Problem::NoRoom => ShownBy::Available,
+        Problem::WrongEndpoint
+        | Problem::DuplicateId
+        | Problem::DataLost
+        | Problem::NotAdded
+        | Problem::Removed
+        | Problem::ExecutorsDiffer => ShownBy::Ready,
+        Problem::DifferentClusters
+        | Problem::WithoutLeader
+        | Problem::Disconnected
+        | Problem::NotRunning
+        | Problem::NotResponding
+        | Problem::WrongAddress
+        | Problem::Unreachable
+        | Problem::NotReady
+        | Problem::ReplicatorDisconnected
+        | Problem::OldReplicator
+        | Problem::SecurityFiles
+        | Problem::DiskFull
+        | Problem::LogFull
+        | Problem::SnapshotsFail => ShownBy::Degraded,
+        Problem::ExecutionStalled | Problem::ExecutionLags | Problem::Restoring => ShownBy::ExecutionLagging,
+        Problem::ExecutorStopped | Problem::ExecutorFails | Problem::ExecutorAway => ShownBy::ExecutorFailing,
+        Problem::Parked | Problem::ParkingFull => ShownBy::OperationsParked,
+        Problem::ResultsChanged => ShownBy::StateDiverged,
+        Problem::RetentionDiffers => ShownBy::HistoryIncomplete,
+        Problem::ConsumerOutOfRange
+        | Problem::ConsumerTooManyQueues
+        | Problem::ConsumerNearRetention
+        | Problem::ConsumerWithoutWorkers
+        | Problem::ConsumerParked
+        | Problem::ConsumerBehind => ShownBy::RaftConsumer,
+        Problem::LogTimeAhead => ShownBy::Finding {
+            reason: "LogTimeAhead",
+            message: "the time of the log is ahead of the members' clocks, so new operations get a time in the future: check the clocks \
+                      of the Kubernetes nodes",
+        },
+        Problem::LogTimeBehind => ShownBy::Finding {
+            reason: "LogTimeBehind",
+            message: "the members' clocks have jumped ahead of the time of the log, which follows them within 20 minutes and cannot go \
+                      back: check the clocks of the Kubernetes nodes now, and restart no pod while they are wrong",
+        },
+        Problem::ClocksDiffer => ShownBy::Finding {
+            reason: "ClocksDiffer",
+            message: "the clock differs from those of the other members: synchronize the clocks of the Kubernetes nodes",
+        },
+        Problem::DiskStalled | Problem::NoLeaderDisksStalled => ShownBy::Finding {
+            reason: DISK_STALLED,
+            message: "the disk completes no writes: check the volume",
+        },
+        Problem::ParkingUnavailable => ShownBy::Finding {
+            reason: "ParkingUnavailable",
+            message: "no operation can be parked, so a subject that fails holds up the others: check the feature level and the volume",
+        },
+        Problem::Skipped => ShownBy::Finding {
+            reason: "OperationsSkipped",
+            message: "the replicator has skipped operations since its start, and does not try them again: read its log",
+        },
+    }
+}
+
+/// A finding that no other rule of the operator reports. The most urgent sorts first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Concern {
+    /// `raftctl health` still calls the cluster healthy.
+    is_notice: bool,
+    reason: &'static str,
+    message: String,
+}
+
+impl Concern {
+    fn of(finding: &Finding, cluster: &str) -> Option<Self> {
+        let ShownBy::Finding { reason, message } = shown_by(finding.problem) else {
+            return None;
+        };
+        let mut pods: Vec<String> = finding
+            .nodes
+            .iter()
+            .map(|node| names::pod(cluster, *node))
+            .collect();
+        pods.sort();
+        let place = if pods.is_empty() {
+            String::new()
+        } else {
+            format!("in {}, ", pods.join(", "))
+        };
+        Some(Self {
+            is_notice: finding.impact == Impact::Notice,
+            reason,
+            message: format!("{place}{message}; for details, run kubectl raft explain {cluster}"),
+        })
+    }
+
+    fn is_in(&self, status: &RaftClusterStatus) -> bool {
+        let mut conditions = status.conditions.iter();
+        conditions.any(|condition| condition.type_ == "Degraded" && condition.reason == self.reason)
+    }
+}
+
+/// Follows the findings of one cluster.
+#[derive(Debug, Clone, Default)]
+pub struct Findings {
+    debounce: Debounce<Concern>,
+}
+
+impl Findings {
+    /// Condition Degraded for the most urgent finding that has lasted for a while. A finding of the `last` status need not last again, so
+    /// a restart of the operator ends no problem.
+    pub fn update(
+        &mut self,
+        situation: &Situation<'_>,
+        cluster: &str,
+        last: &RaftClusterStatus,
+        now: Instant,
+    ) -> Option<ConditionState> {
+        let findings = raftlog_health::findings(situation, NO_ADVICE);
+        let concerns: Vec<Concern> = findings
+            .iter()
+            .filter_map(|finding| Concern::of(finding, cluster))
+            .collect();
+        let lasting = self.debounce.update(concerns.iter().cloned(), now);
+        let reported = concerns.iter().filter(|concern| concern.is_in(last));
+        let concern = reported.chain(lasting).min()?;
+        Some(ConditionState::new(
+            "Degraded",
+            !concern.is_notice,
+            concern.reason,
+            &concern.message,
+        ))
+    }
+}
