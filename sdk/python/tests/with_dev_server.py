@@ -1,11 +1,14 @@
 """`with_dev_server.py RAFTCTL`: the test helper, and what needs a server of its own."""
 
+import asyncio
 import logging
 import os
 import pickle
 import sys
 import threading
 import unittest
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import raftlog
 from raftlog.testing import DevServer
@@ -45,6 +48,78 @@ class WithDevServer(unittest.TestCase):
     def test_a_server_that_does_not_start_is_an_error(self) -> None:
         with self.assertRaisesRegex(RuntimeError, "did not become ready"):
             DevServer("--nonsense")
+
+
+Handler = Callable[[raftlog.Delivery], object]
+SETTINGS = raftlog.ConsumerSettings(start="first")
+
+
+class Mistakes(unittest.TestCase):
+    def setUp(self) -> None:
+        self.server = DevServer()
+        self.addCleanup(self.server.close)
+        self.server.client.append("placed", subject="orders/1")
+        self.stop = threading.Event()
+
+    def consume(self, handler: Handler) -> None:
+        self.stop.clear()
+        self.server.client.consume("mailer", SETTINGS, handler, stop=self.stop)
+
+    def consume_async(self, handler: Handler) -> None:
+        self.stop.clear()
+        asyncio.run(raftlog.AsyncClient(self.server.address).consume("mailer", SETTINGS, handler, stop=self.stop))
+
+    def test_a_handler_whose_code_would_not_run_ends_the_worker_and_acknowledges_nothing(self) -> None:
+        def generator(_: raftlog.Delivery) -> Iterator[None]:
+            yield
+
+        async def async_generator(_: raftlog.Delivery) -> AsyncIterator[None]:
+            yield
+
+        def decorated(handler: Handler) -> Handler:
+            def call(delivery: raftlog.Delivery) -> object:
+                self.stop.set()
+                return handler(delivery)
+
+            return call
+
+        for consume in (self.consume, self.consume_async):
+            for handler in (decorated(generator), decorated(async_generator), generator, async_generator):
+                with self.assertRaisesRegex(TypeError, "yield"):
+                    consume(handler)
+        with self.assertRaisesRegex(TypeError, "AsyncClient"):
+            self.consume(decorated(lambda _: asyncio.sleep(0)))
+        self.assertEqual(
+            [(queue.index, queue.attempts) for queue in self.server.client.list_queues("mailer")], [(1, 0)]
+        )
+
+    def test_an_async_client_runs_every_other_kind_of_handler_once(self) -> None:
+        seen: list[int] = []
+
+        def plain(delivery: raftlog.Delivery) -> None:
+            seen.append(delivery.operation.index)
+
+        async def coroutine(delivery: raftlog.Delivery) -> None:
+            plain(delivery)
+
+        async def without_await(delivery: raftlog.Delivery) -> object:
+            return coroutine(delivery)
+
+        def handle(delivery: raftlog.Delivery) -> object:
+            return next(handlers)(delivery)
+
+        for _ in range(4):
+            self.server.client.append("changed", subject="orders/1")
+        with ThreadPoolExecutor() as pool:
+            handlers: Iterator[Handler] = iter(
+                [plain, coroutine, without_await, lambda it: pool.submit(plain, it), lambda _: self.stop.set()]
+            )
+            self.consume_async(handle)
+        self.assertEqual(seen, [1, 2, 3, 4])
+
+    def test_a_condition_without_its_subject_is_refused(self) -> None:
+        with self.assertRaisesRegex(TypeError, "each subject"):
+            self.server.client.append_all([raftlog.NewOperation("x", "orders/1")], conditions=0)  # type: ignore[arg-type]
 
 
 if __name__ == "__main__":

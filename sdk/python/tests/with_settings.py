@@ -70,6 +70,15 @@ class ScriptTests(SettingTests):
     def test_fork_of_an_open_async_client_fails_with_a_remedy(self) -> None:
         self.script("fork_with_an_open_async_client")
 
+    def test_deliveries_and_errors_pass_through_a_process_pool(self) -> None:
+        self.script("process_pool")
+
+    def test_opentelemetry(self) -> None:
+        self.script("opentelemetry")
+
+    def test_calls_work_and_workers_stop_under_frozen_time(self) -> None:
+        self.script("frozen_time")
+
     def test_gevent(self) -> None:
         self.script("gevent")
 

@@ -14,8 +14,10 @@ from typing import Any
 
 import grpc
 
+from ._asyncio_loop import running_loop
 from ._channel import CANCELLED, Metadata, Options, Status
-from ._loop import Result
+from ._clock import grpc_timeout
+from ._loop import Result, sleep
 
 # Those that are not collected yet.
 CHANNELS: weakref.WeakSet[AioChannel] = weakref.WeakSet()
@@ -32,7 +34,7 @@ async def drain() -> None:
     for _ in range(DRAIN_ROUNDS):
         if not is_polling():
             return
-        await asyncio.sleep(DRAIN_PAUSE)
+        await sleep(running_loop(), DRAIN_PAUSE)
         # This does not connect. Its event follows the earlier ones.
         async with grpc.aio.insecure_channel("127.0.0.1:1") as channel:
             await channel.wait_for_state_change(grpc.ChannelConnectivity.SHUTDOWN)
@@ -46,7 +48,7 @@ class AioChannel:
         )
         self._tasks: set[asyncio.Task[Any]] = set()
         self._streams: weakref.WeakSet[AioStream] = weakref.WeakSet()
-        self.loop = asyncio.get_running_loop()
+        self.loop = running_loop()
         CHANNELS.add(self)
 
     def is_open(self) -> bool:
@@ -63,16 +65,16 @@ class AioChannel:
             return CANCELLED
         send: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channel.unary_unary(method)
         try:
-            return await send(request, timeout=timeout, metadata=metadata)
+            return await send(request, timeout=grpc_timeout(timeout), metadata=metadata)
         except grpc.aio.AioRpcError as error:
             return _status(error)
         except asyncio.CancelledError:
             return CANCELLED
 
-    def stream(self, method: str, request: bytes, metadata: Metadata, timeout: float | None) -> AioStream:
+    def stream(self, method: str, request: bytes, metadata: Metadata) -> AioStream:
         assert self._channel is not None, "a closed channel is not ready"
         start: grpc.aio.UnaryStreamMultiCallable[bytes, bytes] = self._channel.unary_stream(method)
-        stream = AioStream(self, start(request, timeout=timeout, metadata=metadata))
+        stream = AioStream(self, start(request, metadata=metadata))
         self._streams.add(stream)
         return stream
 
@@ -112,6 +114,9 @@ class AioStream:
                 await call.initial_metadata()
                 self.has_begun = True
             message = await call.read()
+        except StopAsyncIteration:
+            # Old versions of grpcio end a stream in this way if it has an interceptor.
+            return None
         except grpc.aio.AioRpcError as error:
             return _status(error)
         except asyncio.CancelledError:

@@ -65,6 +65,8 @@ def prepare(
         raise _invalid(f"the submission has {len(message.operations)} operations: it must have 1 to {OPERATIONS_MAX}")
     if size > BYTES_MAX:
         raise _invalid(f"the submission has {size} bytes with subjects and headers: at most {BYTES_MAX} are allowed")
+    if isinstance(conditions, int):
+        raise TypeError('conditions must have an index for each subject, such as {"orders/1": 0}')
     if conditions:
         if len(conditions) > CONDITIONS_MAX:
             raise _invalid(f"the submission has {len(conditions)} conditions: at most {CONDITIONS_MAX} are allowed")

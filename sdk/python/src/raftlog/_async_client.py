@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 
 from . import _append, _consumers, _query, _subjects
+from ._asyncio_loop import running_loop
 from ._batches import Submission
 from ._cluster import Cluster
 from ._consumers import ConsumerSettings, Start
@@ -51,7 +52,7 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Closes the connections. Calls in progress fail."""
-        await self._shared.close_and_wait(asyncio.get_running_loop())
+        await self._shared.close_and_wait(running_loop())
 
     async def append(
         self,
@@ -92,7 +93,7 @@ class AsyncClient:
         is unknown. Nothing is sent again after the call has ended.
         """
         message, size = _append.prepare(operations, conditions, idempotency_key)
-        loop = asyncio.get_running_loop()
+        loop = running_loop()
         submission = Submission(message, size, wait, loop.time() + self._shared.limit(timeout))
         return await _append.append(self._shared.sender(loop), submission)
 
@@ -165,14 +166,14 @@ class AsyncClient:
 
     async def query(self, query: bytes | str, *, stale: bool = False, timeout: float | None = None) -> QueryAnswer:
         """Queries the state machine. The answer reflects all operations acknowledged so far, unless `stale`."""
-        loop, request = asyncio.get_running_loop(), _query.prepare(query, stale)
+        loop, request = running_loop(), _query.prepare(query, stale)
         return await _query.query(self._shared.sender(loop).cluster, request, loop.time() + self._shared.limit(timeout))
 
     async def consume(
         self,
         name: str,
         settings: ConsumerSettings,
-        handler: Callable[[Delivery], Awaitable[object]],
+        handler: Callable[[Delivery], object],
         *,
         concurrency: int = 16,
         lease_operations: int = 64,
@@ -184,13 +185,16 @@ class AsyncClient:
         acknowledges its operation. After an exception, the operation comes again: see also `ParkError` and
         `RetryAfterError`. The task of a handler is cancelled if its lease is lost.
 
+        If the handler returns an awaitable or the future of an executor, the worker waits for that. A plain function
+        runs on the event loop, so it must not block. A function with `yield` is a `TypeError`.
+
         The call outlasts outages, about which it logs warnings. Once `stop` is set, or the call is cancelled, it
         cancels the handlers, waits for them, and releases its leases. It raises an `Error` if the cluster refuses it,
         as with `NO_SUCH_CONSUMER` after a deletion, `CONSUMER_DIFFERS` or `FORBIDDEN`.
         """
         declaration = _consumers.declaration(name, settings)
         worker = Worker(self._shared, declaration, Tasks(handler), concurrency, lease_operations, stop)
-        await worker.run(asyncio.get_running_loop())
+        await worker.run(running_loop())
 
     async def declare_consumer(
         self, name: str, settings: ConsumerSettings, *, timeout: float | None = None
@@ -231,7 +235,7 @@ class AsyncClient:
         return await _consumers.reset(self._cluster(), name, start, self._shared.limit(timeout))
 
     def _cluster(self) -> Cluster:
-        return self._shared.sender(asyncio.get_running_loop()).cluster
+        return self._shared.sender(running_loop()).cluster
 
 
 class AsyncWatch:
@@ -254,7 +258,7 @@ class AsyncWatch:
         while not self._reader.is_exhausted:
             if operation := self._reader.take():
                 return operation
-            await self._reader.receive(self._client._shared.sender(asyncio.get_running_loop()).cluster)
+            await self._reader.receive(self._client._shared.sender(running_loop()).cluster)
         raise StopAsyncIteration
 
     async def __aenter__(self) -> AsyncWatch:

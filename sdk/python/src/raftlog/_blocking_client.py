@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime
 
 from . import _append, _consumers, _process, _query, _subjects
 from ._batches import Sender, Submission
+from ._clock import monotonic
 from ._consumers import ConsumerSettings, Start
 from ._credentials import Credentials
 from ._errors import Error, NoOutcomeInTimeError, NotAppendedError, TimedOutError
@@ -69,7 +69,7 @@ class Client:
         self, work: Callable[[Sender], Awaitable[Result]], timeout: float, *, appends: bool = False, reads: bool = False
     ) -> Result:
         """Waits for a call on the loop. If it `reads`, it may take longer than its timeout while it makes progress."""
-        loop, deadline = _loop(NotAppendedError if appends else Error), time.monotonic() + timeout
+        loop, deadline = _loop(NotAppendedError if appends else Error), monotonic() + timeout
         has_ended = Signal()
         results: list[Result] = []
         errors: list[BaseException] = []
@@ -84,7 +84,7 @@ class Client:
         task = loop.create_task(run())
         try:
             while not has_ended.wait(GRACE):
-                if loop.busy_for() > timeout + GRACE if reads else time.monotonic() > deadline + GRACE:
+                if loop.busy_for() > timeout + GRACE if reads else monotonic() > deadline + GRACE:
                     # The loop may be due as well, as after the process was stopped.
                     if has_ended.wait(GRACE):
                         break
@@ -141,7 +141,7 @@ class Client:
         """Appends operations atomically and at most once, see `AsyncClient.append_all`."""
         message, size = _append.prepare(operations, conditions, idempotency_key)
         timeout = self._shared.limit(timeout)
-        submission = Submission(message, size, wait, time.monotonic() + timeout)
+        submission = Submission(message, size, wait, monotonic() + timeout)
         return self._run(lambda sender: _append.append(sender, submission), timeout, appends=True)
 
     def read(
@@ -196,7 +196,7 @@ class Client:
     def query(self, query: bytes | str, *, stale: bool = False, timeout: float | None = None) -> QueryAnswer:
         """Queries the state machine, see `AsyncClient.query`."""
         request, timeout = _query.prepare(query, stale), self._shared.limit(timeout)
-        deadline = time.monotonic() + timeout
+        deadline = monotonic() + timeout
         return self._run(lambda sender: _query.query(sender.cluster, request, deadline), timeout)
 
     def consume(

@@ -51,7 +51,7 @@ class Channel(Protocol):
     def call(self, method: str, request: bytes, metadata: Metadata, timeout: float) -> asyncio.Future[bytes | Status]:
         """A call whose future is cancelled may continue until its timeout, or until the channel is closed."""
 
-    def stream(self, method: str, request: bytes, metadata: Metadata, timeout: float | None) -> Stream: ...
+    def stream(self, method: str, request: bytes, metadata: Metadata) -> Stream: ...
 
     async def close(self) -> None:
         """Ends all calls."""

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
-import time
-from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
+from ._clock import monotonic
 from ._logger import Logger
 from ._loop import Loop, post
 from ._plain_channel import Worker as Thread
@@ -22,6 +23,7 @@ LEASE_USE_MAX = 1.0
 DELAY_MAX = 3600.0
 ERROR_BYTES_MAX = 1024
 NOT_BLOCKING = "the handler of a Client cannot be async: use an AsyncClient"
+NOT_A_GENERATOR = "the handler makes a generator, whose code would never run: remove its yield"
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,19 +34,47 @@ class Delivery:
     attempt: int
     """1, and one more for each failure. An operation can also come again as attempt 1, as after a change of leader."""
     cancelled: threading.Event = field(default_factory=threading.Event, compare=False, repr=False)
-    """Set when the worker stops or the lease is lost. A handler that then gives up has to raise an exception."""
+    """Set when the worker stops or the lease is lost. A handler that then gives up has to raise an exception.
+
+    In a pickled copy, as in a process pool, it stays as it was when the copy was made.
+    """
 
     @property
     def id(self) -> str:
         """The key for deduplication. It is the same in every attempt, and after a restore."""
         return f"{self.operation.index}-{self.operation.time_micros}"
 
+    def __reduce__(self) -> tuple[object, ...]:
+        return _unpickle_delivery, (self.operation, self.attempt, self.cancelled.is_set())
 
-class ParkError(Exception):
+    def __copy__(self) -> Delivery:
+        """Shares `cancelled`, unlike a pickled copy."""
+        return replace(self)
+
+
+def _unpickle_delivery(operation: Operation, attempt: int, is_cancelled: bool) -> Delivery:
+    delivery = Delivery(operation, attempt)
+    if is_cancelled:
+        delivery.cancelled.set()
+    return delivery
+
+
+class PicklableError(Exception):
+    """Python unpickles an exception by calling its class with `args`, which fails if that takes other arguments."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return _unpickle_error, (type(self), self.args), self.__dict__
+
+
+def _unpickle_error(kind: type[PicklableError], args: tuple[object, ...]) -> PicklableError:
+    return kind.__new__(kind, *args)
+
+
+class ParkError(PicklableError):
     """A handler raises this if another attempt cannot help. The queue waits for `retry_queues` or `drop_operations`."""
 
 
-class RetryAfterError(Exception):
+class RetryAfterError(PicklableError):
     """A handler raises this to get its operation again after `delay` seconds, at most an hour, not the backoff."""
 
     def __init__(self, delay: float, message: str) -> None:
@@ -52,8 +82,27 @@ class RetryAfterError(Exception):
         self.delay_milliseconds = round(min(max(0.0, delay), DELAY_MAX) * 1000)
 
 
+class HandlerTypeError(TypeError):
+    """The worker cannot run this kind of handler. Another attempt would not help, so the worker ends."""
+
+
+def _check_handler(handler: object) -> None:
+    if not callable(handler):
+        raise HandlerTypeError(f"the handler must be a function, not {type(handler).__name__}")
+    # `types.coroutine` makes the generators of a function awaitable.
+    is_awaitable = inspect.isfunction(handler) and handler.__code__.co_flags & inspect.CO_ITERABLE_COROUTINE
+    if inspect.isasyncgenfunction(handler) or (inspect.isgeneratorfunction(handler) and not is_awaitable):
+        raise HandlerTypeError(NOT_A_GENERATOR)
+
+
+def _check_result(result: object) -> None:
+    """A lambda or a decorator hides the kind of a function until it is called."""
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise HandlerTypeError(NOT_A_GENERATOR)
+
+
 class Lease:
-    """Its handler sets `done_through`, and `ack` before it ends. All else belongs to the loop of the worker."""
+    """Its handler sets `done_through`, and `ack` and `mistake` before it ends. All else belongs to the worker."""
 
     def __init__(self, consumer: str, leased: pb.Lease, now: float, logger: Logger) -> None:
         self._logger = logger
@@ -62,6 +111,7 @@ class Lease:
         self.subject, self.token = leased.subject, leased.token
         self.done_through = 0
         self.ack = pb.Acknowledgement(token=leased.token, action=pb.LEASE_ACTION_RELEASE)
+        self.mistake: HandlerTypeError | None = None
         # When its timeout last began; None once it is lost.
         self.renewed: float | None = now
         self.cancelled = threading.Event()
@@ -78,15 +128,18 @@ class Lease:
 
     def deliveries(self) -> Iterator[Delivery]:
         """Each operation counts as done when the next is asked for."""
-        began, attempt = time.monotonic(), self._leased.attempt
+        began, attempt = monotonic(), self._leased.attempt
         for logged in self._leased.operations:
-            if self.cancelled.is_set() or time.monotonic() - began >= LEASE_USE_MAX:
+            if self.cancelled.is_set() or monotonic() - began >= LEASE_USE_MAX:
                 return
             yield Delivery(to_operation(logged), attempt, self.cancelled)
             self.done_through, attempt = logged.index, 1
         self.ack.action = pb.LEASE_ACTION_ACK
 
     def fail(self, error: BaseException) -> None:
+        if isinstance(error, HandlerTypeError):
+            self.mistake = error
+            return
         is_chosen = isinstance(error, ParkError | RetryAfterError)
         if self.cancelled.is_set() and not is_chosen:
             return
@@ -109,7 +162,8 @@ class Handlers(Protocol):
 
 
 class Tasks:
-    def __init__(self, handler: Callable[[Delivery], Awaitable[object]]) -> None:
+    def __init__(self, handler: Callable[[Delivery], object]) -> None:
+        _check_handler(handler)
         self._handler = handler
 
     def start(self, loop: Loop, lease: Lease, ended: Callable[[], None]) -> None:
@@ -121,9 +175,20 @@ class Tasks:
             for delivery in lease.deliveries():
                 # Otherwise a handler that never waits would keep the worker from extending its leases.
                 await asyncio.sleep(0)
-                await self._handler(delivery)
+                await self._call(delivery)
         except (Exception, asyncio.CancelledError) as error:
             lease.fail(error)
+
+    async def _call(self, delivery: Delivery) -> None:
+        result = self._handler(delivery)
+        if isinstance(result, Future):
+            result = asyncio.wrap_future(result)
+        if inspect.isawaitable(result):
+            result = await result
+        # An async function has returned the call of another without `await`.
+        while inspect.iscoroutine(result) and inspect.getcoroutinestate(result) == inspect.CORO_CREATED:
+            result = await result
+        _check_result(result)
 
     def close(self) -> None:
         pass
@@ -131,8 +196,9 @@ class Tasks:
 
 class Threads:
     def __init__(self, handler: Callable[[Delivery], object]) -> None:
+        _check_handler(handler)
         if inspect.iscoroutinefunction(handler):
-            raise TypeError(NOT_BLOCKING)
+            raise HandlerTypeError(NOT_BLOCKING)
         self._handler = handler
         self._idle: list[Thread] = []
         self._is_closed = False
@@ -143,8 +209,7 @@ class Threads:
         def job() -> None:
             try:
                 for delivery in lease.deliveries():
-                    if inspect.isawaitable(self._handler(delivery)):
-                        raise TypeError(NOT_BLOCKING)
+                    self._call(delivery)
             except BaseException as error:
                 lease.fail(error)
             finally:
@@ -157,6 +222,17 @@ class Threads:
                 self.close()
 
         thread.give(job)
+
+    def _call(self, delivery: Delivery) -> None:
+        result = self._handler(delivery)
+        if isinstance(result, Future):
+            result = result.result()
+        if inspect.iscoroutine(result):
+            # Python would also warn that it was never awaited.
+            result.close()
+        if inspect.isawaitable(result):
+            raise HandlerTypeError(NOT_BLOCKING)
+        _check_result(result)
 
     def close(self) -> None:
         self._is_closed = True

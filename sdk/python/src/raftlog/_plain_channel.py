@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import functools
 import importlib
+import inspect
 import sys
 import threading
-import time
 from collections.abc import Callable
 from typing import Any
 
 import grpc
 
 from ._channel import CANCELLED, GRPC_VERSION, Metadata, Options, Status
+from ._clock import grpc_timeout, monotonic, wall_time
 from ._loop import Loop, Result, post, resolve
 from ._thread_loop import Signal
 
@@ -67,7 +68,7 @@ class PlainChannel:
         # For each job in progress, what is set at its end, its method and its worker.
         self._jobs: dict[threading.Event, tuple[str, Worker]] = {}
         self._is_closed = False
-        self._polled_at = time.monotonic()
+        self._polled_at = monotonic()
         CHANNELS.add(self)
 
     def is_open(self) -> bool:
@@ -80,19 +81,18 @@ class PlainChannel:
         core: Any = self._channel
         while not hasattr(core, "check_connectivity_state"):
             core = core._channel
-        if NEEDS_POLLING and not self._jobs and time.monotonic() > self._polled_at + PAUSE_MIN:
-            core.watch_connectivity_state(READY, time.time() + POLL_TIME)
-            self._polled_at = time.monotonic()
+        if NEEDS_POLLING and not self._jobs and monotonic() > self._polled_at + PAUSE_MIN:
+            core.watch_connectivity_state(READY, wall_time() + POLL_TIME)
+            self._polled_at = monotonic()
         return bool(core.check_connectivity_state(False) == READY)
 
     def call(self, method: str, request: bytes, metadata: Metadata, timeout: float) -> asyncio.Future[bytes | Status]:
         send: grpc.UnaryUnaryMultiCallable[bytes, bytes] = self._channel.unary_unary(method)
-        return self.run(method, functools.partial(send, request, timeout=timeout, metadata=metadata))
+        return self.run(method, functools.partial(send, request, timeout=grpc_timeout(timeout), metadata=metadata))
 
-    def stream(self, method: str, request: bytes, metadata: Metadata, timeout: float | None) -> PlainStream:
-        start: grpc.UnaryStreamMultiCallable[bytes, bytes] = self._channel.unary_stream(method)
+    def stream(self, method: str, request: bytes, metadata: Metadata) -> PlainStream:
         try:
-            return PlainStream(self, method, start(request, timeout=timeout, metadata=metadata))
+            return PlainStream(self, method, _start_stream(self._channel, method, request, metadata))
         except RuntimeError:
             # gRPC could not start its thread for streams. Its `close` would block the loop until that has run.
             self._is_closed = True
@@ -119,7 +119,7 @@ class PlainChannel:
 
         def finish(result: Result | Status) -> None:
             del self._jobs[has_ended]
-            self._polled_at = time.monotonic()
+            self._polled_at = monotonic()
             self._idle.append(worker)
             self._clean_up()
             resolve(answer, result)
@@ -134,7 +134,7 @@ class PlainChannel:
     def wait_for_jobs(self, deadline: float, method: str | None = None) -> None:
         """Blocks until all jobs or those of a method have ended, at most until a time of the monotonic clock."""
         for has_ended in [job for job, (its_method, _) in self._jobs.items() if method in (None, its_method)]:
-            has_ended.wait(max(deadline - time.monotonic(), 0))
+            has_ended.wait(max(deadline - monotonic(), 0))
 
     def close_now(self) -> None:
         if not self._is_closed:
@@ -145,7 +145,7 @@ class PlainChannel:
     def abandon(self) -> None:
         """Closes the channel and ends its workers, even if its loop runs no further callback. It blocks briefly."""
         self.close_now()
-        self.wait_for_jobs(time.monotonic() + ABANDON_PATIENCE)
+        self.wait_for_jobs(monotonic() + ABANDON_PATIENCE)
         for _, worker in list(self._jobs.values()):
             worker.give(None)
         CHANNELS.discard(self)
@@ -158,6 +158,17 @@ class PlainChannel:
 
     async def close(self) -> None:
         self.close_now()
+
+
+def _start_stream(channel: Any, method: str, request: bytes, metadata: Metadata) -> Any:
+    """Starts a call that another thread can cancel.
+
+    OpenTelemetry's wrapper of a channel returns a generator, which has not begun the call and could never cancel it.
+    The stream then uses the channel inside of that wrapper.
+    """
+    while inspect.isgenerator(call := channel.unary_stream(method)(request, metadata=metadata)):
+        channel = channel._channel
+    return call
 
 
 def _grow_pool() -> None:

@@ -19,6 +19,7 @@ import grpc
 
 from . import _aio_channel, _plain_channel
 from ._channel import Channel, Options
+from ._clock import monotonic
 from ._loop import Loop, post
 from ._plain_channel import PlainChannel, has_gevent
 from ._thread_loop import Signal, ThreadLoop
@@ -98,9 +99,9 @@ def _close_channels_with(loop: Loop) -> None:
             yield
         finally:
             if _guards.pop(loop, None) is not None:
-                for plain in [channel for channel in _gevent_channels() if channel.loop is loop]:
+                for plain in [channel for channel in _gevent_channels() if channel.loop == loop]:
                     plain.abandon()
-                for aio in [channel for channel in list(_aio_channel.CHANNELS) if channel.loop is loop]:
+                for aio in [channel for channel in list(_aio_channel.CHANNELS) if channel.loop == loop]:
                     await aio.close()
                 await drain()
 
@@ -135,8 +136,8 @@ def _pause(loop: ThreadLoop, resume: Signal) -> bool:
     has_paused = Signal()
 
     def pause() -> None:
-        deadline = time.monotonic() + FORK_PATIENCE
-        for channel in [channel for channel in list(_plain_channel.CHANNELS) if channel.loop is loop]:
+        deadline = monotonic() + FORK_PATIENCE
+        for channel in [channel for channel in list(_plain_channel.CHANNELS) if channel.loop == loop]:
             channel.wait_for_jobs(deadline, APPEND)
             channel.close_now()
             channel.wait_for_jobs(deadline + 2 * FORK_PATIENCE)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from datetime import datetime
 
 from ._channel import Stream
+from ._clock import monotonic
 from ._cluster import Cluster
 from ._connections import Connection
 from ._errors import Error, NoLongerHeldError, OtherPastError, TimedOutError, number
@@ -174,14 +174,14 @@ class Reader:
         search = None
         while not self._received and not self._has_ended:
             search = search or Search(cluster.count, self.timeout)
-            began = time.monotonic()
+            began = monotonic()
             try:
                 await self._step(cluster, search.deadline)
                 search = None
             except Failure as failure:
                 if self._is_closed:
                     return
-                waited = time.monotonic() - began
+                waited = monotonic() - began
                 if waited >= self._silence_max:
                     self._silence_max = min(2 * self._silence_max, max(self.timeout, SILENCE_MAX))
                 # Time in which a watch has waited for operations does not count.
@@ -196,11 +196,11 @@ class Reader:
             if self._has_last:
                 self._end()
                 return
-            connection = await cluster.connect(deadline - time.monotonic())
+            connection = await cluster.connect(deadline - monotonic())
             if self._is_closed:
                 return
             self._stream = _OpenStream(connection, self._open(connection), cluster.connections.use(connection))
-        connection, stream, remaining = self._stream.connection, self._stream.stream, deadline - time.monotonic()
+        connection, stream, remaining = self._stream.connection, self._stream.stream, deadline - monotonic()
         # If this member hangs, a read has time left for another.
         limits = (self._silence_max, None) if self._follows else (min(remaining, self.timeout / 2), remaining)
         try:
@@ -224,7 +224,7 @@ class Reader:
         if isinstance(request, WatchRequest):
             request.resume_token = self._token
         method = f"/raftlog.v1.OperationLog/{'Watch' if isinstance(request, WatchRequest) else 'Read'}"
-        return connection.channel.stream(method, request.SerializeToString(), connection.metadata, None)
+        return connection.channel.stream(method, request.SerializeToString(), connection.metadata)
 
     def disconnect(self) -> None:
         stream, self._stream = self._stream, None
@@ -315,7 +315,7 @@ class Search:
     """The failures since the last progress."""
 
     def __init__(self, addresses: int, timeout: float) -> None:
-        self.deadline = time.monotonic() + timeout
+        self.deadline = monotonic() + timeout
         self._attempts = Attempts(addresses)
         self._unasked = addresses
         self._held_from = 0
@@ -346,7 +346,7 @@ class Search:
             raise Error(f"cannot read: {failure}", reason, failure.metadata) from None
         if reason or self._telling is None or not self._telling.reason:
             self._telling = failure
-        if time.monotonic() + delay >= self.deadline:
+        if monotonic() + delay >= self.deadline:
             raise TimedOutError(
                 f"cannot read in time; last {self._telling}; see `raftctl explain`", TIMED_OUT
             ) from None

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-
+from ._clock import monotonic
 from ._cluster import Cluster
 from ._loop import sleep
 from ._reader import Search
@@ -31,9 +30,9 @@ async def page(cluster: Cluster, request: ListSubjectsRequest, timeout: float) -
     search = Search(cluster.count, timeout)
     while True:
         try:
-            connection = await cluster.connect(search.deadline - time.monotonic())
+            connection = await cluster.connect(search.deadline - monotonic())
             # If this member hangs, there is time left for another.
-            limit = min(search.deadline - time.monotonic(), timeout / 2)
+            limit = min(search.deadline - monotonic(), timeout / 2)
             answer = await cluster.call(
                 connection, "ListSubjects", request, ListSubjectsResponse, limit, "OperationLog"
             )

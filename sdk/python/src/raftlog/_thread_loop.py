@@ -13,12 +13,12 @@ import functools
 import heapq
 import logging
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import Any, cast
 
+from ._clock import monotonic
 from ._loop import Result
 
 logger = logging.getLogger("raftlog")
@@ -81,7 +81,7 @@ class ThreadLoop:
         return self._is_closed
 
     def time(self) -> float:
-        return time.monotonic()
+        return monotonic()
 
     def call_later(self, delay: float, callback: Callable[[], object], /) -> _Timer:
         if len(self._timers) >= self._clean_at:

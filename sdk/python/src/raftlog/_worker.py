@@ -203,6 +203,7 @@ class Worker:
     def _end(self, lease: Lease) -> None:
         lease.ack.done_through = lease.done_through
         self._ended.append(lease.ack)
+        self._failure = self._failure or lease.mistake
         del self._running[lease.subject]
         self._wake()
         if following := self._waiting.pop(lease.subject, None):

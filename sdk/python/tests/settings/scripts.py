@@ -19,9 +19,10 @@ import time
 import unittest
 import urllib.request
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 
 import raftlog
+from raftlog._worker import PULL_WAIT
 
 ADDRESS, METRICS = os.environ["ADDRESS"], os.environ["METRICS"]
 SUBJECT = f"script/{os.getpid()}"
@@ -247,6 +248,102 @@ def finalizers_and_exit() -> None:
     globals().update(owner=Owner(), late=Late())
     atexit.register(client.close)
     atexit.register(lambda: print("appended at exit", append(), flush=True))
+
+
+def use_both_clients() -> None:
+    """Appends, reads, watches and consumes. Each worker is stopped while its pull waits."""
+    subject = f"{SUBJECT}/{append()}"
+    settings = raftlog.ConsumerSettings(start="first", subjects=subject)
+    name = subject.replace("/", "-")
+    stop = threading.Event()
+
+    async def use_async_client() -> None:
+        await async_client.append("second", subject=subject)
+        check.assertEqual(len((await async_client.read(subject)).operations), 2)
+        async with async_client.watch(subject) as watch:
+            check.assertEqual((await anext(watch)).data, b"first")
+        await asyncio.to_thread(wait_until, lambda: watchers() == 0)
+
+        async def handle(_: raftlog.Delivery) -> None:
+            stop.set()
+
+        await async_client.consume(name, settings, handle, stop=stop)
+
+    client.append("first", subject=subject)
+    check.assertEqual(len(client.read(subject).operations), 1)
+    with ThreadPoolExecutor() as threads, client.watch(subject) as watch:
+        check.assertEqual(next(watch).data, b"first")
+        rest = threads.submit(lambda: list(watch))
+    check.assertEqual(rest.result(), [])
+    client.consume(name, settings, lambda _: stop.set(), stop=stop)
+    stop.clear()
+    asyncio.run(use_async_client())
+    client.delete_consumer(name)
+
+
+def opentelemetry() -> None:
+    instrumentation = importlib.import_module("opentelemetry.instrumentation.grpc")
+    spans = importlib.import_module("opentelemetry.sdk.trace.export.in_memory_span_exporter").InMemorySpanExporter()
+    provider = importlib.import_module("opentelemetry.sdk.trace").TracerProvider()
+    provider.add_span_processor(importlib.import_module("opentelemetry.sdk.trace.export").SimpleSpanProcessor(spans))
+    importlib.import_module("opentelemetry.trace").set_tracer_provider(provider)
+    instrumentation.GrpcInstrumentorClient().instrument()
+    instrumentation.GrpcAioInstrumentorClient().instrument()
+    use_both_clients()
+    check.assertIn("/raftlog.v1.Operations/Append", [span.name for span in spans.get_finished_spans()])
+
+
+def frozen_time() -> None:
+    freeze = importlib.import_module("freezegun").freeze_time
+    travel = importlib.import_module("time_machine").travel
+    for frozen in (freeze("2100-01-01"), freeze("2001-01-01"), travel(0, tick=False)):
+        began = time.monotonic()
+        with frozen, socket.create_server(("127.0.0.1", 0)) as silent:
+            use_both_clients()
+            address = f"127.0.0.1:{silent.getsockname()[1]}"
+            with check.assertRaises(TimeoutError):
+                raftlog.Client(address).read(timeout=0.05)
+            with check.assertRaises(TimeoutError):
+                asyncio.run(raftlog.AsyncClient(address).append("x", timeout=0.05))
+        check.assertLess(time.monotonic() - began, PULL_WAIT)
+
+
+class NoStampsError(raftlog.ParkError):
+    def __init__(self, *, letter: str) -> None:
+        super().__init__(f"no stamp for {letter}")
+
+
+def handle_in_a_pool(delivery: raftlog.Delivery) -> None:
+    check.assertFalse(delivery.cancelled.is_set())
+    if delivery.attempt == 1:
+        raise raftlog.RetryAfterError(0.001, "later")
+    raise NoStampsError(letter=delivery.operation.data.decode())
+
+
+def append_as_the_first() -> None:
+    client.append("x", subject=SUBJECT, unchanged_since=0)
+
+
+def process_pool() -> None:
+    index = append(7)
+    name = f"pool-{index}"
+    stop = threading.Event()
+    # Only the delay of the error makes the second attempt come in time.
+    settings = raftlog.ConsumerSettings(start="first", subjects=SUBJECT, backoff_min=60)
+    with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
+        with check.assertRaises(raftlog.ConditionFailedError) as raised:
+            pool.submit(append_as_the_first).result()
+        check.assertEqual(raised.exception.index, index)
+
+        def handle(delivery: raftlog.Delivery) -> object:
+            future = pool.submit(handle_in_a_pool, delivery)
+            if not isinstance(future.exception(), raftlog.RetryAfterError):
+                stop.set()
+            return future
+
+        client.consume(name, settings, handle, stop=stop)
+    queues = [(queue.state, queue.error) for queue in client.list_queues(name)]
+    check.assertEqual(queues, [(raftlog.QueueState.QUEUE_STATE_PARKED, "no stamp for 7")])
 
 
 if __name__ == "__main__":
