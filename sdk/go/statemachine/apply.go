@@ -36,8 +36,14 @@ type received struct {
 	err        error
 }
 
-// An agenda is what a state waits for: its earliest deadline in microseconds, and its newest output. Each is 0 if there is none.
-type agenda struct{ wakeAt, lastOutput uint64 }
+// An agenda is what a state reports with its position. Each number is 0 if there is none.
+type agenda struct {
+	// wakeAt is the earliest deadline in microseconds.
+	wakeAt          uint64
+	lastOutput      uint64
+	differingOutput uint64
+	droppedFields   []string
+}
 
 // applied is the outcome of a batch.
 type applied struct {
@@ -93,12 +99,14 @@ func (a *applyStream) begin() error {
 	}
 	a.position = Position{Index: position.Index, Cluster: hello.GetClusterId()}
 	return a.Send(&raftlogv1.ApplyResponse{Message: &raftlogv1.ApplyResponse_Position{Position: &raftlogv1.ApplyPosition{
-		ProtocolVersion:  a.version,
-		AppliedIndex:     position.Index,
-		ClusterId:        position.Cluster,
-		ResultsMayDiffer: a.service.resultsMayDiffer,
-		WakeAtMicros:     agenda.wakeAt,
-		LastOutput:       agenda.lastOutput,
+		ProtocolVersion:      a.version,
+		AppliedIndex:         position.Index,
+		ClusterId:            position.Cluster,
+		ResultsMayDiffer:     a.service.resultsMayDiffer,
+		WakeAtMicros:         agenda.wakeAt,
+		LastOutput:           agenda.lastOutput,
+		DroppedFields:        agenda.droppedFields,
+		DifferingOutputIndex: agenda.differingOutput,
 	}}})
 }
 
@@ -120,6 +128,12 @@ func (s *service) agenda(version uint32) (reported agenda) {
 	}
 	if version >= outputsVersion {
 		reported.lastOutput = s.lastOutput()
+	}
+	if comparer, ok := s.machine.(OutputComparer); ok {
+		reported.differingOutput = comparer.DifferingOutput()
+	}
+	if inMemory, ok := s.machine.(interface{ droppedFields() []string }); ok {
+		reported.droppedFields = inMemory.droppedFields()
 	}
 	return reported
 }
@@ -215,6 +229,7 @@ func (a *applyStream) report(outcome applied) error {
 			}
 		}
 		results := &raftlogv1.ApplyResults{Results: rest[:count], WakeAtMicros: outcome.agenda.wakeAt, LastOutput: outcome.agenda.lastOutput}
+		results.DifferingOutputIndex = outcome.agenda.differingOutput
 		rest = rest[count:]
 		a.position.Index = last - uint64(len(rest))
 		results.AppliedIndex = a.position.Index

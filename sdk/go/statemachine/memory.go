@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math"
 	"reflect"
 	"slices"
@@ -36,6 +37,8 @@ type Firer interface {
 //     the tag `json:"-"` begin as zero. Otherwise the machine refuses to start.
 //   - Strings are valid UTF-8, or snapshots fail. Check the data of clients with [unicode/utf8.Valid], or keep it as []byte.
 //   - Numbers are not NaN or infinite, and no two pointers, maps or slices share their target.
+//
+// A restore drops the values of fields that S no longer has, and reports them: see [DropAccepter].
 func InMemory[S State](initial S) Machine {
 	_, canFire := any(initial).(Firer)
 	return &memory[S]{state: initial, timers: Timers{canFire: canFire}, unfit: checkState(reflect.TypeFor[S](), reflect.ValueOf(initial))}
@@ -47,6 +50,8 @@ type memory[S State] struct {
 	position Position
 	// unfit is why a snapshot would not restore the state.
 	unfit error
+	// dropped are the fields whose values this state has lost in restores.
+	dropped []string
 }
 
 // memorySnapshot has the same JSON in the SDKs of all languages.
@@ -56,6 +61,8 @@ type memorySnapshot struct {
 	Timers []*timer `json:"timers"`
 	// Outputs are absent until the first output.
 	Outputs *outputQueue `json:"outputs,omitempty"`
+	// Dropped keeps a loss known after the next restore.
+	Dropped []string `json:"dropped,omitempty"`
 }
 
 func (m *memory[S]) Position() (Position, error) { return m.position, m.unfit }
@@ -68,7 +75,7 @@ func (m *memory[S]) Apply(batch Batch) ([][]byte, error) {
 			any(m.state).(Firer).Fire(key, &m.timers)
 		}
 		if operation.IsOutput() {
-			m.timers.outputs.removeHead()
+			m.timers.outputs.remove(operation)
 		} else if !operation.IsTick() {
 			// The result may be a part of the state, which the next operation changes.
 			results[at] = bytes.Clone(m.state.Apply(operation, &m.timers))
@@ -86,6 +93,10 @@ func (m *memory[S]) WakeAt() time.Time {
 }
 
 func (m *memory[S]) LastOutput() uint64 { return m.timers.outputs.last() }
+
+func (m *memory[S]) DifferingOutput() uint64 { return m.timers.outputs.differingIndex }
+
+func (m *memory[S]) droppedFields() []string { return m.dropped }
 
 func (m *memory[S]) QueuedOutput(number uint64) (*Output, error) {
 	outputs := &m.timers.outputs
@@ -120,9 +131,10 @@ func (m *memory[S]) Snapshot() (func(io.Writer) error, error) {
 	if m.LastOutput() > 0 {
 		outputs = &outputQueue{Appended: m.timers.outputs.Appended, Queue: append([]*Output{}, m.timers.outputs.Queue...)}
 	}
+	dropped := m.dropped
 	return func(w io.Writer) error {
 		slices.SortFunc(timers, firingOrder)
-		data, err := json.Marshal(memorySnapshot{state, timers, outputs})
+		data, err := json.Marshal(memorySnapshot{state, timers, outputs, dropped})
 		if err == nil {
 			_, err = w.Write(data)
 		}
@@ -155,6 +167,13 @@ func (m *memory[S]) Restore(position Position, r io.Reader) error {
 	}
 	if len(snapshot.Timers) > 0 && !m.timers.canFire {
 		return fmt.Errorf("the snapshot has timers, but %T has no method Fire", state)
+	}
+	// If this fails, so does the next snapshot, which reports it.
+	if restored, err := json.Marshal(state); err == nil {
+		snapshot.Dropped = append(snapshot.Dropped, droppedFields(snapshot.State, restored)...)
+	}
+	if m.dropped = unaccepted(snapshot.Dropped, state); len(m.dropped) > 0 {
+		slog.Warn("the state has dropped stored values: read these fields again, or list them in the method AcceptDropped", "fields", m.dropped)
 	}
 	m.state, m.position, m.timers = state, position, Timers{canFire: m.timers.canFire}
 	for _, timer := range snapshot.Timers {

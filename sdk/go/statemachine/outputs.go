@@ -5,7 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
+	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -20,6 +24,8 @@ const (
 	queueBytesMax = 64 << 20
 	// An answer to Outputs ends at this number, or once it has this size.
 	answerOutputsMax, answerBytes = 1024, 1 << 20
+	// searchedMax bounds the search for an output of the log, as in the SDKs for Rust and Python.
+	searchedMax = 256
 )
 
 // An Output is an operation that a state machine emits. The leader appends it exactly once, with the submitter "state-machine".
@@ -40,6 +46,13 @@ type Emitter interface {
 	LastOutput() uint64
 	// QueuedOutput returns the output with this number, or nil if it is not in the queue. The machine must not change it later.
 	QueuedOutput(number uint64) (*Output, error)
+}
+
+// An OutputComparer is an [Emitter] that compares each output of the log with the head of its queue. They differ after a change of the
+// outputs for existing operations.
+type OutputComparer interface {
+	// DifferingOutput returns the index of the first operation that differed, or 0. The cluster reports it.
+	DifferingOutput() uint64
 }
 
 // Errors of [Timers.Emit].
@@ -114,6 +127,10 @@ type outputQueue struct {
 	Queue    []*Output `json:"queue"`
 	// bytes is the size of Queue.
 	bytes int
+	// passed is the number of outputs at the front of Queue that the log has passed over.
+	passed int
+	// differingIndex is the first operation that was not the head of Queue.
+	differingIndex uint64
 }
 
 func (q *outputQueue) last() uint64 { return q.Appended + uint64(len(q.Queue)) }
@@ -123,13 +140,55 @@ func (q *outputQueue) push(output *Output) {
 	q.bytes += output.size()
 }
 
-// removeHead counts the output even if the queue is empty, so that later numbers are those of the log.
-func (q *outputQueue) removeHead() {
+// remove takes an output of the log from the queue. It counts even if the queue is empty, so that later numbers are those of the log.
+func (q *outputQueue) remove(logged Operation) {
 	q.Appended++
-	if len(q.Queue) > 0 {
-		q.bytes -= q.Queue[0].size()
-		q.Queue[0], q.Queue = nil, q.Queue[1:]
+	isHead := len(q.Queue) > 0 && q.Queue[0].equals(logged)
+	if !isHead && q.differingIndex == 0 && logged.Index > acceptedThrough() {
+		q.differingIndex = logged.Index
+		slog.Warn("the log has another output than this version emits: change outputs only for new operations", "index", logged.Index)
 	}
+	if len(q.Queue) == 0 {
+		return
+	}
+	at := 0
+	if !isHead {
+		at = q.counterpart(logged)
+	}
+	q.bytes -= q.Queue[at].size()
+	q.passed = max(at, q.passed-1)
+	if at == 0 {
+		q.Queue[0] = nil
+		q.Queue = q.Queue[1:]
+	} else {
+		q.Queue = slices.Delete(q.Queue, at, at+1)
+	}
+}
+
+// acceptedThrough returns the last operation whose output may differ without a report. An invalid value accepts nothing.
+func acceptedThrough() uint64 {
+	index, err := strconv.ParseUint(os.Getenv("STATE_MACHINE_ACCEPT_OUTPUTS_THROUGH"), 10, 64)
+	if err != nil {
+		return 0
+	}
+	return index
+}
+
+// counterpart finds the place of an output of another version. If an added output were removed instead, the log would get this one again.
+func (q *outputQueue) counterpart(logged Operation) int {
+	searched := q.Queue[q.passed:min(len(q.Queue), q.passed+searchedMax)]
+	if len(searched) == 0 {
+		return 0
+	}
+	at := slices.IndexFunc(searched, func(o *Output) bool { return o.equals(logged) })
+	if at < 0 {
+		at = slices.IndexFunc(searched, func(o *Output) bool { return o.Subject == logged.Subject })
+	}
+	return q.passed + max(at, 0)
+}
+
+func (o *Output) equals(logged Operation) bool {
+	return o.Subject == logged.Subject && bytes.Equal(o.Data, logged.Data) && maps.Equal(o.Headers, logged.Headers)
 }
 
 // lastOutput needs s.mu.

@@ -98,7 +98,7 @@ func TestEmitKeepsEachLimitToTheByte(t *testing.T) {
 		}
 	}
 	full := timers.Emit("", x, nil)
-	timers.outputs.removeHead()
+	timers.outputs.remove(Operation{})
 	if again := timers.Emit("", large, nil); !errors.Is(full, ErrOutputsFull) || again != nil {
 		t.Error(full, again)
 	}

@@ -139,6 +139,6 @@ class InMemoryTests(unittest.TestCase):
             outputs.emit("", large, None)
         with self.assertRaisesRegex(raftlog.EmitError, "64 MiB"):
             outputs.emit("", "x", None)
-        outputs.remove_head()
+        outputs.remove(raftlog.Operation(1, 1, b"x", "", {}, 0, "state-machine", False))
         outputs.emit("", large, None)
         self.assertEqual(outputs.last(), 65)

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import json
+import logging
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, BinaryIO, Generic, TypeVar
 
+from ._dropped import dropped_fields, unaccepted
 from ._machine import EmittingStateMachine, InvalidSnapshotError, Output, Position
 from ._outputs import Outputs
 from ._timers import DEADLINE_MAX, Timers
 from ._types import Operation, to_bytes
 
 State = TypeVar("State")
+
+logger = logging.getLogger("raftlog")
 
 
 class InMemory(ABC, Generic[State]):
@@ -25,6 +29,8 @@ class InMemory(ABC, Generic[State]):
     state: State
     results_may_differ: bool = False
     """Equal states may give different results. Otherwise `raftctl verify` reports these as diverged."""
+    accept_dropped: Collection[str] = ()
+    """The keys, at any depth, whose stored values `from_json` drops on purpose, or `*`. Others are reported."""
     # Present while operations are applied.
     _raftlog_outputs: Outputs | None = None
 
@@ -75,6 +81,7 @@ class Adapter(EmittingStateMachine):
         self._position = Position()
         self._timers = Timers()
         self._outputs = Outputs()
+        self.dropped_fields: list[str] = []
         self.results_may_differ = machine.results_may_differ
         # Fails at the start, and not at the first snapshot.
         self.snapshot()
@@ -88,6 +95,9 @@ class Adapter(EmittingStateMachine):
     def last_output(self) -> int:
         return self._outputs.last()
 
+    def differing_output_index(self) -> int:
+        return self._outputs.differing_index
+
     def queued_output(self, number: int) -> Output | None:
         return self._outputs.get(number)
 
@@ -99,7 +109,7 @@ class Adapter(EmittingStateMachine):
                 while (key := timers._next_due(operation.time_micros)) is not None:
                     machine.fire(key, timers)
                 if operation.is_output:
-                    self._outputs.remove_head()
+                    self._outputs.remove(operation)
                     results.append(b"")
                 else:
                     results.append(b"" if operation.is_tick else to_bytes(machine.apply(operation, timers)))
@@ -117,12 +127,15 @@ class Adapter(EmittingStateMachine):
         _check_json(state)
         timers = [{"key": key, "at_micros": deadline} for deadline, key in self._timers._in_order()]
         outputs = {"outputs": self._outputs.to_json()} if self._outputs.last() else {}
+        # This keeps a loss known after the next restore.
+        dropped = {"dropped": self.dropped_fields} if self.dropped_fields else {}
         # Keys are not sorted, because a program can see the order of a dict.
-        return json.dumps({"state": state, "timers": timers, **outputs}, separators=(",", ":")).encode()
+        return json.dumps({"state": state, "timers": timers, **outputs, **dropped}, separators=(",", ":")).encode()
 
     def restore(self, snapshot: BinaryIO, position: Position) -> None:
         try:
-            content = json.load(snapshot)
+            data = snapshot.read()
+            content = json.loads(data)
             deadlines = {timer["key"]: timer["at_micros"] for timer in content["timers"]}
             if not all(
                 type(key) is str and type(at) is int and 0 < at <= DEADLINE_MAX for key, at in deadlines.items()
@@ -130,10 +143,29 @@ class Adapter(EmittingStateMachine):
                 raise ValueError("a timer is invalid")
             outputs = Outputs.from_json(content["outputs"]) if "outputs" in content else Outputs()
             state = self._machine.from_json(content["state"])
+            lost = [*content.get("dropped", []), *self._dropped_by(state, data)]
+            dropped = unaccepted(lost, self._machine.accept_dropped)
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             raise InvalidSnapshotError(f"the snapshot is not of this state machine: {error!r}") from error
         self._machine.state, self._timers, self._position = state, Timers(deadlines), position
         self._outputs = outputs
+        self.dropped_fields = dropped
+        if dropped:
+            logger.warning(
+                "the state has dropped stored values of %s: read them in from_json, or list them in accept_dropped",
+                ", ".join(dropped),
+            )
+
+    def _dropped_by(self, state: object, snapshot: bytes) -> list[str]:
+        kind = type(self._machine)
+        if kind.from_json is InMemory.from_json and kind.to_json is InMemory.to_json:
+            return []
+        try:
+            # The snapshot is decoded again, because from_json may have changed its argument.
+            return list(dropped_fields(json.loads(snapshot)["state"], self._machine.to_json(state)))
+        except Exception:
+            logger.exception("the restored state cannot be compared with its snapshot: correct to_json")
+            return []
 
 
 def _check_json(state: object) -> None:

@@ -107,3 +107,7 @@ class EmittingStateMachine(StateMachine):
     @abstractmethod
     def queued_output(self, number: int) -> Output | None:
         """The output with this number, if it is in the queue."""
+
+    def differing_output_index(self) -> int:
+        """The first operation with `is_output` that was not the head of the queue, or 0. The cluster reports it."""
+        return 0

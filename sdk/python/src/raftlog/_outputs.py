@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import base64
+import logging
+import os
 import re
+from collections import deque
 from collections.abc import Mapping
+from itertools import chain
 from typing import Any
 
 from ._machine import EmitError, Output
-from ._types import to_bytes
+from ._types import Operation, to_bytes
+
+logger = logging.getLogger("raftlog")
 
 OPERATION_BYTES_MAX = 1 << 20
 SUBJECT_BYTES_MAX = 256
@@ -16,6 +22,8 @@ HEADERS_MAX = 16
 HEADERS_BYTES_MAX = 4 << 10
 # For data, subjects and headers, as in the SDKs for Rust and Go.
 QUEUE_BYTES_MAX = 64 << 20
+# Bounds the search for an output of the log, as in those SDKs.
+SEARCHED_MAX = 256
 
 # Control characters, and surrogates, which have no UTF-8.
 NOT_TEXT = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
@@ -28,14 +36,18 @@ class Outputs:
     def __init__(self, appended: int = 0) -> None:
         # The head of the queue has the next number.
         self._appended = appended
-        self._queue: dict[int, Output] = {}
+        self._queue: deque[Output] = deque()
         self._bytes = 0
+        # The number of outputs at the front of the queue that the log has passed over.
+        self._passed = 0
+        # The first operation that was not the head of the queue.
+        self.differing_index = 0
 
     def last(self) -> int:
         return self._appended + len(self._queue)
 
     def get(self, number: int) -> Output | None:
-        return self._queue.get(number)
+        return self._queue[number - self._appended - 1] if self._appended < number <= self.last() else None
 
     def emit(self, subject: str, data: bytes | str, headers: Mapping[str, str] | None) -> None:
         try:
@@ -46,14 +58,32 @@ class Outputs:
             raise EmitError(f"the output is invalid: {rule}")
         if self._bytes + size(output) > QUEUE_BYTES_MAX:
             raise EmitError("the queue of outputs would exceed 64 MiB: emit again once the leader has appended some")
-        self._queue[self.last() + 1] = output
+        self._queue.append(output)
         self._bytes += size(output)
 
-    def remove_head(self) -> None:
-        """The output counts even if the queue is empty, so that later numbers are those of the log."""
+    def remove(self, operation: Operation) -> None:
+        """The log has this output. It counts even if the queue is empty, so that later numbers are those of the log."""
         self._appended += 1
-        if (head := self._queue.pop(self._appended, None)) is not None:
-            self._bytes -= size(head)
+        logged = Output(operation.subject, operation.data, dict(operation.headers))
+        is_head = bool(self._queue) and self._queue[0] == logged
+        if not is_head and not self.differing_index and operation.index > _accepted_through():
+            self.differing_index = operation.index
+            logger.warning(
+                "operation %d is another output than this version emits: change outputs only for new operations",
+                operation.index,
+            )
+        if self._queue:
+            at = 0 if is_head else self._counterpart(logged)
+            self._bytes -= size(self._queue[at])
+            self._passed = max(at, self._passed - 1)
+            del self._queue[at]
+
+    def _counterpart(self, logged: Output) -> int:
+        """The place of another version's output. If an added output were removed instead, this one would repeat."""
+        searched = range(self._passed, min(len(self._queue), self._passed + SEARCHED_MAX))
+        equal = (at for at in searched if self._queue[at] == logged)
+        similar = (at for at in searched if self._queue[at].subject == logged.subject)
+        return next(chain(equal, similar, searched), 0)
 
     def to_json(self) -> dict[str, Any]:
         """The SDKs for Rust and Go write the same JSON."""
@@ -63,7 +93,7 @@ class Outputs:
                 **({"headers": dict(sorted(headers.items()))} if headers else {}),
                 "data": base64.b64encode(data).decode(),
             }
-            for subject, data, headers in self._queue.values()
+            for subject, data, headers in self._queue
         ]
         return {"appended": self._appended, "queue": queue}
 
@@ -89,6 +119,12 @@ def sendable(output: Output) -> Output:
         return output if size(output) <= OPERATION_BYTES_MAX else Output("", b"")
     except UnicodeEncodeError:
         return Output("\0", b"")
+
+
+def _accepted_through() -> int:
+    """The last operation whose output may differ without a report. An invalid value accepts nothing."""
+    text = os.environ.get("STATE_MACHINE_ACCEPT_OUTPUTS_THROUGH", "")
+    return int(text) if text.isdecimal() else 0
 
 
 def _header_bytes(headers: Mapping[str, str]) -> int:

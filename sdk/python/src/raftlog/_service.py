@@ -13,6 +13,7 @@ from typing import Any, NoReturn, TypeVar
 
 import grpc
 
+from ._in_memory import Adapter
 from ._machine import (
     ApplyError,
     EmittingStateMachine,
@@ -138,7 +139,7 @@ class Service(StateMachineServicer):
                 if not operations:
                     continue
                 try:
-                    results, wake_at, last_output = self._apply(operations, hello.cluster_id, version, context)
+                    results, agenda = self._apply(operations, hello.cluster_id, version, context)
                 except ApplyError as error:
                     # The replicator shows the message in its status, and sends the operations again later.
                     logger.error("operation %d cannot be applied: %s", applied + 1, error)
@@ -147,9 +148,8 @@ class Service(StateMachineServicer):
                     return
                 for part in _parts(results):
                     applied += len(part)
-                    answer = messages.ApplyResults(
-                        applied_index=applied, results=part, wake_at_micros=wake_at, last_output=last_output
-                    )
+                    answer = messages.ApplyResults(applied_index=applied, results=part)
+                    answer.MergeFrom(agenda)
                     yield messages.ApplyResponse(results=answer)
 
     def _position(self, version: int) -> messages.ApplyPosition:
@@ -161,6 +161,8 @@ class Service(StateMachineServicer):
             results_may_differ=self._machine.results_may_differ,
             wake_at_micros=self._wake_at(version),
             last_output=self._last_output(version),
+            dropped_fields=self._machine.dropped_fields if isinstance(self._machine, Adapter) else [],
+            differing_output_index=self._differing_output_index(),
         )
 
     def _wake_at(self, version: int) -> int:
@@ -170,17 +172,26 @@ class Service(StateMachineServicer):
     def _last_output(self, version: int) -> int:
         return self._emitter.last_output() if self._emitter is not None and version >= OUTPUTS_VERSION else 0
 
+    def _differing_output_index(self) -> int:
+        return 0 if self._emitter is None else self._emitter.differing_output_index()
+
     def _apply(
         self, operations: Sequence[Operation], cluster: int, version: int, context: grpc.ServicerContext
-    ) -> tuple[list[bytes], int, int]:
-        def apply() -> tuple[list[bytes], int, int]:
+    ) -> tuple[list[bytes], messages.ApplyResults]:
+        """Returns the results, and the fields that all messages with these results have."""
+
+        def apply() -> tuple[list[bytes], messages.ApplyResults]:
             self._check_current(context)
             results = self._machine.apply(operations, Position(operations[-1].index, cluster))
             if len(results) != len(operations):
                 raise ValueError(f"apply returned {len(results)} results for {len(operations)} operations")
             # The replicator drops a result that is too long, which a byte beyond the limit shows.
             cut = [to_bytes(result)[: RESULT_BYTES_MAX + 1] for result in results]
-            return cut, self._wake_at(version), self._last_output(version)
+            return cut, messages.ApplyResults(
+                wake_at_micros=self._wake_at(version),
+                last_output=self._last_output(version),
+                differing_output_index=self._differing_output_index(),
+            )
 
         return self._worker.call(apply, changes_state=True)
 

@@ -97,7 +97,8 @@ fn position_message(version: u32, begun: &Begun) -> apply_response::Message {
         results_may_differ: begun.results_may_differ,
         wake_at_micros: deadline(version, begun.wake_at_micros),
         last_output: output_number(version, begun.last_output),
-        ..ApplyPosition::default()
+        differing_output_index: begun.differing_output_index.unwrap_or(0),
+        dropped_fields: begun.dropped_fields.clone(),
     })
 }
 
@@ -172,6 +173,7 @@ impl Session {
             results,
             wake_at_micros,
             last_output,
+            differing_output_index,
             failed,
         } = applied;
         let before = self.position.applied_index;
@@ -179,6 +181,7 @@ impl Session {
         for mut message in messages(before, last, results) {
             message.wake_at_micros = deadline(self.version, wake_at_micros);
             message.last_output = output_number(self.version, last_output);
+            message.differing_output_index = differing_output_index.unwrap_or(0);
             send(&self.responses, apply_response::Message::Results(message)).await?;
         }
         self.position.applied_index = last;

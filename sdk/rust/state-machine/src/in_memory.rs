@@ -1,10 +1,13 @@
 //! A state in memory, for which this crate keeps position, timers, outputs and snapshots.
 
-use std::io::{BufReader, Read};
+use std::io::Read;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+use tracing::warn;
 
+use crate::dropped;
 use crate::outputs::Outputs;
 use crate::timers::Saved;
 use crate::{AppliedOperation, Batch, Failed, Output, Position, QueryError, Snapshot, StateMachine, Timers};
@@ -18,6 +21,10 @@ use crate::{AppliedOperation, Batch, Failed, Output, Position, QueryError, Snaps
 /// Effects and results must depend on the state and the operations alone: not on clocks, random numbers or the order
 /// of a hash map. A panic ends the process.
 pub trait State: Default + Serialize + DeserializeOwned + Send + 'static {
+    /// The names in JSON, at any depth, of fields of earlier versions that this version has given up on purpose; `*` accepts all. Other
+    /// stored values that a restore drops are reported, and the operator then pauses the rollout.
+    const ACCEPT_DROPPED: &'static [&'static str] = &[];
+
     /// Applies an operation, and returns its result of up to 64 KiB. Reject an invalid operation by its result.
     ///
     /// The timers that the operation's time has reached have fired before. Ticks and outputs never come here.
@@ -39,6 +46,8 @@ pub struct InMemory<S> {
     state: S,
     timers: Timers,
     position: Position,
+    /// The fields whose values this state has lost in restores.
+    dropped: Vec<String>,
 }
 
 /// A snapshot. The SDKs for Go and Python write the same JSON.
@@ -49,6 +58,16 @@ struct Contents<S, K, O> {
     /// Absent until the first output.
     #[serde(skip_serializing_if = "Option::is_none")]
     outputs: Option<O>,
+    /// Keeps a loss known after the next restore.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    dropped: Vec<String>,
+}
+
+/// The state in a snapshot, as it was written.
+#[derive(Deserialize)]
+struct Stored<'a> {
+    #[serde(borrow)]
+    state: &'a RawValue,
 }
 
 impl<S: State> InMemory<S> {
@@ -63,7 +82,7 @@ impl<S: State> InMemory<S> {
             self.state.fire(&key, &mut self.timers);
         }
         if operation.is_output() {
-            self.timers.outputs.remove_head();
+            self.timers.outputs.remove(operation);
             return Vec::new();
         }
         if operation.is_tick() {
@@ -94,6 +113,7 @@ impl<S: State> StateMachine for InMemory<S> {
             state: &self.state,
             timers: self.timers.save(),
             outputs: Some(&self.timers.outputs).filter(|outputs| outputs.last() > 0),
+            dropped: self.dropped.clone(),
         };
         let json = serde_json::to_vec(&contents)
             .map_err(|error| Failed::new(format!("the state cannot be written as JSON: {error}")))?;
@@ -109,20 +129,36 @@ impl<S: State> StateMachine for InMemory<S> {
     }
 
     fn restore(&mut self, position: Position, snapshot: &mut dyn Read) -> Result<(), Failed> {
+        let mut json = Vec::new();
+        snapshot.read_to_end(&mut json)?;
         let Contents {
             state,
             timers,
             outputs,
-        }: Contents<S, String, Outputs> =
-            serde_json::from_reader(BufReader::new(snapshot)).map_err(|error| {
-                Failed::new(format!(
-                    "the snapshot cannot be read as the JSON of this state: {error}"
-                ))
-            })?;
+            dropped: mut lost,
+        }: Contents<S, String, Outputs> = serde_json::from_slice(&json).map_err(|error| {
+            Failed::new(format!(
+                "the snapshot cannot be read as the JSON of this state: {error}"
+            ))
+        })?;
+        // If the state cannot be written, the next snapshot reports that.
+        if let Ok(restored) = to_raw_value(&state)
+            && let Ok(stored) = serde_json::from_slice::<Stored<'_>>(&json)
+        {
+            lost.extend(dropped::fields(stored.state, &restored));
+        }
+        let dropped = dropped::unaccepted(&lost, S::ACCEPT_DROPPED);
+        if !dropped.is_empty() {
+            warn!(
+                "the state has dropped stored values of {}: read these fields again, or list them in ACCEPT_DROPPED",
+                dropped.join(", ")
+            );
+        }
         *self = Self {
             state,
             timers: Timers::load(timers, outputs.unwrap_or_default()),
             position,
+            dropped,
         };
         Ok(())
     }
@@ -133,6 +169,14 @@ impl<S: State> StateMachine for InMemory<S> {
 
     fn last_output(&self) -> Option<u64> {
         Some(self.timers.outputs.last())
+    }
+
+    fn differing_output_index(&self) -> Option<u64> {
+        self.timers.outputs.differing_index()
+    }
+
+    fn dropped_fields(&self) -> Vec<String> {
+        self.dropped.clone()
     }
 
     fn queued_output(&mut self, number: u64) -> Result<Option<Output>, Failed> {

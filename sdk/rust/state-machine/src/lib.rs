@@ -136,6 +136,7 @@
 
 mod applied;
 mod apply;
+mod dropped;
 mod failure;
 mod in_memory;
 mod listen;

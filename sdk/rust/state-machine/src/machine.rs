@@ -84,6 +84,19 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
+    /// The first operation that is an output, and was not the head of the queue. That happens after a change of the
+    /// outputs for existing operations, and the cluster reports it. Called together with [`StateMachine::last_output`].
+    fn differing_output_index(&self) -> Option<u64> {
+        None
+    }
+
+    /// Up to 16 fields whose stored values the state has lost in a restore. The cluster reports them, and the operator
+    /// pauses the rollout. Leave out those in the variable `STATE_MACHINE_ACCEPT_DROPPED`. Called whenever a replicator
+    /// connects.
+    fn dropped_fields(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The output with this number, if it is in the queue.
     fn queued_output(&mut self, number: u64) -> Result<Option<Output>, Failed> {
         let _ = number;

@@ -6,12 +6,17 @@ use bytes::Bytes;
 use raftlog_proto::{OPERATION_BYTES_MAX, SUBJECT_BYTES_MAX, v1};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use tracing::warn;
+
+use crate::AppliedOperation;
 
 const HEADERS_MAX: usize = 16;
 /// The limit for names and values of an operation's headers.
 const HEADERS_BYTES_MAX: usize = 4 << 10;
 /// The limit for data, subjects and headers in a queue, as in the SDKs for Go and Python.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
+/// Bounds the search for an output of the log, as in those SDKs.
+const SEARCHED_MAX: usize = 256;
 
 /// An operation that a state machine emits. The leader appends it exactly once, with the submitter `state-machine`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +67,10 @@ impl Output {
         self.data.len() + self.subject.len() + self.header_bytes()
     }
 
+    fn equals(&self, logged: &AppliedOperation) -> bool {
+        self.subject == logged.subject && self.data == logged.data && self.headers == logged.headers
+    }
+
     fn check(&self) -> Result<(), EmitError> {
         let is_in_name = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
         let is_valid = |(name, value): (&String, &String)| {
@@ -108,6 +117,12 @@ pub(crate) struct Outputs {
     /// The size of `queue`.
     #[serde(skip)]
     bytes: usize,
+    /// The number of outputs at the front of `queue` that the log has passed over.
+    #[serde(skip)]
+    passed: usize,
+    /// The first operation that was not the head of `queue`.
+    #[serde(skip)]
+    differing_index: Option<u64>,
 }
 
 impl Outputs {
@@ -133,9 +148,33 @@ impl Outputs {
     }
 
     /// The log has the next output. It counts even if the queue is empty, so that later numbers are those of the log.
-    pub(crate) fn remove_head(&mut self) {
+    pub(crate) fn remove(&mut self, logged: &AppliedOperation) {
         self.appended = self.appended.saturating_add(1);
-        self.bytes -= self.queue.pop_front().map_or(0, |head| head.bytes());
+        let is_head = self.queue.front().is_some_and(|head| head.equals(logged));
+        if !is_head && self.differing_index.is_none() && logged.index > accepted_through() {
+            self.differing_index = Some(logged.index);
+            warn!(
+                "operation {} is another output than this version emits: change outputs only for new operations",
+                logged.index
+            );
+        }
+        let at = if is_head { 0 } else { self.counterpart(logged) };
+        self.passed = at.max(self.passed.saturating_sub(1));
+        self.bytes -= self.queue.remove(at).map_or(0, |removed| removed.bytes());
+    }
+
+    /// The place of an output of another version. If an added output were removed instead, the log would get this one again.
+    fn counterpart(&self, logged: &AppliedOperation) -> usize {
+        let searched = || self.queue.iter().enumerate().skip(self.passed).take(SEARCHED_MAX);
+        searched()
+            .find(|(_, output)| output.equals(logged))
+            .or_else(|| searched().find(|(_, output)| output.subject == logged.subject))
+            .or_else(|| searched().next())
+            .map_or(0, |(at, _)| at)
+    }
+
+    pub(crate) fn differing_index(&self) -> Option<u64> {
+        self.differing_index
     }
 
     /// Completes a queue from a snapshot.
@@ -143,6 +182,12 @@ impl Outputs {
         let bytes = self.queue.iter().map(Output::bytes).sum();
         Self { bytes, ..self }
     }
+}
+
+/// The last operation whose output may differ without a report. An invalid value accepts nothing.
+fn accepted_through() -> u64 {
+    let text = std::env::var("STATE_MACHINE_ACCEPT_OUTPUTS_THROUGH").unwrap_or_default();
+    text.parse().unwrap_or(0)
 }
 
 mod as_base64 {
@@ -197,6 +242,33 @@ mod tests {
     }
 
     #[test]
+    fn output_of_the_log_removes_its_counterpart() {
+        let cases: serde_json::Value = serde_json::from_str(include_str!("../../../upgrades.json")).unwrap();
+        for case in cases["outputs"].as_array().unwrap() {
+            let listed = |name: &str| -> Vec<Output> {
+                let texts = case[name].as_array().unwrap().iter();
+                let pairs = texts.map(|text| text.as_str().unwrap().split_once('=').unwrap());
+                pairs
+                    .map(|(subject, data)| Output::new(subject, data.to_owned()))
+                    .collect()
+            };
+            let mut outputs = Outputs::default();
+            for output in listed("emitted") {
+                outputs.push(output).unwrap();
+            }
+            for (index, Output { subject, data, .. }) in (1..).zip(listed("logged")) {
+                outputs.remove(&AppliedOperation {
+                    index,
+                    subject,
+                    ..AppliedOperation::new(data, 0)
+                });
+            }
+            assert_eq!(outputs.queue, listed("left"), "{case}");
+            assert_eq!(outputs.differing_index.unwrap_or(0), case["differing"], "{case}");
+        }
+    }
+
+    #[test]
     fn output_that_is_too_long_is_sent_empty() {
         let sent = |bytes: usize| Output::new("", vec![0_u8; bytes]).into_message().data.len();
         assert_eq!((sent(1 << 20), sent(9 << 20)), (1 << 20, 0));
@@ -210,7 +282,7 @@ mod tests {
         }
         let mut outputs = Outputs { bytes: 0, ..outputs }.measured();
         assert_eq!(outputs.push(Output::new("", "x")), Err(EmitError::QueueFull));
-        outputs.remove_head();
+        outputs.remove(&AppliedOperation::default());
         assert_eq!((outputs.push(large), outputs.last()), (Ok(()), 65));
     }
 }

@@ -44,6 +44,8 @@ pub(crate) struct Begun {
     pub(crate) wake_at_micros: Option<u64>,
     /// Absent if the state machine does not know outputs.
     pub(crate) last_output: Option<u64>,
+    pub(crate) differing_output_index: Option<u64>,
+    pub(crate) dropped_fields: Vec<String>,
 }
 
 /// The outcome of a batch.
@@ -57,6 +59,7 @@ pub(crate) struct Applied {
     pub(crate) wake_at_micros: Option<u64>,
     /// The newest output after `last`.
     pub(crate) last_output: Option<u64>,
+    pub(crate) differing_output_index: Option<u64>,
     /// Why the rest of the batch was not applied.
     pub(crate) failed: Option<Failed>,
 }
@@ -168,6 +171,8 @@ impl<M: StateMachine> WorkerThread<M> {
             results_may_differ: self.machine.results_may_differ(),
             wake_at_micros: self.machine.wake_at_micros(),
             last_output: self.machine.last_output(),
+            differing_output_index: self.machine.differing_output_index(),
+            dropped_fields: self.machine.dropped_fields(),
         })
     }
 
@@ -196,6 +201,7 @@ impl<M: StateMachine> WorkerThread<M> {
                     results,
                     wake_at_micros: self.machine.wake_at_micros(),
                     last_output: self.machine.last_output(),
+                    differing_output_index: self.machine.differing_output_index(),
                     failed: None,
                 }
             }
