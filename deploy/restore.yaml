@@ -4,6 +4,11 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: restore
+  # It uses no network, so it needs no proxy of a service mesh.
+  labels:
+    sidecar.istio.io/inject: "false"
+  annotations:
+    linkerd.io/inject: disabled
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false

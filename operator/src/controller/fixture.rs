@@ -137,6 +137,7 @@ impl World {
             deleting: false,
             replicas,
             revision: pod::revision(&self.template()).map(str::to_owned),
+            home: crate::resources::home::of_template(&self.template()),
             images: pod::images_of(&self.template()),
             pod_defaults: PodDefaults::LATEST,
             has_certificates: has_certificates(&self.template()),

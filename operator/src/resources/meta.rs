@@ -35,6 +35,8 @@ pub const APPLIED: &str = "raftlog.io/applied";
 pub const KEPT: &str = "raftlog.io/kept";
 /// Annotation of a PVC: the ID of the cluster whose data it holds.
 pub const CLUSTER_ID: &str = "raftlog.io/cluster-id";
+/// Annotation of a PVC, and of the objects of a RaftConsumer: the owner that they were made for, such as `shop/demo`. A copy keeps it.
+pub const HOME: &str = "raftlog.io/home";
 /// Annotation of a RaftCluster: certificates from before this time are renewed, such as 2027-01-31T12:00:00Z.
 pub const RENEW: &str = "raftlog.io/renew-certificates";
 /// Annotation of a RaftCluster: like [`RENEW`], but clients get no time to learn the new CA, and the old CA is withdrawn at once.

@@ -1,5 +1,6 @@
 //! Installs the operator by its chart into a separate namespace, which enforces restricted Pod Security.
 
+use std::sync::Arc;
 use std::thread;
 
 use serde_json::Value;
@@ -20,7 +21,7 @@ pub struct Installation {
     images: Images,
     owns_definition: bool,
     // Given back last.
-    _share: Share,
+    share: Arc<Share>,
 }
 
 impl Installation {
@@ -68,6 +69,12 @@ impl Installation {
         installation
     }
 
+    /// Creates a second namespace for the same test. It has no operator before [`Installation::set`].
+    #[must_use]
+    pub fn neighbour(&self, name: &str) -> Self {
+        Self::prepare(name, &self.images, Arc::clone(&self.share))
+    }
+
     fn install(test: &str, images: &Images, share: Share) -> Self {
         let installation = Self::prepare(test, images, share);
         installation.set(&[]);
@@ -75,7 +82,7 @@ impl Installation {
     }
 
     /// Creates the namespace.
-    fn prepare(test: &str, images: &Images, share: Share) -> Self {
+    fn prepare(test: &str, images: &Images, share: impl Into<Arc<Share>>) -> Self {
         let namespace = format!("raft-test-{test}-{}", std::process::id());
         run("kubectl", &["create", "namespace", &namespace]);
         // From here on, the namespace is removed in any case.
@@ -84,7 +91,7 @@ impl Installation {
             images: images.clone(),
             // A CRD that existed before is not removed.
             owns_definition: try_run("kubectl", &["get", "customresourcedefinition", DEFINITION]).is_err(),
-            _share: share,
+            share: share.into(),
         };
         let restricted = "pod-security.kubernetes.io/enforce=restricted";
         run(

@@ -22,6 +22,7 @@ pub mod installation;
 pub mod lines;
 pub mod logs;
 pub mod machines;
+pub mod namespace_backup;
 pub mod observer;
 pub mod printed;
 pub mod raft_cluster;

@@ -51,10 +51,15 @@ impl<'a> RaftCluster<'a> {
             "metadata": {"name": name},
             "spec": spec,
         }))?;
-        Ok(Self {
+        Ok(Self::existing(installed, name))
+    }
+
+    /// A RaftCluster that was created in another way.
+    pub fn existing(installed: &'a Installation, name: &str) -> Self {
+        Self {
             installed,
             name: name.to_owned(),
-        })
+        }
     }
 
     /// The installation that manages it.

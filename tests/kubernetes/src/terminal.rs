@@ -5,6 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use serde_json::json;
 use tempfile::TempDir;
 use test_support::cargo;
 
@@ -71,6 +72,28 @@ impl Terminal {
             Err(said)
         }
     }
+}
+
+/// Commands after which `kubectl create` adds sidecars to pods, as the webhook of a service mesh does: an ordinary one and a native one.
+/// They come first, and never end. `image` has raftctl.
+pub fn inject_sidecars(image: &str) -> String {
+    let sidecar = |name: &str| {
+        json!({
+            "name": name, "image": image, "command": ["/raftctl", "client"],
+            "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
+        })
+    };
+    let mut native = sidecar("a-native-proxy");
+    native["restartPolicy"] = json!("Always");
+    let patch = json!({"spec": {"containers": [sidecar("a-proxy")], "initContainers": [native]}});
+    format!(
+        r#"kubectl() {{
+          [ "$1" = create ] || {{ command kubectl "$@"; return; }}
+          command kubectl patch --local --filename - --output json --patch '{patch}' | command kubectl "$@"
+        }}
+        export -f kubectl
+        "#
+    )
 }
 
 /// The blocks of commands in a section of a page.

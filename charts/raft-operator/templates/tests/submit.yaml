@@ -21,6 +21,10 @@ metadata:
     helm.sh/hook-weight: "1"
     # The pod and its log stay until the next test.
     helm.sh/hook-delete-policy: before-hook-creation
+    # Helm waits for the end of the pod. Only as a native sidecar does the proxy of a mesh end with it, and start before its first container.
+    sidecar.istio.io/nativeSidecar: "true"
+    config.beta.linkerd.io/proxy-enable-native-sidecar: "true"
+    config.alpha.linkerd.io/proxy-enable-native-sidecar: "true"
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false

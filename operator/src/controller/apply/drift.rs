@@ -56,7 +56,7 @@ pub fn verdict(
         (None, _) => Verdict::Keep,
         (Some(_), Some(observed)) if !is_ours(observed, owner) => Verdict::Foreign,
         (Some(body), Some(observed)) => {
-            let same_request = annotation(observed, APPLIED) == Some(&request_digest(body));
+            let same_request = was_applied(body, observed);
             let known = applied == Some(&Applied::new(body, observed));
             if known || (same_request && contains(&comparable(observed), &comparable(body))) {
                 Verdict::Keep
@@ -65,6 +65,11 @@ pub fn verdict(
             }
         }
     }
+}
+
+/// Whether this manifest was the last that was applied to the object.
+pub fn was_applied(body: &Value, observed: &Value) -> bool {
+    annotation(observed, APPLIED) == Some(&request_digest(body))
 }
 
 fn is_being_deleted(observed: &Value) -> bool {

@@ -3,6 +3,7 @@
 //! The operator lends a consumer no authority: it never calls the cluster about it, and knows only what the pods say. Nothing here writes
 //! an object of a RaftCluster, and RaftClusters depend on nothing here: an older chart has neither the CRD nor the RBAC permissions.
 
+mod copy;
 mod observe;
 mod obstacle;
 mod plan;

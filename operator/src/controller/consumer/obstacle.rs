@@ -3,6 +3,7 @@
 use kube::ResourceExt as _;
 use raftlog_health::{CONSUMERS_LEVEL, DeliverProblem, DeliverReason};
 
+use super::copy;
 use super::observe::{Cluster, Observed, Worker};
 use super::plan::{APPLY, Plan};
 use crate::controller::apply::error::LASTING;
@@ -75,7 +76,8 @@ impl<'a> Context<'a> {
 
     /// The first obstacle, causes before their effects; none if the spec is in effect.
     pub(super) fn obstacle(self) -> Option<Obstacle> {
-        self.of_cluster()
+        self.of_copy()
+            .or_else(|| self.of_cluster())
             .or_else(|| self.of_objects())
             .or_else(|| self.of_pods())
     }
@@ -83,6 +85,16 @@ impl<'a> Context<'a> {
     fn cluster(self) -> String {
         let (namespace, name) = cluster_of(self.consumer);
         format!("RaftCluster {namespace}/{name}")
+    }
+
+    fn of_copy(self) -> Option<Obstacle> {
+        let original = copy::original(self.consumer, self.observed)?;
+        let message = format!(
+            "this is a copy of RaftConsumer {original}, and stays stopped because it still names {}: create it again without \
+             clusterRef.namespace, and with a URL of its own",
+            self.cluster()
+        );
+        Some(stalls("CopyOfAnotherConsumer", message))
     }
 
     fn of_cluster(self) -> Option<Obstacle> {

@@ -1,5 +1,6 @@
 //! Decides which objects a RaftConsumer needs: a pure function of its spec and of what was observed.
 
+use super::copy;
 use super::observe::{Cluster, Observed};
 use crate::controller::plan::step::Step;
 use crate::crd::RaftConsumer;
@@ -30,8 +31,11 @@ pub(super) fn plan(consumer: &RaftConsumer, observed: &Observed, image: &str) ->
         return Plan::default();
     };
     let (deployment, revision) = consumer::deployment(consumer, &connection, image);
+    let objects = [consumer::config_map(consumer, &connection), deployment];
     Plan {
-        objects: vec![consumer::config_map(consumer, &connection), deployment],
+        objects: objects
+            .map(|object| copy::protect(object, consumer, observed))
+            .into(),
         // The stored CA, not the wanted one: a kubelet can only fetch that.
         chores: match stored {
             Some(Connection::Tls(cas)) => refresh(observed, &digest(&cas.into())),

@@ -104,7 +104,7 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigur
     let deployment = names::consumer(&consumer.name_any());
     let degraded = |reason, problem: &str| {
         let message = format!(
-            "{problem}; run kubectl exec deployment/{deployment} --namespace {namespace} -- /raftctl consumer queues {name} for the errors"
+            "{problem}; run kubectl exec deployment/{deployment} --namespace {namespace} --container deliver -- /raftctl consumer queues {name} for the errors"
         );
         ConditionState::new(DEGRADED, true, reason, message)
     };

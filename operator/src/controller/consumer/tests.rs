@@ -435,3 +435,23 @@ fn an_answer_outlasts_an_election_and_then_expires() {
         assert_eq!(observer.answer("u"), expected.as_ref(), "after {seconds} s");
     }
 }
+
+#[test]
+fn a_copy_stays_stopped_if_it_names_the_namespace_that_it_was_copied_from() {
+    for (copied_from, replicas) in [("shop", 0), ("another-team", 1)] {
+        let mut world = World::new("replicas: 1");
+        let mut original = world.consumer.clone();
+        original.metadata.namespace = Some(copied_from.into());
+        let (released, _) =
+            crate::resources::consumer::deployment(&original, &Connection::Plaintext, "raft-node:1");
+        world.observed.deployment = released.body;
+        // The second plan sees the Deployment of the first.
+        for _ in 0..2 {
+            let deployment = world.plan().objects.pop().unwrap().body.unwrap();
+            assert_eq!(deployment["spec"]["replicas"], replicas);
+            let worker = &deployment["spec"]["template"]["spec"]["containers"][0];
+            assert_eq!(worker["args"][1], "$(NAMESPACE_OF_POD).hook");
+            world.observed.deployment = Some(deployment);
+        }
+    }
+}

@@ -201,6 +201,8 @@ fn has_label(object: &impl Resource, key: &str, value: &str) -> bool {
 fn trim_pod(pod: &mut Pod) {
     pod.spec = pod.spec.take().map(|spec| PodSpec {
         node_name: spec.node_name,
+        // Only their existence is read.
+        init_containers: spec.init_containers.map(|_| Vec::new()),
         ..PodSpec::default()
     });
     pod.annotations_mut()

@@ -2,6 +2,7 @@
 
 pub mod claim_template;
 mod claims;
+mod copy;
 mod divergence;
 pub mod fields;
 mod files;
@@ -179,7 +180,9 @@ impl Verdict {
 /// Plans the next actions.
 pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
     let raft = raft_of(&observed.pods, desired.patience());
-    fields::hold(desired, observed, &raft).unwrap_or_else(|| converge(desired, observed, raft))
+    copy::hold(desired, observed, &raft)
+        .or_else(|| fields::hold(desired, observed, &raft))
+        .unwrap_or_else(|| converge(desired, observed, raft))
 }
 
 /// The next actions towards a spec that is complete.
@@ -216,11 +219,14 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: Raft<'_>) -> Plan 
     plan.objects
         .extend(fields.map(|fields| fields.resource(desired.cluster)));
     plan.chores.extend(claims::claims(desired, observed, &raft));
+    plan.chores.extend(copy::annotate_claims(desired, observed));
     plan.chores.extend(files::refresh(observed));
     let mut record = Record {
         restore: restore::state(desired, observed),
         default_images: desired.default_images(observed),
-        good_template: chosen.good_template,
+        good_template: chosen
+            .good_template
+            .filter(|good| !copy::is_copied(good, desired)),
         failed: chosen.failed,
         diverged_at,
         ignored_restart: Some(ignored_restart(observed)),

@@ -42,6 +42,8 @@ pub(super) fn pods(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) 
             .values()
             .any(|pod| pod.node.as_ref().is_some_and(|status| status.cluster_id != 0));
     match (&observed.stateful_set, adopted) {
+        // A cluster that was stopped and has no status, such as a recovered copy, may have its data on any volume.
+        (Some(set), _) if set.replicas == 0 && known == 0 => wanted.max(adopted.unwrap_or_default()),
         // Without a leader, members can neither be removed nor added.
         (Some(set), _) if may_be_formed => set.replicas.max(known).clamp(1, PODS_MAX),
         (None, Some(nodes)) => nodes.max(known),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_net::home::Home;
 use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest};
 
 use crate::resources::Resource;
@@ -39,6 +40,15 @@ pub enum Step {
         uid: String,
         /// 16 hex digits.
         cluster_id: String,
+    },
+    /// Annotate a PVC with the RaftCluster that its data belong to.
+    AnnotateHome {
+        /// The PVC's name.
+        claim: String,
+        /// The PVC's UID.
+        uid: String,
+        /// That RaftCluster.
+        home: Home,
     },
     /// Decide whether Kubernetes deletes a PVC with the RaftCluster.
     OwnClaim {
@@ -158,7 +168,10 @@ impl Step {
         match self {
             Self::Label { .. } => "label",
             Self::RefreshFiles { .. } => "refresh",
-            Self::AnnotateClaim { .. } | Self::KeepClaim { .. } | Self::OwnClaim { .. } => "annotate",
+            Self::AnnotateClaim { .. }
+            | Self::AnnotateHome { .. }
+            | Self::KeepClaim { .. }
+            | Self::OwnClaim { .. } => "annotate",
             Self::GrowClaim { .. } => Self::GROW,
             Self::ReplaceStatefulSet { .. } | Self::ReplaceVolume { .. } => "replace",
             Self::Bootstrap { .. } => "bootstrap",
@@ -179,6 +192,7 @@ impl Step {
                 format!("{} Pod {pod}", self.label())
             }
             Self::AnnotateClaim { claim, .. }
+            | Self::AnnotateHome { claim, .. }
             | Self::KeepClaim { claim, .. }
             | Self::OwnClaim { claim, .. }
             | Self::GrowClaim { claim, .. }
@@ -224,6 +238,7 @@ impl Step {
             Self::Label { .. }
             | Self::RefreshFiles { .. }
             | Self::AnnotateClaim { .. }
+            | Self::AnnotateHome { .. }
             | Self::KeepClaim { .. }
             | Self::OwnClaim { .. } => None,
         }

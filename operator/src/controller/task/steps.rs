@@ -1,12 +1,15 @@
 //! Carries out a plan: objects first, then chores, then the step that changes the cluster.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use kube::Resource as _;
+use serde_json::Value;
 
 use super::certificates::CERTIFICATES;
 use super::{Shared, Task};
+use crate::controller::apply::drift;
 use crate::controller::apply::error::{CONTESTED, StepError};
 use crate::controller::plan::Plan;
 use crate::controller::plan::step::Step;
@@ -14,7 +17,7 @@ use crate::controller::report::outcomes::Outcomes;
 use crate::controller::report::reporter::STATUS;
 use crate::controller::view::Observed;
 use crate::crd::RaftCluster;
-use crate::resources::{Kind, Resource};
+use crate::resources::{Kind, Resource, home};
 
 /// A step is carried out only if the view that it was decided on is younger.
 const DECIDED_WITHIN: Duration = Duration::from_secs(1);
@@ -87,6 +90,7 @@ impl Task {
                 continue;
             }
             let observed = self.observer.object(resource.kind, &resource.name);
+            let resource = &safe_to_copy(resource, observed.as_ref());
             let result = self.applier.apply_object(resource, observed.as_ref()).await;
             applied.complete &= match &result {
                 Ok(_) => true,
@@ -134,7 +138,40 @@ impl Task {
     }
 }
 
+/// Lets the addresses of a Deployment follow its pods. A Deployment of a released operator gets that when it changes anyway, because an
+/// upgrade of the operator restarts no pod.
+fn safe_to_copy<'a>(resource: &'a Resource, observed: Option<&Value>) -> Cow<'a, Resource> {
+    let mut resource = Cow::Borrowed(resource);
+    if resource.kind == Kind::Deployment
+        && let Some(body) = &mut resource.to_mut().body
+        && !observed.is_some_and(|observed| drift::was_applied(body, observed))
+    {
+        home::follow_pods(body);
+    }
+    resource
+}
+
 /// Whether pods are left alone until the object is in the wanted state.
 fn is_vital(kind: Kind) -> bool {
     matches!(kind, Kind::StatefulSet | Kind::ConfigMap)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::resources::meta::APPLIED;
+    use crate::resources::test_client;
+    use crate::resources::tests::{cluster, images};
+
+    #[test]
+    fn addresses_follow_pods_unless_only_that_would_restart_them() {
+        let client = test_client::build(&cluster("testClient: {enabled: true}"), &images());
+        let digest = drift::request_digest(client.body.as_ref().unwrap());
+        let released = json!({"metadata": {"annotations": {APPLIED: digest}}});
+        assert_eq!(*safe_to_copy(&client, Some(&released)), client);
+        let new = json!(safe_to_copy(&client, None).body).to_string();
+        assert!(!new.contains(".shop.svc"), "{new}");
+    }
 }

@@ -3,10 +3,11 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
+use raftlog_net::home::Home;
 
 use super::container::seconds_since;
 use crate::quantity::bytes;
-use crate::resources::meta::{CLUSTER_ID, KEPT};
+use crate::resources::meta::{CLUSTER_ID, HOME, KEPT};
 
 /// A Kubernetes node with a volume that cannot move. It is gone, or its kubelet is silent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +29,8 @@ pub struct ClaimView {
     pub uid: String,
     /// The cluster whose data it holds, as the operator annotated it: 16 hex digits.
     pub cluster_id: Option<String>,
+    /// The RaftCluster that its data belong to, as it is annotated.
+    pub home: Option<Home>,
     /// Whether it is retained after its member left.
     pub kept: bool,
     /// Kinds and UIDs of its owners: it is deleted with them.
@@ -68,6 +71,7 @@ impl ClaimView {
             name: claim.name_any(),
             uid: claim.uid().unwrap_or_default(),
             cluster_id: claim.annotations().get(CLUSTER_ID).cloned(),
+            home: claim.annotations().get(HOME).and_then(|text| Home::parse(text)),
             kept: claim.annotations().contains_key(KEPT),
             owners: claim
                 .owner_references()

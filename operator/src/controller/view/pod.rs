@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
+use raftlog_net::home::Home;
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::container::{Problem, container_problem, seconds_since};
@@ -34,6 +35,10 @@ pub struct PodView {
     pub files: FilesAnnotation,
     /// How its container for a restore has ended.
     pub restore: Option<RestoreEnd>,
+    /// The original, if its node has ended because its data are a copy.
+    pub copy_of: Option<Home>,
+    /// Whether its init containers have yet to end.
+    pub initializing: bool,
     /// Whether Kubernetes considers it ready.
     pub ready: bool,
     /// Whether it is being deleted.
@@ -92,6 +97,8 @@ impl PodView {
             restarted_at: pod.annotations().get(RESTARTED_AT).cloned(),
             files: FilesAnnotation::new(pod.annotations().get(FILES).map(String::as_str), now),
             restore: RestoreEnd::of(pod),
+            copy_of: copy_of(pod),
+            initializing: is_initializing(pod),
             ready,
             deleting: pod.metadata.deletion_timestamp.is_some(),
             role: pod.labels().get(ROLE).cloned(),
@@ -168,6 +175,27 @@ fn node_started(pod: &Pod) -> bool {
         .and_then(|status| status.container_statuses.as_deref());
     let mut statuses = statuses.unwrap_or_default().iter();
     statuses.any(|status| status.name == "node" && status.started == Some(true))
+}
+
+fn copy_of(pod: &Pod) -> Option<Home> {
+    let mut statuses = pod.status.as_ref()?.container_statuses.iter().flatten();
+    let node = statuses.find(|status| status.name == "node")?;
+    let mut states = node.state.iter().chain(&node.last_state);
+    let end = states.find_map(|state| state.terminated.as_ref())?;
+    let report: serde_json::Value = serde_json::from_str(end.message.as_ref()?).ok()?;
+    Home::parse(report.get(Home::COPY_OF)?.as_str()?)
+}
+
+fn is_initializing(pod: &Pod) -> bool {
+    let has_init_containers = pod
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.init_containers.is_some());
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    has_init_containers && !conditions.any(|one| one.type_ == "Initialized" && one.status == "True")
 }
 
 fn problem(pod: &Pod, age_seconds: i64) -> Option<Problem> {

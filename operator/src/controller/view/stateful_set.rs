@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_net::home::Home;
 use serde_json::Value;
 
 use crate::crd::status::Images;
+use crate::resources::home;
 use crate::resources::meta::RESTARTED_AT;
 use crate::resources::pod::{images_of, revision};
 use crate::resources::pod_defaults::PodDefaults;
@@ -31,6 +33,8 @@ pub struct StatefulSetView {
     pub replicas: u32,
     /// The revision of its template.
     pub revision: Option<String>,
+    /// The RaftCluster that its template was made for.
+    pub home: Option<Home>,
     /// The images of its template.
     pub images: Images,
     /// The defaults that its template was made with.
@@ -60,6 +64,7 @@ impl StatefulSetView {
                 .pointer("/spec/template")
                 .and_then(revision)
                 .map(str::to_owned),
+            home: body.pointer("/spec/template").and_then(home::of_template),
             images: body.pointer("/spec/template").map(images_of).unwrap_or_default(),
             pod_defaults: PodDefaults::of_stateful_set(body),
             has_certificates: body.pointer("/spec/template").is_some_and(has_certificates),

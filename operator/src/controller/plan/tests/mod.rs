@@ -1,6 +1,7 @@
 //! Tables of worlds and of the steps that the plan takes in them, one file for each rule.
 
 mod claims;
+mod copy;
 mod feature_level;
 mod fields;
 mod formation;

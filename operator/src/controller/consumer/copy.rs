@@ -1,0 +1,55 @@
+//! Keeps the copy of a RaftConsumer in another namespace away from the original's consumer and cluster. Pure.
+
+use raftlog_net::home::Home;
+use serde_json::{Value, json};
+
+use super::observe::Observed;
+use crate::crd::RaftConsumer;
+use crate::resources::consumer::cluster_of;
+use crate::resources::home::{self, NAMESPACE};
+use crate::resources::meta::HOME;
+use crate::resources::{Kind, Resource};
+
+/// The argument of a Deployment with the name of the consumer in its cluster.
+const NAME: &str = "/spec/template/spec/containers/0/args/1";
+
+/// The original, if this RaftConsumer was copied out of the namespace of its cluster, and still names that namespace.
+pub(super) fn original(consumer: &RaftConsumer, observed: &Observed) -> Option<Home> {
+    let (namespace, _) = cluster_of(consumer);
+    if namespace == home::of(consumer).namespace || observed.has_leftover(consumer) {
+        return None;
+    }
+    let objects = observed.deployment.iter().chain(&observed.config_map);
+    objects
+        .filter_map(made_for)
+        .find(|home| home.namespace == namespace)
+}
+
+fn made_for(object: &Value) -> Option<Home> {
+    if let Some(annotation) = object["metadata"]["annotations"][HOME].as_str() {
+        return Home::parse(annotation);
+    }
+    // Version 0.3.0 wrote no annotation.
+    let (namespace, name) = object.pointer(NAME)?.as_str()?.split_once('.')?;
+    Some(Home::new(namespace, name))
+}
+
+/// Makes an object of the RaftConsumer safe to copy, and stops its workers if it is a copy.
+pub(super) fn protect(mut resource: Resource, consumer: &RaftConsumer, observed: &Observed) -> Resource {
+    let here = home::of(consumer);
+    let original = original(consumer, observed);
+    if original.is_some() {
+        home::stop(&mut resource);
+    }
+    if let Some(body) = &mut resource.body {
+        body["metadata"]["annotations"][HOME] = json!(original.as_ref().unwrap_or(&here).to_string());
+        if resource.kind == Kind::Deployment {
+            home::follow_pods(body);
+        }
+        // Under the original's name, copied workers would take its operations away.
+        if let Some(name) = body.pointer_mut(NAME) {
+            *name = json!(format!("$({NAMESPACE}).{}", here.name));
+        }
+    }
+    resource
+}

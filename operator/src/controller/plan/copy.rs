@@ -1,0 +1,122 @@
+//! Stops a RaftCluster whose volumes are a copy of another's, as after a restore into another namespace. Its members have the IDs and
+//! keys of the original's members. Nodes refuse such data by themselves, but those of version 0.3.0 do not.
+//!
+//! The PVCs remember whose data they hold, until `deploy/recover` has made a new cluster of them.
+
+use raftlog_health::Raft;
+use raftlog_net::home::Home;
+use serde_json::Value;
+
+use super::step::Step;
+use super::{Desired, Plan, Trouble, converge};
+use crate::controller::view::Observed;
+use crate::controller::view::claim::ClaimView;
+use crate::controller::view::pod::PodView;
+use crate::resources::{Kind, home};
+
+/// Reason: the RaftCluster is a copy of another.
+const COPY: &str = "CopyOfAnotherCluster";
+
+/// The plan for a copy; none for other clusters.
+pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Option<Plan> {
+    let here = home::of(desired.cluster);
+    let original = original(&here, observed)?;
+    let mut plan = converge(desired, observed, *raft);
+    let chores: Vec<Step> = claims(observed)
+        .filter_map(|(_, claim)| annotate(claim, &original))
+        .collect();
+    let is_remembered = chores.is_empty();
+    // Velero fills the volumes of a pod while an init container waits. Without the pod, they would stay incomplete.
+    let is_being_restored = observed.pods.values().any(|pod| pod.initializing);
+    plan.objects.retain(|object| match object.kind {
+        // The StatefulSet and the record may be the only signs of a copy.
+        Kind::StatefulSet => is_remembered && !is_being_restored,
+        Kind::ConfigMap => is_remembered,
+        _ => true,
+    });
+    plan.objects.iter_mut().for_each(home::stop);
+    let Home { namespace, name } = &here;
+    let message = format!(
+        "this is a copy of RaftCluster {original}, and stays stopped so that it cannot disturb the original. To make it a cluster of its \
+         own with a new ID, change the archive and the URLs that it shares with the original, make {namespace} your current namespace, \
+         and run `deploy/recover inspect {name}` and then `deploy/recover keep {name} PVC` with the PVC that the first names; see \
+         docs/operating/copies.md"
+    );
+    Some(Plan {
+        objects: plan.objects,
+        chores,
+        waits: Some("waits until this copy has an ID of its own: see Stalled".into()),
+        trouble: Some(Trouble {
+            reason: COPY,
+            message,
+        }),
+        revision: plan.revision,
+        ..Plan::default()
+    })
+}
+
+/// Annotates the PVCs of members that are at home, so that a copy of them is known before any pod runs.
+pub(super) fn annotate_claims(desired: &Desired<'_>, observed: &Observed) -> Vec<Step> {
+    let here = home::of(desired.cluster);
+    claims(observed)
+        .filter(|(pod, _)| pod.and_then(|pod| reported(pod, &here)).as_ref() == Some(&here))
+        .filter_map(|(_, claim)| annotate(claim, &here))
+        .collect()
+}
+
+/// Whether a template was made for another RaftCluster, so that no rollout may return to it.
+pub(super) fn is_copied(template: &Value, desired: &Desired<'_>) -> bool {
+    home::of_template(template).is_some_and(|home| home != home::of(desired.cluster))
+}
+
+/// The RaftCluster that this is a copy of. A foreign volume stops no cluster that also has volumes of its own.
+fn original(here: &Home, observed: &Observed) -> Option<Home> {
+    // Without volumes, copied objects form a new cluster.
+    claims(observed).next()?;
+    let of_data: Vec<Home> = claims(observed)
+        .filter_map(|(pod, claim)| {
+            pod.and_then(|pod| reported(pod, here))
+                .or_else(|| claim.home.clone())
+        })
+        .collect();
+    if of_data.contains(here) {
+        return None;
+    }
+    let of_set = observed.stateful_set.as_ref().and_then(|set| set.home.clone());
+    let of_record = observed.record.good_template.as_ref().and_then(home::of_template);
+    of_data
+        .into_iter()
+        .chain(of_set)
+        .chain(of_record)
+        .find(|home| home != here)
+}
+
+/// The home of a pod's data, according to its node.
+fn reported(pod: &PodView, here: &Home) -> Option<Home> {
+    let Some(status) = &pod.node else {
+        return pod.copy_of.clone();
+    };
+    let members = &status.configuration.as_ref()?.members;
+    let listed = members
+        .iter()
+        .find(|member| member.member_id == status.member_id)?;
+    // A recovered member is alone, and has its old address until it leads.
+    Home::of_address(&listed.client_address).filter(|home| home == here || members.len() > 1)
+}
+
+/// The PVCs that are in use, with their pods.
+fn claims(observed: &Observed) -> impl Iterator<Item = (Option<&PodView>, &ClaimView)> {
+    let in_use = observed
+        .claims
+        .iter()
+        .filter(|(_, claim)| !claim.deleting && !claim.kept);
+    in_use.map(|(node, claim)| (observed.pods.get(node), claim))
+}
+
+fn annotate(claim: &ClaimView, home: &Home) -> Option<Step> {
+    (claim.home.as_ref() != Some(home)).then(|| Step::AnnotateHome {
+        claim: claim.name.clone(),
+        uid: claim.uid.clone(),
+        home: home.clone(),
+    })
+}

@@ -1,0 +1,85 @@
+use raftlog_net::home::Home;
+
+use super::*;
+
+fn original() -> Home {
+    Home::new("production", "demo")
+}
+
+/// No node responds yet, and nothing shows a copy.
+fn restored() -> World {
+    let mut world = World::formed(3);
+    (1..=3).for_each(|node| world.disconnect(node));
+    world
+}
+
+fn copied() -> World {
+    let mut world = restored();
+    (1..=3).for_each(|node| world.claim(node).home = Some(original()));
+    world
+}
+
+fn copy_record(world: &mut World) {
+    let mut cluster = world.cluster.clone();
+    cluster.metadata.namespace = Some(original().namespace);
+    world.observed.record.good_template = Some(pod::template(&cluster, &world.images));
+}
+
+fn is_copy(world: &World) -> bool {
+    world
+        .plan()
+        .trouble
+        .is_some_and(|trouble| trouble.reason == "CopyOfAnotherCluster")
+}
+
+fn writes_stateful_set(world: &World) -> bool {
+    world
+        .plan()
+        .objects
+        .iter()
+        .any(|object| object.kind == Kind::StatefulSet)
+}
+
+#[test]
+fn each_sign_of_a_copy_is_noted_on_the_pvcs_before_it_is_overwritten() {
+    assert!(!is_copy(&restored()));
+    let signs: [fn(&mut World); 5] = [
+        |world| world.claim(2).home = Some(original()),
+        |world| world.pod(2).copy_of = Some(original()),
+        |world| world.observed.stateful_set.as_mut().unwrap().home = Some(original()),
+        copy_record,
+        |world| {
+            *world = World::formed(3);
+            let configuration = world.leader().unwrap().configuration.as_mut().unwrap();
+            configuration.members[0].client_address = "demo-0.demo-peers.production.svc:5001".into();
+        },
+    ];
+    for (number, sign) in signs.into_iter().enumerate() {
+        let mut world = restored();
+        sign(&mut world);
+        assert!(is_copy(&world) && !writes_stateful_set(&world), "sign {number}");
+        let plan = world.plan();
+        assert_eq!(plan.step, None);
+        assert!(matches!(&plan.chores[0], Step::AnnotateHome { home, .. } if *home == original()));
+    }
+}
+
+#[test]
+fn a_copy_stops_once_its_volumes_are_filled_and_forgets_the_originals_template() {
+    let mut world = copied();
+    copy_record(&mut world);
+    assert_eq!(world.replicas(), 0);
+    assert_eq!(world.record().good_template, None);
+    world.pod(1).initializing = true;
+    assert!(is_copy(&world) && !writes_stateful_set(&world));
+}
+
+#[test]
+fn a_cluster_with_a_volume_of_its_own_gets_all_its_pods() {
+    let mut world = copied();
+    world.observed.pods.clear();
+    world.add_stateful_set(0);
+    world.claim(3).home = Some(Home::new("shop", "demo"));
+    assert!(!is_copy(&world));
+    assert_eq!(world.replicas(), 3);
+}
