@@ -176,7 +176,8 @@ impl ContextFile {
         };
         serde_json::from_slice(&text).map_err(|error| {
             Failure::usage(format!(
-                "the saved clusters in {file} are invalid at line {}, column {}; correct or delete the file, or give --endpoints",
+                "the saved clusters in {file} are invalid at line {}, column {}; correct the file, or give --endpoints; if you can lose \
+                 all saved clusters, delete the file",
                 error.line(),
                 error.column()
             ))

@@ -72,7 +72,8 @@ pub enum Refusal {
     NoSuchConsumer(String),
     /// The declaration has another order.
     #[error(
-        "consumer {0} has another order, which cannot be changed: use another name, or delete the consumer first"
+        "consumer {0} has another order, which cannot be changed: use another name, or, if you can lose its position and pending work, \
+         delete the consumer first"
     )]
     OtherOrder(String),
     /// The declaration has another filter.
@@ -81,7 +82,10 @@ pub enum Refusal {
     )]
     OtherFilter(String),
     /// The cluster or the owner has this many consumers.
-    #[error("{0} has {1} consumers, which is the limit: delete one that is no longer needed")]
+    #[error(
+        "{0} has {1} consumers, which is the limit: if you can lose its position and pending work, delete one that is no longer \
+        needed"
+    )]
     TooManyConsumers(&'static str, usize),
     /// A limit on calls in progress is reached, or the log is full.
     #[error("{0}")]

@@ -190,7 +190,7 @@ fn next_steps(member: &OfflineMember, alone: MemberIdentity) -> String {
         "Once it runs, the operator adds the other members."
     } else {
         "Start it as before; start the other nodes with empty data directories, and add them by 'raftctl member add HOST:PORT' and \
-         'raftctl member promote NODE'."
+         'raftctl member promote NODE'. Keep their old directories, which may have the only copy of later operations."
     };
     format!(
         "Node {} is the only voter of cluster {}, as member {}. {steps}",

@@ -52,7 +52,8 @@ pub enum OpenError {
     /// Data that were fsynced are corrupt. They are never repaired automatically, because the lost records may have been
     /// acknowledged.
     #[error(
-        "{file} is corrupt at offset {offset}: {problem}: check the disk; to replace this member, move its data directory away and start it empty"
+        "{file} is corrupt at offset {offset}: {problem}: check the disk; to replace this member, which loses the operations that no other \
+         member has, move its data directory away and start it empty"
     )]
     Corrupt {
         /// The file, including its directory.
@@ -130,7 +131,7 @@ pub(crate) enum Problem {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "data directory {directory} has lost {file}, which was deleted, moved or replaced while in use, so nothing more is stored: put the \
-     data back, or move the rest away and start with an empty directory"
+     data back, or, if you can lose the operations that no other member has, move the rest away and start with an empty directory"
 )]
 pub struct FilesLost {
     /// The directory.

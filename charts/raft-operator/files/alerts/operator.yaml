@@ -47,7 +47,7 @@ groups:
           description: >-
             State machines of RaftCluster {{ $labels.raftcluster }} in namespace {{ $labels.namespace }} gave different results for the same
             operation, so reads depend on the member that answers. Condition StateDiverged reports the operation and the pods in the
-            minority. Replace those.
+            minority. If you can lose their states and any history that only they have, replace those.
           runbook_url: docs/runbooks.md#raftstatediverged
 
       # A failing step is tried again after 5 minutes at the latest.

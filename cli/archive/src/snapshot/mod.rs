@@ -24,8 +24,8 @@ pub(crate) use upload::Pending;
 pub const PART_BYTES: usize = 8 << 20;
 
 /// The remedy for a corrupt snapshot. Parts that stay would be used by the next snapshot of the same operation.
-pub(crate) const REMEDY: &str =
-    "put back a copy of it, or move the whole directory of this snapshot out of the archive";
+pub(crate) const REMEDY: &str = "put back a copy of it, or, if you can lose the restores that begin with it, move the whole directory of this snapshot out of the \
+     archive";
 
 /// The body of a manifest, in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

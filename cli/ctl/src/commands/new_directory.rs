@@ -137,7 +137,8 @@ impl<More: Serialize> RestoredView<More> {
         let table = || {
             let by_hand = format!(
                 "Start it with --id {node} --data-dir {data_dir}. Start the other nodes with empty data directories, and add them with \
-                 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'.{more}"
+                 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'. Keep their old directories, which may have the only \
+                 copy of later operations.{more}"
             );
             let steps = advice::after_restore(address, by_hand);
             format!(

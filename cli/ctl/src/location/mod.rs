@@ -431,7 +431,8 @@ fn describe_parked(location: &Location) -> Vec<String> {
     let why = match parked.kind {
         ParkedState::Retrying => format!("It is tried again with backoff{failure}."),
         ParkedState::GivenUp => format!(
-            "It was given up{failure}. Correct that and run `raftctl parked retry {index}`, or run `raftctl parked drop {index}`."
+            "It was given up{failure}. Correct that and run `raftctl parked retry {index}`, or, if it need never be executed, run `raftctl \
+             parked drop {index}`."
         ),
         ParkedState::Waiting | ParkedState::Unspecified => {
             "It waits for the earlier operations of its subject, which `raftctl parked list` shows."

@@ -111,7 +111,8 @@ fn without_workers(observed: &ObservedConsumer) -> Option<Finding> {
             ),
             "They wait for as long as retention keeps them; writers and other consumers continue",
             format!(
-                "start its workers, and look for refused calls in their logs; if it is no longer needed, run `raftctl consumer delete {name}`"
+                "start its workers, and look for refused calls in their logs; if you can lose its position and pending work, run `raftctl \
+                 consumer delete {name}`"
             ),
         )
     })
@@ -129,7 +130,8 @@ fn parked(observed: &ObservedConsumer) -> Option<Finding> {
             "A parked queue waits with all its later operations until it is retried; other queues continue",
             format!(
                 "`raftctl consumer queues {name} --state parked` shows why; correct the failure and run \
-                 `raftctl consumer retry {name} --all`, or run `raftctl consumer drop {name} INDEX`"
+                 `raftctl consumer retry {name} --all`, or, if no worker need ever get the operation, run `raftctl consumer drop {name} \
+                 INDEX`"
             ),
         )
     })
@@ -147,7 +149,8 @@ fn behind(observed: &ObservedConsumer) -> Option<Finding> {
     }
     let next = if status.waiting > 0 {
         format!(
-            "`raftctl consumer queues {name} --state waiting` shows the errors; correct the failure, or run `raftctl consumer drop {name} INDEX`"
+            "`raftctl consumer queues {name} --state waiting` shows the errors; correct the failure, or, if no worker need ever get the \
+             operation, run `raftctl consumer drop {name} INDEX`"
         )
     } else if observed.has_workers().is_none() {
         "check that its workers run: none has pulled from this leader yet".to_owned()

@@ -8,10 +8,12 @@ use crate::{situation::Situation, words};
 /// What to do about an operation that waits for space, and so is in no list.
 fn without_space(most: &ParkingStatus) -> &'static str {
     if most.operations == 0 {
-        "the replicator's log has the operation's index and error; raise --parked-max, or run `raftctl executor skip INDEX`"
+        "the replicator's log has the operation's index and error; raise --parked-max, or, if it need never be executed, run `raftctl \
+         executor skip INDEX`"
     } else {
-        "the replicator's log has the operation's index and error; correct the failure and run `raftctl parked retry --all`, make room \
-         with `raftctl parked drop INDEX`, raise --parked-max, or run `raftctl executor skip INDEX`"
+        "the replicator's log has the operation's index and error; correct the failure and run `raftctl parked retry --all`, or raise \
+         --parked-max; if an operation need never be executed, make room with `raftctl parked drop INDEX`, or run `raftctl executor skip \
+         INDEX`"
     }
 }
 
@@ -65,7 +67,8 @@ fn parked(nodes: Vec<u32>, most: &ParkingStatus, differ: bool) -> Finding {
         ),
         count => (
             format!(", with {count} given up"),
-            "`raftctl parked list` shows why; correct the failure and run `raftctl parked retry --all`, or run `raftctl parked drop INDEX`",
+            "`raftctl parked list` shows why; correct the failure and run `raftctl parked retry --all`, or, if an operation need never be \
+             executed, run `raftctl parked drop INDEX`",
         ),
     };
     Finding {

@@ -40,8 +40,9 @@ impl ClusterMember {
             let index = self.raft.log().operation_index_at(self.raft.commit());
             return Some(format!(
                 "keeps all operations and has those up to index {index}, but its leader offers a snapshot instead of the next: upgrade \
-                 the leader if it is older; if no member has these operations, replace this member with 'raftctl member replace NODE', or, if the \
-                 cluster cannot commit without it, restart it and its replicator with --retain-all=false, which gives up their history"
+                 the leader if it is older; if no member has these operations, and you can lose the history up to that index, replace this \
+                 member with 'raftctl member replace NODE', or, if the cluster cannot commit without it, restart it and its replicator \
+                 with --retain-all=false, which gives up their history"
             ));
         }
         self.replicator.feed.gap().map(str::to_owned)

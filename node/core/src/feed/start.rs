@@ -46,7 +46,8 @@ impl Feed {
         };
         if !self.is_own_cluster(&position, view) {
             let why = format!(
-                "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right folder or an empty folder",
+                "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right folder or, if you can lose the \
+                 other cluster's history, an empty folder",
                 position.cluster_id.map_or_else(String::new, |id| id.to_string()),
                 self.cluster
             );
@@ -84,7 +85,8 @@ impl Feed {
             Err(Obstacle::Gap) => {
                 let why = format!(
                     "its replicator keeps all operations and has those up to index {}, but this node's log begins with index {}: \
-                     start the replicator with an empty directory, or replace this member with 'raftctl member replace NODE'",
+                     they may be the only copy; if you can lose them, start the replicator with an empty directory, or replace this member \
+                     with 'raftctl member replace NODE'",
                     position.commit.index,
                     view.start.operation_index + 1
                 );
@@ -93,7 +95,8 @@ impl Feed {
             }
             Err(Obstacle::NoSnapshot) => {
                 let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are damaged, or of \
-                           another member's log; replace this member with 'raftctl member replace NODE'";
+                           another member's log; if you can lose the operations that no other member has, replace this member with \
+                           'raftctl member replace NODE'";
                 self.close(why.to_owned(), steps);
             }
         }
@@ -287,6 +290,7 @@ fn difference(position: OperationPosition, view: View<'_>, read_back: &ReadBack)
     format!(
         "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \
          {name} hash there is {theirs:016x}, this node's {own:016x}; 'raftctl verify' names the first operation \
-         that differs; empty its data folder so that it receives the operations again"
+         that differs; if you can lose the history and parked operations that only this replicator has, and repeat its executions, empty \
+         its data folder so that it receives the operations again"
     )
 }

@@ -180,7 +180,7 @@ impl Formation {
         }
         if !duplicates.is_empty() {
             return format!(
-                "{}: one of the data directories is a copy: empty it",
+                "{}: one of the data directories is a copy, and has no operations to lose: empty it",
                 duplicates.join(", ")
             );
         }

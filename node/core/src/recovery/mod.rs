@@ -30,7 +30,8 @@ pub(super) use new_cluster::single_voter;
 use replay::Replay;
 
 /// Advice for a member that cannot recover by itself.
-pub(super) const REPLACE: &str = "check the disk, move the data directory away, start the node with an empty directory, and run 'raftctl member replace NODE'";
+pub(super) const REPLACE: &str = "check the disk; if you can lose the operations that no other member has, move the data directory away, \
+    start the node with an empty directory, and run 'raftctl member replace NODE'";
 
 /// The contents of a member's disk.
 pub(super) struct Recovered {

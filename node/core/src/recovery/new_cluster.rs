@@ -39,7 +39,7 @@ pub(super) fn begin(
     let (true, Some(configuration)) = (last.index == from.after, configuration) else {
         return Err(OpenError::Identity(format!(
             "the log in {directory} ends with entry {}, but the cluster was recovered after entry {}: restore the directory from a copy, \
-             or start with an empty directory as a new member",
+             or, if you can lose the operations that no other member has, start with an empty directory as a new member",
             last.index, from.after
         )));
     };

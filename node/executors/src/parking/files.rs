@@ -383,8 +383,9 @@ impl Files {
 
     pub(super) fn corrupt(&self, index: OperationIndex) -> anyhow::Error {
         anyhow!(
-            "the copy of parked operation {index} in the file {} of the data directory is corrupt: check the disk; to replace this \
-             replicator, move its data directory away and start it empty",
+            "the copy of parked operation {index} in the file {} of the data directory is corrupt: check the disk; if you can lose the \
+             history and parked operations that only this replicator has, and repeat its executions, move its data directory away and \
+             start it empty",
             self.current.name
         )
     }

@@ -180,8 +180,8 @@ impl<A: Application> Comparer<'_, A> {
         let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         format!(
             "Node {node} stops, as its log is damaged: up to index {operation} (log entry {index} of term {term}) its running hash \
-             is {:016x}, where a majority, Nodes {}, has {hash:016x}; move its data directory away, start it with an empty directory, and \
-             run 'raftctl member replace {node}'",
+             is {:016x}, where a majority, Nodes {}, has {hash:016x}; if you can lose the operations that no other member has, move its \
+             data directory away, start it with an empty directory, and run 'raftctl member replace {node}'",
             check.running_hash,
             nodes.join(", ")
         )

@@ -123,7 +123,7 @@ pub enum Refusal {
     /// The node and the data directory belong to different clusters.
     #[error(
         "node {node} belongs to cluster {theirs}, this replicator's data folder to cluster {ours}: give the node its own \
-         replicator, or this replicator an empty data folder"
+         replicator, or, if you can lose that folder's history and parked operations, this replicator an empty data folder"
     )]
     WrongCluster {
         /// The node's number.
@@ -137,8 +137,8 @@ pub enum Refusal {
     /// operations that are committed here.
     #[error(
         "cluster {theirs} of node {node} was recovered from cluster {ours}, and this replicator holds a different history, \
-         committed up to index {commit}; move its data folder away, so that the replicator receives and executes the cluster's \
-         operations"
+         committed up to index {commit}; it may be the only copy of operations that the recovery left out; if you can lose them, move its \
+         data folder away, so that the replicator receives and executes the cluster's operations"
     )]
     OtherPast {
         /// The node's number.

@@ -264,7 +264,8 @@ fn resume_quarantine(config: &Config) -> anyhow::Result<()> {
     let directory = config.data_dir.display();
     let moved = quarantine::resume(&config.data_dir).map_err(|error| {
         anyhow!(
-            "cannot move data aside in {directory}: {error}; move the data away by hand and start it again"
+            "cannot move data aside in {directory}: {error}; they may be the only copy of some operations, so delete nothing: move the \
+             data away by hand and start it again"
         )
     })?;
     if let Some(aside) = moved {

@@ -158,8 +158,8 @@ impl Identity {
 
     /// Returns an error if the log does not match the identity. `identity` is `None` if the directory has none.
     pub fn check_log(identity: Option<&Self>, recovery: &Recovery, directory: &str) -> Result<(), OpenError> {
-        const NODE_ADVICE: &str =
-            "restore the missing file, or move the directory away and start empty, as a new member";
+        const NODE_ADVICE: &str = "restore the missing file, or, if you can lose the operations that no other member has, move the directory away and start \
+             empty, as a new member";
         let is = |binary| identity.is_some_and(|of| of.binary == binary);
         let belongs = identity.is_some_and(Self::belongs);
         let (problem, advice) = match identity {
@@ -173,7 +173,8 @@ impl Identity {
             ),
             Some(_) if is(Binary::Replicator) && belongs && recovery.batches == 0 => (
                 "the identity of a replicator that has executed but no log",
-                "restore the log, or empty the directory so that the replicator receives and executes all operations again",
+                "restore the log, or, if you can lose its parked operations and dead letters, empty the directory so that the replicator \
+                 receives and executes all operations again",
             ),
             _ => return Ok(()),
         };

@@ -25,7 +25,8 @@ pub enum StepError {
     },
     /// An object of the same name belongs to another owner.
     #[error(
-        "{object} exists already and does not belong to this {kind}: rename or delete it, or choose another name for the {kind}"
+        "{object} exists already and does not belong to this {kind}: choose another name for the {kind}; or, if its owner can lose it and \
+         its content, rename or delete it"
     )]
     Foreign {
         /// Its kind and name.

@@ -244,7 +244,8 @@ impl<'a> Context<'a> {
             DeliverReason::ConsumerDiffers => stalls(
                 "ConsumerDiffers",
                 format!(
-                    "{said}; choose another name, or delete the earlier consumer {} in the cluster",
+                    "{said}; choose another name, or, if you can lose its position and pending work, delete the earlier consumer {} in the \
+                     cluster",
                     name_in_cluster(self.consumer)
                 ),
             ),

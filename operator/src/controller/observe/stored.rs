@@ -53,7 +53,8 @@ impl Refusal {
         Self {
             reason: "RecordDamaged",
             message: format!(
-                "ConfigMap {config_map} is corrupt: {error:#}; restore it, or delete it if all nodes are formed"
+                "ConfigMap {config_map} is corrupt: {error:#}; restore it; if you can lose the record of the default images, the last \
+                 working template and the restore, delete it if all nodes are formed"
             ),
         }
     }

@@ -53,12 +53,13 @@ pub(super) fn lost_data(observed: &Observed, replicas: u32) -> Option<Trouble> {
         .find_map(|claim| Some((claim, claim.cluster_id.as_ref()?)));
     let message = match (kept, &observed.last_status.cluster_id) {
         (Some((claim, id)), _) => format!(
-            "PVC {} belongs to cluster {id}, and no node finds data of it: restore the volumes, or delete the PVCs and this \
-             RaftCluster and create it again without data",
+            "PVC {} belongs to cluster {id}, and no node finds data of it: restore the volumes; if you can lose all operations that may \
+             still be on them, delete the PVCs and this RaftCluster and create it again without data",
             claim.name
         ),
         (None, Some(id)) => format!(
-            "no node has data of cluster {id}: restore the volumes, or delete this RaftCluster and create it again without data"
+            "no node has data of cluster {id}: restore the volumes; if you can lose all its operations, delete this RaftCluster and create \
+             it again without data"
         ),
         (None, None) => return None,
     };
@@ -113,8 +114,8 @@ pub(super) fn mixed_data(observed: &Observed, raft: &Raft<'_>) -> Option<Trouble
                 .map(holders)
                 .collect();
             format!(
-                "cluster {} has a leader, and other pods hold data of other clusters: {}. To keep the cluster with the leader, delete \
-                 the PVCs of the other pods and then these pods: they join with empty volumes",
+                "cluster {} has a leader, and other pods hold data of other clusters: {}. To keep the cluster with the leader, and lose \
+                 all operations of the others, delete the PVCs of the other pods and then these pods: they join with empty volumes",
                 hex(id),
                 others.join(", ")
             )

@@ -37,8 +37,8 @@ pub(super) fn stray_trouble(desired: &Desired<'_>, observed: &Observed, raft: &R
     Some(Trouble {
         reason: "RemovedMember",
         message: format!(
-            "pod {} holds data of member {:016x}, which was removed from the cluster: delete PVC {} and then the pod, and the node \
-             joins with an empty volume",
+            "pod {} holds data of member {:016x}, which was removed from the cluster: if you can lose any history or parked operations \
+             that only it has, delete PVC {} and then the pod, and the node joins with an empty volume",
             pod.name,
             status.member_id,
             names::claim(&desired.cluster.name_any(), node)

@@ -207,7 +207,8 @@ impl<'a> MembershipUpdate<'a> {
         let status = status.map_err(|failure| failure.with_note(nothing_changed))?;
         if status.cluster_id != 0 && status.cluster_id != self.status.cluster_id {
             return Err(Failure::failed(format!(
-                "node {} at {address} belongs to another cluster, {:016x}: start it with an empty data directory",
+                "node {} at {address} belongs to another cluster, {:016x}: if you can lose its copy of that cluster's operations, start it \
+                 with an empty data directory",
                 status.node, status.cluster_id
             )));
         }
@@ -314,8 +315,8 @@ impl<'a> MembershipUpdate<'a> {
         let new = self.new_member(&address).await?;
         if new.member_id == old.member_id {
             return Err(Failure::failed(format!(
-                "node {} at {address} is still member {:016x}: start it with an empty data directory, or give the address of the \
-                 node that replaces it",
+                "node {} at {address} is still member {:016x}: if you can lose the operations that no other member has, start it with an \
+                 empty data directory, or give the address of the node that replaces it",
                 old.node, old.member_id
             )));
         }

@@ -229,8 +229,8 @@ impl Report {
         if let Some(node) = self.nodes.iter().find(|node| node.agrees == Some(false)) {
             let number = node.node;
             return Some(format!(
-                "node {number} at {} differs from the replicators at or before index {}: stop it and run \
-                 raftctl member replace {number}",
+                "node {number} at {} differs from the replicators at or before index {}: if you can lose the operations that no other \
+                 member has, stop it and run raftctl member replace {number}",
                 node.endpoint, node.commit_index
             ));
         }
@@ -266,9 +266,11 @@ impl Report {
         let advice = wrong.map(|&number| {
             let node = self.nodes.iter().find(|node| node.node == number);
             if node.is_some_and(|node| node.agrees == Some(true)) {
-                format!("stop the replicator of node {number}, delete its data directory and start it again")
+                format!("if you can lose the history and parked operations that only it has, and repeat its executions, stop the \
+                    replicator of node {number}, delete its data directory and start it again")
             } else {
-                format!("stop node {number} and its replicator and run raftctl member replace {number}")
+                format!("if you can lose the operations that no other member has, stop node {number} and its replicator and run raftctl \
+                    member replace {number}")
             }
         });
         advice.collect::<Vec<_>>().join("; ")

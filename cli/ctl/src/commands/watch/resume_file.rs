@@ -47,7 +47,9 @@ impl ResumeFile {
     /// Explains where the token is from, for errors about it.
     pub(super) fn origin(&self) -> String {
         let path = self.path.display();
-        format!("the resume token is from {path}; remove the file to start from the beginning")
+        format!(
+            "the resume token is from {path}; if you can lose that position, remove the file to start from the beginning"
+        )
     }
 
     /// Replaces the token atomically.

@@ -151,9 +151,9 @@ impl Reporter {
         });
         if has_changed && is_full && self.parkings.allows() {
             warn!(
-                "Node {}: no further operation can be parked, so execution waits at the end of its window: retry or drop parked \
-                 operations (see raftctl parked list), raise --parked-max, or give up the operation that does not fit with \
-                 raftctl executor skip INDEX",
+                "Node {}: no further operation can be parked, so execution waits at the end of its window: retry parked operations (see \
+                 raftctl parked list), or raise --parked-max; if they need never be executed, drop some, or give up the operation that \
+                 does not fit with raftctl executor skip INDEX",
                 self.node
             );
         }

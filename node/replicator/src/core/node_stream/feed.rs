@@ -38,7 +38,8 @@ pub(super) fn agree(
         {
             Err(Rejected::Protocol(anyhow!(
                 "it offers a snapshot at index {} instead of the operations after {commit}, which this replicator keeps \
-                 (--retain-all): replace this member, or start the replicator with an empty data directory",
+                 (--retain-all): if you can lose its history, which may be the only copy, replace this member, or start the replicator \
+                 with an empty data directory",
                 position.index
             )))
         }
@@ -57,8 +58,8 @@ pub(super) fn agree(
             Err(Rejected::Fatal(format!(
                 "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
                  the node or of the replicator has the log of another cluster, or a different history; nothing was \
-                 dropped. Compare both with GetStatus of the other nodes, then restart the process that has the wrong data \
-                 with an empty data directory",
+                 dropped. Compare both with GetStatus of the other nodes; if you can lose the operations that only it has, restart the \
+                 process that has the wrong data with an empty data directory",
                 to + 1
             )))
         }
@@ -111,8 +112,8 @@ fn take(
     if index <= log.commit().index {
         return Err(Rejected::Fatal(format!(
             "node {node} sent an operation for index {index}, which is committed here (commit index {}): a committed \
-             operation is never replaced; find out whether the node or the replicator has the wrong data, and restart that \
-             process with an empty data directory",
+             operation is never replaced; find out whether the node or the replicator has the wrong data; if you can lose the operations \
+             that only it has, restart that process with an empty data directory",
             log.commit().index
         )));
     }
@@ -129,15 +130,17 @@ fn take(
     if operation.running_hash != expected {
         return Err(Rejected::Fatal(format!(
             "operation {index} of node {node} has running hash {:016x}, but this replicator computes {expected:016x}: \
-             the logs of node and replicator differ at or before index {index}; if the node's log is correct, start \
-             this replicator with an empty data directory",
+             the logs of node and replicator differ at or before index {index}; if the node's log is correct, and if you can lose the \
+             history and parked operations that only this replicator has, and repeat its executions, start this replicator with an empty \
+             data directory",
             operation.running_hash
         )));
     }
     if let Err(problem) = previous.check_attributes(&operation) {
         return Err(Rejected::Fatal(format!(
-            "node {node} sent an operation that does not continue this replicator's log: {problem}; if the node's log is correct, \
-             start this replicator with an empty data directory"
+            "node {node} sent an operation that does not continue this replicator's log: {problem}; if the node's log is correct, and if \
+             you can lose the history and parked operations that only this replicator has, and repeat its executions, start this \
+             replicator with an empty data directory"
         )));
     }
     if log.position(index) == Some(operation.position()) {

@@ -449,7 +449,8 @@ impl Driver {
         match quarantine::begin(&self.data_dir, &cluster) {
             Ok(_) => anyhow!(why),
             Err(error) => anyhow!(
-                "{why}; its data in {} could not be marked for that: {error}; move the data away by hand",
+                "{why}; its data in {} could not be marked for that: {error}; they may be the only copy of some operations, so delete \
+                 nothing, and move the data away by hand",
                 self.data_dir.display()
             ),
         }

@@ -94,7 +94,7 @@ fn retained_volumes_are_adopted_and_never_overwritten() {
     assert!(
         world
             .next_step()
-            .contains("restore the volumes, or delete the PVCs"),
+            .contains("if you can lose all operations that may still be on them, delete the PVCs"),
         "{}",
         world.next_step()
     );

@@ -71,13 +71,13 @@ impl Context<'_> {
         };
         match comparison.minority().as_deref() {
             Some(&[node]) => format!(
-                "{0} is in the minority; {SAME_VERSION}, then {1}",
+                "{0} is in the minority; {SAME_VERSION}; if you can lose its state and any history that only it has, {1}",
                 names::pod(&cluster, node),
                 replacement(&names::claim(&cluster, node), &names::pod(&cluster, node), false)
             ),
             Some(nodes) => format!(
-                "{} are in the minority; {SAME_VERSION}, then replace them one after the other, while another pod leads, by deleting the \
-                 PVC and then the pod of each",
+                "{} are in the minority; {SAME_VERSION}; if you can lose their states and any history that only they have, replace them \
+                 one after the other, while another pod leads, by deleting the PVC and then the pod of each",
                 list(nodes)
             ),
             None => {
@@ -89,8 +89,8 @@ impl Context<'_> {
                 nodes.sort_unstable();
                 nodes.dedup();
                 format!(
-                    "{} differ, and no majority agrees; {SAME_VERSION}, compare their states by raftctl query --stale QUERY, and replace the pods \
-                     with a wrong state",
+                    "{} differ, and no majority agrees; {SAME_VERSION}, compare their states by raftctl query --stale QUERY, and, if you \
+                     can lose their states and any history that only they have, replace the pods with a wrong state",
                     list(&nodes)
                 )
             }

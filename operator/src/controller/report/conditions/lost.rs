@@ -103,7 +103,10 @@ impl Context<'_> {
                 format!(". The operator does it after {after}, one member at a time, while the others run")
             }
         };
-        format!("{commands}, and a new member takes its place{by_operator}")
+        format!(
+            "the others have the log, so only the dead letters and parked operations of this member are lost: {commands}, and a new \
+            member takes its place{by_operator}"
+        )
     }
 }
 

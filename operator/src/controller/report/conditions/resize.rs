@@ -117,7 +117,8 @@ impl Context<'_> {
         });
         Some(match next {
             Some((_, pod, claim)) => format!(
-                "{ONE_BY_ONE}: {}, and wait until this message names the next",
+                "{ONE_BY_ONE}, which loses only each member's own dead letters and parked operations: {}, and wait until this message \
+                 names the next",
                 replacement(&claim.name, &pod.name, false)
             ),
             None if self.desired.replicas() == 1 => {

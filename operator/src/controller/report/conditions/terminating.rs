@@ -24,8 +24,9 @@ impl Context<'_> {
             || !is_needed(node, self.desired, self.observed, self.raft)
         {
             format!(
-                "PVC {} is in Terminating, and Kubernetes deletes its volume as soon as pod {1} is gone. The other members have all data: \
-                 run kubectl delete pod {1}, and a new member with an empty volume replaces it",
+                "PVC {} is in Terminating, and Kubernetes deletes its volume as soon as pod {1} is gone. Its own dead letters and parked \
+                 operations are lost then, and the other members have all other data: run kubectl delete pod {1}, and a new member with an \
+                 empty volume replaces it",
                 claim.name, pod.name
             )
         } else {
