@@ -1,7 +1,9 @@
 // All attempts of an append have one idempotency key, so the cluster appends it at most once.
 
-import { type CallOptions, type Cluster, Failure, type Request } from "./cluster.js";
+import { Attempts, type CallOptions, type Cluster, type Request } from "./cluster.js";
 import { AppendError, RaftlogError } from "./errors.js";
+import { Failure } from "./failure.js";
+import { appendMistake } from "./mistakes.js";
 import { type NewOperation, toBytes, toWire } from "./operation.js";
 
 export interface AppendOptions extends CallOptions {
@@ -38,17 +40,12 @@ function randomKey(): string {
   return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/** A number or a Map has no properties, so the conditions or headers in it would be lost silently. */
-function isRecord(value: unknown): boolean {
-  return Object.prototype.toString.call(value) === "[object Object]";
-}
-
-export async function append(cluster: Cluster, operations: readonly NewOperation[], options: AppendOptions): Promise<Appended> {
+export async function append(cluster: Cluster, operations: readonly NewOperation[], options: AppendOptions, surplus: unknown[]): Promise<Appended> {
   const { idempotencyKey: key = randomKey(), unchangedSince = {}, wait = false } = options;
   const invalid = (problem: string) => new AppendError(new RaftlogError(`cannot append: ${problem}`, "INVALID_REQUEST"), "no", key);
   if (!/^[ -~]{1,256}$/.test(key)) throw invalid("the idempotency key is not 1 to 256 characters of printable ASCII");
-  if (!isRecord(unchangedSince)) throw invalid('unchangedSince is not an object such as { "orders/1": 0 }');
-  if (!operations.every(({ headers }) => isRecord(headers ?? {}))) throw invalid('headers is not an object such as { type: "paid" }');
+  const mistake = appendMistake(operations, options, surplus);
+  if (mistake) throw invalid(mistake);
   // JSON would leave out an index that is undefined. The node refuses null.
   const conditions = Object.entries(unchangedSince).map(([subject, index]) => ({ subject, unchanged_since: index ?? null }));
   const request: Request = {
@@ -60,7 +57,7 @@ export async function append(cluster: Cluster, operations: readonly NewOperation
     headers: { "content-type": "application/json", "idempotency-key": JSON.stringify(key) },
     body: JSON.stringify({ operations: operations.map(toWire), conditions }),
   };
-  let mayHaveAppended = false;
+  const attempts = new Attempts(cluster);
   let committed: Answer | undefined;
   const check = (answer: Answer): boolean => {
     if (typeof answer.first_index !== "number") return false;
@@ -69,12 +66,12 @@ export async function append(cluster: Cluster, operations: readonly NewOperation
     throw Object.assign(new Failure(answer.detail ?? "", "NOT_EXECUTED"), { isFinal: answer.cause !== "timeout" });
   };
   try {
-    const answer = await cluster.call(request, options, check, (failure) => (mayHaveAppended ||= failure.isUncertain));
+    const answer = await cluster.call(request, options, check, attempts);
     const results = (answer.results ?? []).map((it) => it && toBytes(it.result, it.result_base64));
     return { firstIndex: answer.first_index, time: answer.time, results };
   } catch (error) {
     if (!(error instanceof RaftlogError)) throw error;
-    if (committed) throw new AppendError(new RaftlogError(error.message, "NOT_EXECUTED", { ...committed }), "yes", key);
-    throw new AppendError(error, mayHaveAppended && !CONCLUSIVE.includes(error.reason) ? "unknown" : "no", key);
+    if (committed) throw new AppendError(new RaftlogError(error.message, "NOT_EXECUTED", { ...committed }, { cause: error.cause }), "yes", key);
+    throw new AppendError(error, attempts.isUncertain && !CONCLUSIVE.includes(error.reason) ? "unknown" : "no", key);
   }
 }

@@ -18,8 +18,9 @@ export class Client {
   }
 
   /** Appends an operation, or several as a whole. Retries append nothing twice, and an `AppendError` says whether anything was appended. */
-  append(operations: NewOperation | readonly NewOperation[], options: AppendOptions = {}): Promise<Appended> {
-    return append(this.#cluster, [operations].flat(), options);
+  append(operations: NewOperation | readonly NewOperation[], options?: AppendOptions): Promise<Appended>;
+  append(operations: NewOperation | readonly NewOperation[], options: AppendOptions = {}, ...surplus: unknown[]): Promise<Appended> {
+    return append(this.#cluster, [operations].flat(), options, surplus);
   }
 
   /** Returns the selected operations, including all that were acknowledged before the call. The time limit counts for each page. */

@@ -1,6 +1,8 @@
 // Sends requests to the nodes. Any node serves any request, so the client stays with one until that fails.
 
+import { after, now } from "./clock.js";
 import { RaftlogError } from "./errors.js";
+import { Failure, responseFailure, toFailure } from "./failure.js";
 
 /** `console` is one. */
 export interface Logger {
@@ -37,33 +39,21 @@ export interface Request {
   wait?: number;
 }
 
-/** A failed attempt. It never leaves the package. */
-export class Failure extends RaftlogError {
-  /** The request may have taken effect. */
-  isUncertain = true;
-  /** Another attempt would not help. */
-  isFinal = false;
-}
-
 const ADDRESSES_MAX = 256;
 /** A node that is silent for this long is left. The limit doubles each time, so that a slow link gets through. */
 const FIRST_ATTEMPT_LIMIT = 3_000;
+/** With less time left, a further attempt would likely only turn "not appended" into "unknown". */
+const ATTEMPT_MIN = 250;
 const FIRST_DELAY = 20;
 export const DELAY_MAX = 400;
 /** A timer with a longer delay fires at once. */
 const TIMER_MAX = 2 ** 31 - 1;
-/** These come with a status that is retried otherwise. */
-const FINAL_REASONS = ["DISK_FULL", "FEATURE_UNAVAILABLE", "SEQUENCE_REUSED", "SEQUENCE_FORGOTTEN"];
-/** Node.js tells that there was no connection. Browsers do not. */
-const UNSENT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
-/** A proxy gives no reason. */
-const DENIALS: Record<number, string> = { 401: "UNAUTHENTICATED", 403: "FORBIDDEN" };
 
 /** A signal that is aborted with another, or after a time. `AbortSignal.any` would leak in Node.js 20. */
 export class Limit {
   readonly #controller = new AbortController();
   readonly signal = this.#controller.signal;
-  #timer: ReturnType<typeof setTimeout> | undefined;
+  #cancelTimer: (() => void) | undefined;
 
   constructor(private readonly outer: AbortSignal | undefined) {
     outer?.addEventListener("abort", this.end);
@@ -72,13 +62,13 @@ export class Limit {
 
   /** Replaces the time limit. */
   set(milliseconds: number): this {
-    clearTimeout(this.#timer);
-    if (milliseconds <= TIMER_MAX) this.#timer = setTimeout(this.end, Math.max(milliseconds, 0));
+    this.#cancelTimer?.();
+    if (milliseconds <= TIMER_MAX) this.#cancelTimer = after(Math.max(milliseconds, 0), this.end);
     return this;
   }
 
   readonly end = (): void => {
-    clearTimeout(this.#timer);
+    this.#cancelTimer?.();
     this.outer?.removeEventListener("abort", this.end);
     this.#controller.abort();
   };
@@ -107,30 +97,6 @@ function parseAddress(address: string): string[] {
     // Its message may have a password.
   }
   throw new TypeError("an address is invalid: give HOST:PORT, HOST:PORT..PORT, or a URL without a user and a query");
-}
-
-/** The failure that a problem document, or the lack of one, stands for. */
-export function refusal(address: string, status: number, body: string): Failure {
-  let problem: Record<string, unknown> = {};
-  try {
-    problem = { ...(JSON.parse(body) as object) };
-  } catch {
-    // A proxy has answered.
-  }
-  const reason = typeof problem.reason === "string" ? problem.reason : (DENIALS[status] ?? "");
-  const detail = typeof problem.detail === "string" ? problem.detail : `status ${status}`;
-  const failure = new Failure(`${address}: ${detail.replace(/\p{Cc}/gu, " ")}`, reason, problem);
-  failure.isUncertain = problem.appended !== "no" && !(status in DENIALS);
-  failure.isFinal = FINAL_REASONS.includes(reason) || (status < 500 && status !== 408 && status !== 429);
-  return failure;
-}
-
-export function toFailure(address: string, error: unknown): Failure {
-  if (error instanceof Failure) return error;
-  const { name, message, cause } = Object(error) as Partial<Error> & { cause?: { code?: string } };
-  const failure = new Failure(`${address}: ${name === "AbortError" ? "no answer" : (cause?.code ?? message)}`, "");
-  failure.isUncertain = !UNSENT_CODES.includes(cause?.code ?? "");
-  return failure;
 }
 
 export class Cluster {
@@ -168,10 +134,10 @@ export class Cluster {
       for (const value of [values ?? []].flat()) query.append(name, String(value));
     }
     const headers = { ...request.headers, ...(await this.#authorization(signal)) };
-    // A browser would remember a status 410 for ever.
-    const init: RequestInit = { method: request.method, body: request.body, headers, signal, redirect: "error", cache: "no-store" };
+    // A browser would remember a status 410 for ever. With `redirect: "error"`, Node.js 20 and 22 ignore an abort after a garbage collection.
+    const init: RequestInit = { method: request.method, body: request.body, headers, signal, redirect: "manual", cache: "no-store" };
     const response = await (this.#options.fetch ?? fetch)(`${address}${request.path}?${query.toString()}`, init);
-    if (!response.ok) throw refusal(address, response.status, await response.text());
+    if (!response.ok) throw await responseFailure(address, response);
     return response;
   }
 
@@ -179,6 +145,7 @@ export class Cluster {
     const { token } = this.#options;
     if (token === undefined) return {};
     let problem = "it is empty, or has characters that no token has";
+    let cause: unknown;
     try {
       const current = await Promise.race([typeof token === "string" ? token : token(), aborted(signal)]);
       // The error of fetch would quote it.
@@ -186,24 +153,28 @@ export class Cluster {
       if (signal.aborted) problem = "its function has not returned";
     } catch (error) {
       problem = String(error);
+      cause = error;
     }
-    throw Object.assign(new Failure(`there is no usable token: ${problem}`, ""), { isUncertain: false });
+    throw Object.assign(new Failure(`there is no usable token: ${problem}`, "", {}, { cause }), { isUncertain: false });
   }
 
-  /** Repeats a request until a node answers or refuses it. `check` may reject an answer, and `failed` sees each failure. */
+  /** Repeats a request until a node answers or refuses it. `check` may reject an answer. */
   async call<Answer>(
     request: Request,
     { timeout = this.timeout, signal }: CallOptions,
     check: (answer: Answer) => boolean,
-    failed?: (failure: Failure) => void,
+    attempts = new Attempts(this),
   ): Promise<Answer> {
     const wait = request.wait ?? 0;
-    const deadline = performance.now() + timeout + wait;
-    const attempts = new Attempts(this);
+    const deadline = now() + timeout + wait;
+    const lastStart = deadline - Math.min(ATTEMPT_MIN, timeout / 4);
+    let delay = attempts.heldFor();
     let attemptLimit = FIRST_ATTEMPT_LIMIT;
-    while (!signal?.aborted && performance.now() < deadline) {
-      const { address } = this;
-      const limit = new Limit(signal).set(Math.min(attemptLimit + wait, deadline - performance.now()));
+    while (now() + delay < lastStart) {
+      if (delay > 0) await sleep(delay, signal);
+      if (signal?.aborted) break;
+      const address = attempts.nextAddress();
+      const limit = new Limit(signal).set(Math.min(attemptLimit + wait, deadline - now()));
       let failure: Failure;
       try {
         const answer = (await (await this.send(address, request, limit.signal)).json()) as Answer;
@@ -215,13 +186,16 @@ export class Cluster {
       } finally {
         limit.end();
       }
-      failed?.(failure);
+      attempts.isUncertain ||= failure.isUncertain;
       if (signal?.aborted) break;
-      await sleep(Math.min(attempts.delayAfter(request.action, address, failure), deadline - performance.now()), signal);
+      delay = attempts.delayAfter(request.action, address, failure);
     }
-    if (signal?.aborted) throw new RaftlogError(`cannot ${request.action}: the call was aborted`, "ABORTED");
-    const last = attempts.best ? `; last ${attempts.best.message}` : "";
-    throw new RaftlogError(`cannot ${request.action} in time${last}; see \`raftctl explain\``, "TIMED_OUT", attempts.best?.details);
+    // A caller that repeats the call at once must not spin.
+    await sleep(deadline - now() || 0, signal);
+    if (signal?.aborted) throw new RaftlogError(`cannot ${request.action}: the call was aborted`, "ABORTED", {}, { cause: signal.reason });
+    const { message, details, cause } = attempts.best ?? {};
+    const last = message ? `; last ${message}` : "";
+    throw new RaftlogError(`cannot ${request.action} in time${last}; see \`raftctl explain\``, "TIMED_OUT", details, { cause });
   }
 }
 
@@ -229,25 +203,48 @@ export class Cluster {
 export class Attempts {
   /** The last failure with a reason says more than a later timeout. */
   best: Failure | undefined;
+  /** One of the attempts may have taken effect. */
+  isUncertain = false;
   #count = 0;
   #delay = FIRST_DELAY;
   /** A node lacks operations, and how many more are asked for them. */
   #lacking: { failure: Failure; left: number } | undefined;
 
-  constructor(private readonly cluster: Cluster) {}
+  constructor(
+    private readonly cluster: Cluster,
+    /** By address, the time at which its `Retry-After` ends. */
+    private readonly heldUntil = new Map<string, number>(),
+  ) {}
+
+  /** The milliseconds until one of the nodes wants another attempt. */
+  heldFor(): number {
+    return Math.max(this.#firstRelease() - now(), 0);
+  }
+
+  #firstRelease(): number {
+    return Math.min(...this.cluster.addresses.map((address) => this.heldUntil.get(address) ?? 0));
+  }
+
+  /** Passes over the nodes whose `Retry-After` has not ended. */
+  nextAddress(): string {
+    const time = Math.max(this.#firstRelease(), now());
+    while ((this.heldUntil.get(this.cluster.address) ?? 0) > time) this.cluster.leave(this.cluster.address);
+    return this.cluster.address;
+  }
 
   /** Returns the milliseconds until the next attempt, or throws if there is none. */
   delayAfter(action: string, address: string, failure: Failure): number {
     const nodes = this.cluster.addresses.length;
     if (failure.reason || !this.best?.reason) this.best = failure;
+    if (failure.retryAfter > 0) this.heldUntil.set(address, now() + failure.retryAfter);
     const lacks = failure.reason === "OUT_OF_RANGE" && failure.details.status === 410;
     if (lacks) this.#lacking ??= { failure, left: nodes };
     const final = failure.isFinal && !lacks ? failure : this.#lacking && --this.#lacking.left === 0 && this.#lacking.failure;
     if (final) throw new RaftlogError(`cannot ${action}: ${final.message}`, final.reason, final.details);
     this.cluster.leave(address);
-    if (++this.#count % nodes !== 0) return 0;
+    if (++this.#count % nodes !== 0) return this.heldFor();
     const delay = this.#delay;
     this.#delay = Math.min(2 * delay, DELAY_MAX);
-    return (delay * (1 + Math.random())) / 2;
+    return Math.max((delay * (1 + Math.random())) / 2, this.heldFor());
   }
 }

@@ -1,4 +1,4 @@
-/** A call has failed. The message is one line: what failed, where, and what to do next. */
+/** A call has failed. The message is one line: what failed, where, and what to do next. `cause` has the error of `fetch`, if any. */
 export class RaftlogError extends Error {
   override name = "RaftlogError";
 
@@ -8,8 +8,9 @@ export class RaftlogError extends Error {
     readonly reason: string,
     /** The cluster's problem document, with fields such as `subject`, `index` and `first_index`. */
     readonly details: Readonly<Record<string, unknown>> = {},
+    { cause }: { cause?: unknown } = {},
   ) {
-    super(message);
+    super(message, cause === undefined ? {} : { cause });
   }
 }
 
@@ -29,7 +30,7 @@ export class AppendError extends RaftlogError {
       unknown: "it may have been appended, so repeat it only with the idempotencyKey of this error",
       yes: "it is committed, so do not append it again",
     };
-    super(`${cause.message}; ${outcome[appended]}`, cause.reason, cause.details);
+    super(`${cause.message}; ${outcome[appended]}`, cause.reason, cause.details, { cause: cause.cause });
   }
 }
 
@@ -45,7 +46,8 @@ export class RetryAfterError extends Error {
   constructor(
     readonly delay: number,
     message: string,
+    options?: { cause?: unknown },
   ) {
-    super(message);
+    super(message, options);
   }
 }

@@ -31,7 +31,23 @@ export type WireOperation = Pick<Operation, "index" | "time" | "subject" | "head
 
 /** JSON has bytes as text if they are UTF-8, and otherwise in base64. */
 export function toBytes(text: string | undefined, base64 = ""): Uint8Array {
-  return text === undefined ? Uint8Array.from(atob(base64), (it) => it.charCodeAt(0)) : new TextEncoder().encode(text);
+  if (text !== undefined) return new TextEncoder().encode(text);
+  const binary = atob(base64);
+  const bytes = new Uint8Array(binary.length);
+  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
+  return bytes;
+}
+
+/** The arguments of a call have to fit on the stack. */
+const ARGUMENTS_MAX = 8_192;
+
+function toBase64(bytes: Uint8Array): string {
+  let binary = "";
+  for (let at = 0; at < bytes.length; at += ARGUMENTS_MAX) {
+    // Spreading the bytes would run an iterator, which is several times slower.
+    binary += Reflect.apply(String.fromCharCode, undefined, bytes.subarray(at, at + ARGUMENTS_MAX)) as string;
+  }
+  return btoa(binary);
 }
 
 export function fromWire(wire: WireOperation): Operation {
@@ -44,5 +60,5 @@ export function fromWire(wire: WireOperation): Operation {
 export function toWire({ data, subject, headers }: NewOperation): object {
   if (!ArrayBuffer.isView(data)) return { data, subject, headers };
   const bytes = new Uint8Array(data.buffer, data.byteOffset, data.byteLength);
-  return { data_base64: btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")), subject, headers };
+  return { data_base64: toBase64(bytes), subject, headers };
 }

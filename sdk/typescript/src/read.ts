@@ -1,6 +1,9 @@
 // Reads, follows and lists. Each continues at any node, and never passes off a part of the log as all of it.
 
-import { Attempts, type CallOptions, type Cluster, Failure, Limit, refusal, type Request, sleep, toFailure } from "./cluster.js";
+import { now } from "./clock.js";
+import { aborted, Attempts, type CallOptions, type Cluster, Limit, type Request, sleep } from "./cluster.js";
+import { Failure, refusal, toFailure } from "./failure.js";
+import { strayKey } from "./mistakes.js";
 import { fromWire, type Operation, type WireOperation } from "./operation.js";
 
 /** Operations that have one of the subjects or prefixes. Without both fields, all operations. */
@@ -62,7 +65,7 @@ export interface SubjectPage {
 const SILENCE_MAX = 15_000;
 
 /** An empty list or a filter of another shape is most likely a mistake, and must not select everything. */
-export function checkFilter(filter: Filter): void {
+export function checkFilter(filter: Filter, options: object): void {
   const { subjects, prefixes } = filter;
   const hasOtherShape = typeof filter !== "object" || Array.isArray(filter) || "subject" in filter || "prefix" in filter;
   if (subjects || prefixes ? [subjects ?? [], prefixes ?? []].flat().some((it) => typeof it !== "string") : hasOtherShape) {
@@ -71,16 +74,21 @@ export function checkFilter(filter: Filter): void {
   if ((subjects || prefixes) && !subjects?.length && !prefixes?.length) {
     throw new TypeError("the filter is empty: give a subject or a prefix, or omit both lists for all operations");
   }
+  if (subjects || prefixes) return;
+  const mistake = strayKey("subjects", "the filter", [filter, options]) ?? strayKey("prefixes", "the filter", [filter, options]);
+  if (mistake) throw new TypeError(mistake);
 }
 
 function toQuery(selection: Selection): Request["query"] {
-  checkFilter(selection);
   const { subjects, prefixes, from, to, since, last } = selection;
-  return { subject: subjects, prefix: prefixes, from, to, since: since instanceof Date ? since.toISOString() : since, last };
+  // `instanceof` would miss a real date while a test has replaced the class.
+  const isDate = Object.prototype.toString.call(since) === "[object Date]";
+  return { subject: subjects, prefix: prefixes, from, to, since: isDate ? (since as Date).toISOString() : since?.toString(), last };
 }
 
 export async function read(cluster: Cluster, selection: Selection, options: CallOptions): Promise<History> {
   type Page = { operations: WireOperation[]; next: number | null; searched_through: number };
+  checkFilter(selection, options);
   const operations: Operation[] = [];
   for (;;) {
     const request = { action: "read", path: "/v1/operations", query: { ...toQuery(selection), page: true } };
@@ -106,11 +114,14 @@ export async function subjects(cluster: Cluster, query: SubjectQuery, options: C
 /** The complete server-sent events of a response. Only the time without data counts towards the limit, not that of the caller. */
 async function* events(body: ReadableStream<Uint8Array>, limit: Limit): AsyncGenerator<Map<string, string>> {
   const [reader, decoder] = [body.getReader(), new TextDecoder()];
+  // A `fetch` of the application may not pass the signal on. A stream that has failed needs no cancelling.
+  aborted(limit.signal).then(() => reader.cancel()).catch(() => undefined);
   let [event, rest] = [new Map<string, string>(), ""];
   for (;;) {
     limit.set(SILENCE_MAX);
     const { done, value } = await reader.read();
     limit.set(Infinity);
+    if (limit.signal.aborted) throw limit.signal.reason;
     if (done) return;
     const lines = decoder.decode(value, { stream: true }).split("\n");
     lines[0] = rest + lines[0];
@@ -129,12 +140,15 @@ async function* events(body: ReadableStream<Uint8Array>, limit: Limit): AsyncGen
 
 export async function* follow(cluster: Cluster, selection: Selection, options: FollowOptions): AsyncGenerator<Followed, void> {
   const { signal } = options;
+  checkFilter(selection, options);
+  const mistake = options.resumeToken === undefined && strayKey("resumeToken", "the second argument", [selection, options]);
+  if (mistake) throw new TypeError(mistake);
   const query = toQuery(selection);
   let { resumeToken = "" } = options;
   let attempts = new Attempts(cluster);
   let warnAt = 0;
   while (!signal?.aborted) {
-    const { address } = cluster;
+    const address = attempts.nextAddress();
     const headers = { accept: "text/event-stream", ...(resumeToken && { "last-event-id": resumeToken }) };
     const limit = new Limit(signal).set(SILENCE_MAX);
     let failure = new Failure(`${address}: the stream has ended`, "");
@@ -162,8 +176,8 @@ export async function* follow(cluster: Cluster, selection: Selection, options: F
     // The first failure after progress is no outage yet.
     const isOutage = attempts.best !== undefined;
     const delay = attempts.delayAfter("follow", address, failure);
-    if (isOutage && performance.now() >= warnAt) {
-      warnAt = performance.now() + SILENCE_MAX;
+    if (isOutage && now() >= warnAt) {
+      warnAt = now() + SILENCE_MAX;
       cluster.logger.warn(`follow tries again: ${failure.message}`);
     }
     await sleep(delay, signal);

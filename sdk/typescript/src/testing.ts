@@ -4,6 +4,7 @@ import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 
 import { Client } from "./client.js";
+import { after } from "./clock.js";
 
 /** The command of a state machine may have to compile it first. */
 const START_TIMEOUT = 120_000;
@@ -30,8 +31,8 @@ export async function startDevServer(...flags: string[]): Promise<DevServer> {
     child.on("exit", () => resolve(new Error("raftctl dev did not become ready: see its output on stderr")));
   });
   const killUnless = async <Value>(work: Promise<Value>, limit: number): Promise<Value> => {
-    const timer = setTimeout(() => child.kill("SIGKILL"), limit);
-    return work.finally(() => clearTimeout(timer));
+    const cancel = after(limit, () => child.kill("SIGKILL"));
+    return work.finally(cancel);
   };
   const firstLine = new Promise<string>((resolve) => createInterface(child.stdout).once("line", resolve));
   const line = await killUnless(Promise.race([firstLine, ended]), START_TIMEOUT);
@@ -41,6 +42,7 @@ export async function startDevServer(...flags: string[]): Promise<DevServer> {
   child.unref();
   const { address } = JSON.parse(line) as { address: string };
   const stop = async (): Promise<void> => {
+    child.ref();
     child.stdin.destroy();
     await killUnless(ended, STOP_TIMEOUT);
   };

@@ -1,10 +1,12 @@
 // One call of `consume`. It has at most one pull and one request with acknowledgements in flight, and each takes all that is due. A lease
 // takes a slot until its acknowledgement is in a request, so a worker that cannot acknowledge stops pulling.
 
-import { aborted, type Cluster, DELAY_MAX, Limit, type Request, sleep } from "./cluster.js";
+import * as clock from "./clock.js";
+import { aborted, Attempts, type Cluster, DELAY_MAX, Limit, type Request, sleep } from "./cluster.js";
 import { ParkError, RaftlogError, RetryAfterError } from "./errors.js";
 import { fromWire, type Operation, type WireOperation } from "./operation.js";
 import { checkFilter, type Filter } from "./read.js";
+import { describe, trace } from "./thrown.js";
 
 /** Durations are in milliseconds. If the consumer exists, `start` is ignored, and omitted settings stay. */
 export interface ConsumerSettings extends Filter {
@@ -79,6 +81,7 @@ const LAST_ACKS_WAIT = 5_000;
 const HOUR = 3_600_000;
 const ERROR_BYTES_MAX = 1_024;
 const UNITS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: HOUR };
+const NOT_A_GENERATOR = "the handler makes a generator, whose code would never run: remove its * and its yield";
 const FINAL_REASONS = [
   "NO_SUCH_CONSUMER",
   "CONSUMER_DIFFERS",
@@ -98,13 +101,9 @@ function lose(lease: Lease): void {
   lease.cancel.abort();
 }
 
-/** Anything can be thrown, also what `String` refuses. */
-function describe(error: unknown): string {
-  try {
-    return error instanceof ParkError || error instanceof RetryAfterError ? error.message : String(error);
-  } catch {
-    return "an error without a text";
-  }
+/** Whether it is a generator, or a function that makes one. */
+function isGenerator(value: unknown): boolean {
+  return /^\[object (Async)?Generator(Function)?]$/.test(Object.prototype.toString.call(value));
 }
 
 export class Worker {
@@ -129,11 +128,14 @@ export class Worker {
     private readonly handler: Handler,
   ) {}
 
-  async run(settings: ConsumerSettings, { concurrency = 16, leaseOperations = 64, signal }: ConsumeOptions): Promise<void> {
+  async run(settings: ConsumerSettings, options: ConsumeOptions): Promise<void> {
+    const { concurrency = 16, leaseOperations = 64, signal } = options;
     if (![concurrency, leaseOperations].every((count) => Number.isInteger(count) && count >= 1 && count <= COUNT_MAX)) {
       throw new RangeError(`concurrency and leaseOperations are 1 to ${COUNT_MAX}`);
     }
-    checkFilter(settings);
+    checkFilter(settings, options);
+    if (typeof this.handler !== "function") throw new TypeError("the handler is not a function: call consume(name, settings, handler, options)");
+    if (isGenerator(this.handler)) throw new TypeError(NOT_A_GENERATOR);
     try {
       await this.#declare(settings, signal);
     } catch (error) {
@@ -149,12 +151,15 @@ export class Worker {
     signal?.removeEventListener("abort", this.#stop);
     const failure = this.#failure;
     this.#closed.abort();
-    if (failure) throw failure.error;
+    if (!failure) return;
+    const { error } = failure;
+    // The stack of a request in the background does not have the caller.
+    throw error instanceof RaftlogError ? new RaftlogError(error.message, error.reason, error.details, { cause: error }) : error;
   }
 
   /** Does all that is due. Returns whether the worker goes on. */
   #step(concurrency: number, leaseOperations: number): boolean {
-    const now = performance.now();
+    const now = clock.now();
     const extending: Lease[] = [];
     for (const lease of this.#leases) {
       const age = now - (lease.renewed ?? now);
@@ -184,18 +189,19 @@ export class Worker {
     this.#wake();
   };
 
+  readonly #fail = (error: unknown): void => {
+    this.#failure ??= { error };
+    this.#stop();
+  };
+
   #wake(): void {
-    this.#active = performance.now();
+    this.#active = clock.now();
     this.#pause.end();
   }
 
   /** A failure of this work ends the worker. */
   #watch(work: Promise<void>, ended: () => void): void {
-    const fail = (error: unknown): void => {
-      this.#failure ??= { error };
-      this.#stop();
-    };
-    void work.catch(fail).then(() => {
+    void work.catch(this.#fail).then(() => {
       ended();
       this.#wake();
     });
@@ -215,7 +221,7 @@ export class Worker {
     const request = { action: "pull from", method: "POST", path: "/pull", query, wait: PULL_WAIT } as const;
     const pulled = await this.#call<{ leases: Leased[] }>(request, "leases", this.#closed.signal);
     for (const leased of pulled.leases) {
-      const lease: Lease = { ...leased, doneThrough: 0, renewed: performance.now(), cancel: new AbortController() };
+      const lease: Lease = { ...leased, doneThrough: 0, renewed: clock.now(), cancel: new AbortController() };
       if (this.#isStopping) lease.cancel.abort();
       // A queue has one lease at a time, so the earlier is lost. Its handler ends first: those of a queue never overlap.
       const earlier = this.#latest.get(lease.subject);
@@ -232,16 +238,21 @@ export class Worker {
 
   async #handle(lease: Lease, earlier: Promise<void> | undefined): Promise<void> {
     await earlier?.catch(() => undefined);
-    const [began, { signal }] = [performance.now(), lease.cancel];
+    const [began, { signal }] = [clock.now(), lease.cancel];
     let end: Omit<Ack, "token" | "done_through"> = { action: "ack" };
     let { attempt } = lease;
     try {
       for (const operation of lease.operations) {
-        if (signal.aborted || performance.now() - began >= LEASE_USE_MAX) {
+        if (signal.aborted || clock.now() - began >= LEASE_USE_MAX) {
           end = { action: "release" };
           break;
         }
-        await this.handler({ operation: fromWire(operation), id: operation.id, attempt, signal });
+        const result = await this.handler({ operation: fromWire(operation), id: operation.id, attempt, signal });
+        if (isGenerator(result)) {
+          this.#fail(new TypeError(NOT_A_GENERATOR));
+          end = { action: "release" };
+          break;
+        }
         [lease.doneThrough, attempt] = [operation.index, 1];
       }
     } catch (thrown) {
@@ -255,7 +266,7 @@ export class Worker {
         end = { action: "release" };
       } else {
         end = { action: "nack", error };
-        this.cluster.logger.warn(`a handler of consumer ${this.name} has failed at ${JSON.stringify(lease.subject)}: ${error}`);
+        this.cluster.logger.warn(`a handler of consumer ${this.name} has failed at ${JSON.stringify(lease.subject)}: ${trace(thrown)}`);
       }
     }
     this.#ended.push({ token: lease.token, done_through: lease.doneThrough, ...end });
@@ -276,9 +287,11 @@ export class Worker {
   async #call<Answer extends object>(part: Request, field: keyof Answer, signal: AbortSignal | undefined): Promise<Answer> {
     const path = `/v1/consumers/${encodeURIComponent(this.name)}${part.path}`;
     const request = { ...part, action: `${part.action} consumer ${this.name}`, path, headers: { "content-type": "application/json" } };
+    // A Retry-After may be longer than one call.
+    const heldUntil = new Map<string, number>();
     for (;;) {
       try {
-        return await this.cluster.call<Answer>(request, { signal }, (answer) => field in answer);
+        return await this.cluster.call<Answer>(request, { signal }, (answer) => field in answer, new Attempts(this.cluster, heldUntil));
       } catch (error) {
         if (!(error instanceof RaftlogError) || signal?.aborted || FINAL_REASONS.includes(error.reason)) throw error;
         // At the start, an address that is not of a node is wrong, and so is a start that is gone. Later, both may pass.

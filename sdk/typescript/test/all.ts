@@ -1,4 +1,4 @@
-// All tests but the workers' scenarios. They need `chromium` on the PATH, and `raftctl` there or in RAFTCTL.
+// All tests but the workers' scenarios. They need `chromium`, `npm` and `openssl` on the PATH, and `raftctl` there or in RAFTCTL.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -10,6 +10,10 @@ import { type Answer, answer, type Call } from "./calls.js";
 import { scenarios } from "./scenarios.js";
 import { Nodes } from "./server.js";
 import { run } from "./shop.js";
+
+await import("./failures.js");
+await import("./mistakes.js");
+await import("./package.js");
 
 for (const place of ["Node.js", "a browser"]) {
   await test(`in ${place}`, async (t) => {

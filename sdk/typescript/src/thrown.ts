@@ -1,0 +1,37 @@
+// Texts for the value that a handler has thrown. Anything can be thrown, also a value that `String` refuses.
+
+import { ParkError, RetryAfterError } from "./errors.js";
+
+/** Causes can form a cycle. */
+const CAUSES_MAX = 8;
+
+function withCauses(thrown: unknown, show: (error: unknown) => string): string[] {
+  const texts: string[] = [];
+  try {
+    let error = thrown;
+    do {
+      texts.push(show(error));
+      error = (Object(error) as Error).cause;
+    } while (error !== undefined && texts.length <= CAUSES_MAX);
+  } catch {
+    texts.push("an error without a text");
+  }
+  return texts;
+}
+
+/** For the status of a queue. */
+export function describe(thrown: unknown): string {
+  if (thrown instanceof ParkError || thrown instanceof RetryAfterError) return thrown.message;
+  return withCauses(thrown, String).join("; caused by ");
+}
+
+function withStack(error: unknown): string {
+  const { stack = "" } = Object(error) as Error;
+  // Only some engines begin a stack with the text of its error.
+  return stack.startsWith(String(error)) ? stack : `${String(error)}\n${stack}`.trimEnd();
+}
+
+/** For the log. The stacks are part of the text, because loggers differ in how they take an error. */
+export function trace(thrown: unknown): string {
+  return withCauses(thrown, withStack).join("\ncaused by ");
+}
