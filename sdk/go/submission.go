@@ -14,7 +14,7 @@ import (
 const (
 	operationsMax      = 1024
 	conditionsMax      = 64
-	headersMax         = 16
+	headersMax         = 32
 	submissionBytesMax = 1 << 20
 	subjectBytesMax    = 256
 	keyBytesMax        = 256
@@ -29,7 +29,8 @@ type NewOperation struct {
 	// Subject is what the operation is about, such as "orders/42": up to 256 bytes of UTF-8 without control characters, or empty.
 	// Subjects that begin with "$" are reserved.
 	Subject string
-	// Headers has up to 16 pairs, with 4 KiB in all. Names consist of a-z, 0-9 and "-", and values have no control characters.
+	// Headers has up to 32 pairs (16 below feature level 5), with 4 KiB in all. Names consist of a-z, 0-9 and "-",
+	// and values have no control characters.
 	Headers map[string]string
 }
 

@@ -22,6 +22,9 @@
 //! | 8 + 8 | attributes hash before the first and after the last operation |
 //! | 8 + 8 | own time of the first and of the last operation, in microseconds since 1970; 0 for gaps, and twice that of the last for snapshots |
 //! | 4 | CRC-32 of all fields above, without the first CRC-32 of the head |
+//!
+//! Version 3 is a segment of version 2 in which an operation has more than 16 headers. Binaries without feature level 5 cannot decode its
+//! body. The version keeps them from calling the segment corrupt, and from advising its removal.
 
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_time::UnixMicros;
@@ -34,8 +37,10 @@ pub const HEAD_BYTES_MAX: usize = HEAD_BYTES + 36;
 pub const OBJECT_BYTES_MAX: u64 = 16 << 20;
 
 const MAGIC: &[u8; 8] = b"raftarch";
+/// The version of a segment with [`Head::has_many_headers`], which is the latest.
+const MANY_HEADERS_VERSION: u8 = 3;
 
-/// The format of an object. Its number is the version in the head.
+/// The format of an object. Its number is the version in the head, unless [`Head::has_many_headers`] is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
     /// Operations have only data. Binaries without feature level 3 know no other format.
@@ -45,8 +50,6 @@ pub enum Format {
 }
 
 impl Format {
-    const LATEST: Self = Self::Attributes;
-
     /// The format of an object of the log that ends there.
     pub fn of(last: ArchivePosition) -> Self {
         if last.attributes_hash == 0 {
@@ -154,6 +157,8 @@ impl Times {
 pub struct Head {
     /// The format of the object.
     pub format: Format,
+    /// One of its operations has more headers than a cluster below feature level 5 can store.
+    pub has_many_headers: bool,
     /// The kind of the object.
     pub kind: Kind,
     /// The cluster that the operations belong to.
@@ -182,6 +187,7 @@ impl Head {
     ) -> Self {
         Self {
             format: Format::of(after),
+            has_many_headers: false,
             kind,
             cluster,
             before,
@@ -207,7 +213,11 @@ impl Head {
     pub fn encode(&self, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEAD_BYTES_MAX + body.len());
         out.put_slice(MAGIC);
-        out.put_u8(self.format as u8);
+        out.put_u8(if self.has_many_headers {
+            MANY_HEADERS_VERSION
+        } else {
+            self.format as u8
+        });
         out.put_u8(self.kind.number());
         out.put_bytes(0, 6);
         out.put_u64_le(self.cluster);
@@ -244,9 +254,12 @@ impl Head {
         }
         check_crc(crc32fast::hash(fields), crc)?;
         let (version, kind) = (from.get_u8(), from.get_u8());
-        let mut formats = [Format::Plain, Format::Attributes].into_iter();
-        let format = formats.find(|format| *format as u8 == version);
-        let format = format.ok_or(DecodeError::Version(version))?;
+        let format = match version {
+            _ if version == Format::Plain as u8 => Format::Plain,
+            _ if version == Format::Attributes as u8 => Format::Attributes,
+            MANY_HEADERS_VERSION => Format::Attributes,
+            _ => return Err(DecodeError::Version(version)),
+        };
         let mut more = [0; 4];
         if format == Format::Attributes {
             let (fields, crc) = fields_and_crc(object, HEAD_BYTES_MAX)?;
@@ -279,6 +292,7 @@ impl Head {
         }
         Ok(Self {
             format,
+            has_many_headers: version == MANY_HEADERS_VERSION,
             kind,
             cluster,
             before,
@@ -341,7 +355,9 @@ fn check_crc(computed: u32, found: u32) -> Result<(), DecodeError> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Its head is intact, and another binary may be able to read it.
-    #[error("it has format version {0}, and this binary reads up to version {latest}: use a newer binary", latest = Format::LATEST as u8)]
+    #[error(
+        "it has format version {0}, and this binary reads up to version {MANY_HEADERS_VERSION}: use a newer binary"
+    )]
     Version(u8),
     /// No binary can read it.
     #[error("{0}")]
@@ -399,10 +415,10 @@ mod tests {
     #[test]
     fn newer_version_is_not_corruption() {
         let mut object = heads(b"")[0].encode(b"");
-        object[MAGIC.len()] = 3;
+        object[MAGIC.len()] = 4;
         assert!(matches!(Head::decode(&object), Err(DecodeError::Corrupt(_))));
         let (fields, crc) = object.split_at_mut(HEAD_BYTES - 4);
         crc.copy_from_slice(&crc32fast::hash(fields).to_le_bytes());
-        assert_eq!(Head::decode(&object), Err(DecodeError::Version(3)));
+        assert_eq!(Head::decode(&object), Err(DecodeError::Version(4)));
     }
 }

@@ -88,6 +88,13 @@ impl Operation {
         self.attributes.as_ref().is_none_or(|own| !own.continues)
     }
 
+    /// Whether it has more headers than a cluster below feature level 5 can store.
+    pub(crate) fn has_many_headers(&self) -> bool {
+        self.attributes
+            .as_ref()
+            .is_some_and(|own| own.envelope.has_many_headers())
+    }
+
     /// The time that the leader gave it.
     pub fn own_time(&self) -> Option<UnixMicros> {
         let time = self.attributes.as_ref().map(|own| own.time);
@@ -164,6 +171,7 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
     let (start, body) = object.split_at_mut(head_bytes);
     let head = Head {
         own_times: own_times(operations),
+        has_many_headers: operations.iter().any(Operation::has_many_headers),
         ..Head::new(
             Kind::Segment,
             cluster,

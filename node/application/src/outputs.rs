@@ -18,6 +18,10 @@ pub enum InvalidOutput {
     /// Its subject or a header is invalid.
     #[error(transparent)]
     Envelope(#[from] InvalidEnvelope),
+    /// Its headers are too many or too long. The limit is the same at every feature level: the SDKs check it in `emit`, and a replay
+    /// has to emit the outputs of the first run.
+    #[error("an operation has at most 16 headers, with at most 4 KiB of names and values")]
+    HeadersSize,
     /// It could pass for a tick.
     #[error("subjects that begin with '$' are reserved")]
     Reserved,
@@ -26,7 +30,7 @@ pub enum InvalidOutput {
     Size,
 }
 
-/// Checks an output by the rules for the operation of a client, and encodes its subject and headers.
+/// Checks an output, and encodes its subject and headers.
 pub fn check(
     subject: &str,
     headers: &BTreeMap<String, String>,
@@ -35,7 +39,11 @@ pub fn check(
     let headers = headers
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()));
-    let envelope = Envelope::new(subject, headers)?;
+    let envelope = match Envelope::new(subject, headers) {
+        Ok(envelope) if !envelope.has_many_headers() => envelope,
+        Ok(_) | Err(InvalidEnvelope::HeadersSize) => return Err(InvalidOutput::HeadersSize),
+        Err(other) => return Err(other.into()),
+    };
     if subject.starts_with('$') {
         return Err(InvalidOutput::Reserved);
     }

@@ -1,7 +1,7 @@
 //! What clients want in the log, and what becomes of it. Every call of the API that appends is a [`Request`].
 
 use raftlog_raft::Shortage;
-use raftlog_raft::feature::Holdback;
+use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
 use raftlog_raft::membership::Leader;
 use raftlog_time::UnixMicros;
@@ -154,8 +154,8 @@ pub enum Refusal {
     SequenceReused(OperationIndex),
     /// The session belongs to another client.
     ForeignSession,
-    /// The feature level is too low, for that reason.
-    FeatureUnavailable(Holdback),
+    /// The cluster is below this feature level, for that reason.
+    FeatureUnavailable(FeatureLevel, Holdback),
     /// An operation with the subject of a condition has a higher index than the condition allows.
     ConditionFailed {
         /// The subject.

@@ -91,6 +91,10 @@ pub enum Found {
 
 /// An upper bound of the size of an operation, in memory and in an answer.
 pub fn weight(operation: &LoggedOperation) -> usize {
-    let headers = if operation.headers.is_empty() { 0 } else { 640 };
+    /// The size of a node in the map of headers.
+    const NODE_BYTES: usize = 640;
+    /// The nodes of a map that has several are about half full.
+    const HEADERS_PER_NODE: usize = 5;
+    let headers = NODE_BYTES * operation.headers.len().div_ceil(HEADERS_PER_NODE);
     operation.encoded_len() + 256 + headers
 }

@@ -96,12 +96,15 @@ mod tests {
     fn invalid_output_is_replaced_and_keeps_its_place() {
         let mut with_header = output("a", 1);
         with_header.headers.insert("Type".to_owned(), String::new());
+        let mut with_many_headers = output("a", 1);
+        with_many_headers.headers = (0..17).map(|name| (name.to_string(), String::new())).collect();
         for invalid in [
             output("$tick", 1),
             output("a\n", 1),
             output("a", 0),
             output("a", OPERATION_BYTES_MAX),
             with_header,
+            with_many_headers,
         ] {
             let found = subjects(vec![output("", 1), invalid, output("b", 1)]);
             assert_eq!(found, ["", INVALID_SUBJECT, "b"]);

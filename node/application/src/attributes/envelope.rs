@@ -7,8 +7,10 @@ use crate::codec::{DecodeError, put_bytes};
 
 /// The longest subject, in bytes.
 pub const SUBJECT_BYTES_MAX: usize = 256;
-/// Maximum number of headers of an operation.
-pub const HEADERS_MAX: usize = 16;
+/// Maximum number of headers of an operation. A webhook may get each of them twice, and many servers accept 100 HTTP headers.
+pub const HEADERS_MAX: usize = 32;
+/// Maximum number of headers below feature level 5. Versions without that level cannot decode more.
+pub const FEW_HEADERS_MAX: usize = 16;
 /// Maximum size of the names and values of an operation's headers, in bytes.
 pub const HEADERS_BYTES_MAX: usize = 4 << 10;
 /// The longest encoding of an [`Envelope`].
@@ -21,7 +23,7 @@ pub enum InvalidEnvelope {
     #[error("a subject has at most 256 bytes, and no control characters")]
     Subject,
     /// There are too many headers, or they are too long.
-    #[error("an operation has at most 16 headers, with at most 4 KiB of names and values")]
+    #[error("an operation has at most 32 headers, with at most 4 KiB of names and values")]
     HeadersSize,
     /// A name is empty, or has another character.
     #[error("the name of a header consists of a-z, 0-9 and '-'")]
@@ -109,6 +111,16 @@ impl Envelope {
         let mut from = self.as_bytes();
         next_bytes(&mut from);
         std::iter::from_fn(move || next_header(&mut from))
+    }
+
+    /// Whether it has more headers than a cluster below feature level 5 can store.
+    pub fn has_many_headers(&self) -> bool {
+        Self::has_many_headers_in(self.as_bytes())
+    }
+
+    pub(crate) fn has_many_headers_in(mut encoded: &[u8]) -> bool {
+        let names_and_values = std::iter::from_fn(|| next_bytes(&mut encoded)).skip(1);
+        names_and_values.count() > 2 * FEW_HEADERS_MAX
     }
 
     /// Bytes of the subject and of the names and values, which count towards the limits of submissions and requests.
@@ -215,10 +227,10 @@ mod tests {
     fn each_limit_is_kept_to_the_byte() {
         let new =
             |subject: &str, headers: &[(&str, &str)]| Envelope::new(subject, headers.iter().copied()).err();
-        let names: Vec<String> = (10..27).map(|number| number.to_string()).collect();
+        let names: Vec<String> = (10..43).map(|number| number.to_string()).collect();
         let many: Vec<(&str, &str)> = names.iter().map(|name| (&**name, "")).collect();
         for (refusal, expected) in [
-            (new(&"s".repeat(256), &many[..16]), None),
+            (new(&"s".repeat(256), &many[..32]), None),
             (new(&"s".repeat(257), &[]), Some(InvalidEnvelope::Subject)),
             (new("a\u{85}", &[]), Some(InvalidEnvelope::Subject)),
             (new("", &many), Some(InvalidEnvelope::HeadersSize)),

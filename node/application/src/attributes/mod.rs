@@ -10,8 +10,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::codec::{DecodeError, get_bytes, get_flag, get_u64, put_bytes};
 
 pub use envelope::{
-    ENVELOPE_BYTES_MAX, Envelope, HEADERS_BYTES_MAX, HEADERS_MAX, InvalidEnvelope, SUBJECT_BYTES_MAX,
-    check_subject,
+    ENVELOPE_BYTES_MAX, Envelope, FEW_HEADERS_MAX, HEADERS_BYTES_MAX, HEADERS_MAX, InvalidEnvelope,
+    SUBJECT_BYTES_MAX, check_subject,
 };
 
 /// The longest submitter, in bytes: the longest name in a certificate, after `uri:`.

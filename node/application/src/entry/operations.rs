@@ -139,6 +139,12 @@ impl Operations {
         self.packed == 0
     }
 
+    /// Whether any of them [has many headers](Envelope::has_many_headers).
+    pub(crate) fn has_many_headers(&self) -> bool {
+        self.parts()
+            .any(|(envelope, _)| Envelope::has_many_headers_in(envelope))
+    }
+
     /// Their [`ContentHash`].
     pub(crate) fn content_hash(&self) -> u64 {
         self.parts().collect::<ContentHash>().get()

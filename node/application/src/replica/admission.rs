@@ -2,7 +2,7 @@
 //! that nothing can come between them. The feature level alone chooses the kind of the entry.
 
 use raftlog_planted::Bug;
-use raftlog_raft::feature::Holdback;
+use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_time::{Time, UnixMicros};
 
@@ -41,11 +41,16 @@ impl Replica {
         } else if self.state().has_attributes() {
             self.look_up_and_decide(now, request);
         } else {
-            let holdback = self.feature_level_holdback(now).unwrap_or(Holdback::Raising);
+            let refusal = self.level_refusal(now, FeatureLevel::ATTRIBUTES);
             for proposal in request.proposals {
-                self.refuse(proposal.id, request.stream, Refusal::FeatureUnavailable(holdback));
+                self.refuse(proposal.id, request.stream, refusal.clone());
             }
         }
+    }
+
+    fn level_refusal(&self, now: Time, needed: FeatureLevel) -> Refusal {
+        let holdback = self.feature_level_holdback(now).unwrap_or(Holdback::Raising);
+        Refusal::FeatureUnavailable(needed, holdback)
     }
 
     /// The stream has ended.
@@ -165,6 +170,10 @@ impl Replica {
         };
         if operations.is_plain() && !(1..=OPERATION_BYTES_MAX).contains(&operations.as_bytes().len()) {
             return Err(Refusal::InvalidOperation("an operation has 1 byte to 1 MiB"));
+        }
+        // The level is committed, because a leader pauses while it raises the level.
+        if state.feature_level < FeatureLevel::MORE_HEADERS && operations.has_many_headers() {
+            return Err(self.level_refusal(now, FeatureLevel::MORE_HEADERS));
         }
         if self.has(Bug::ConditionBeforeDuplicate)
             && let Some(refused) = self.check_conditions(&proposal.conditions, searched)?

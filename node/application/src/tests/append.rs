@@ -268,6 +268,7 @@ fn append_needs_level_3() {
     assert_eq!(
         cluster.outcome(1),
         Some(Err(Refusal::FeatureUnavailable(
+            FeatureLevel::ATTRIBUTES,
             raftlog_raft::feature::Holdback::NoReplicator(1)
         )))
     );

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use raftlog_application::keys::KEY_STEP;
 use raftlog_proto::{ERROR_DOMAIN, error, reason};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::Cause;
 use tonic::{Code, Status};
@@ -20,7 +21,7 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
         Refusal::NotLeader { leader } => no_leader(leader.as_ref()),
         Refusal::NotAppended(why) => error::status(Code::Unavailable, reason::NOT_APPENDED, why),
         Refusal::Backpressure => backpressure(),
-        Refusal::FeatureUnavailable(holdback) => feature_unavailable(holdback),
+        Refusal::FeatureUnavailable(needed, holdback) => feature_unavailable(needed, holdback),
         Refusal::ConditionFailed { subject, index } => with_metadata(
             Code::FailedPrecondition,
             reason::CONDITION_FAILED,
@@ -114,8 +115,13 @@ pub(crate) fn log_full(failure: Option<&str>) -> Status {
 }
 
 /// The error for an `Append` below feature level 3.
-pub(crate) fn feature_unavailable(why: impl Display) -> Status {
-    let message = format!("Append needs feature level 3, which the cluster does not have yet: {why}");
+pub(crate) fn feature_unavailable(needed: FeatureLevel, why: impl Display) -> Status {
+    let feature = match needed {
+        FeatureLevel::MORE_HEADERS => "an operation with more than 16 headers",
+        _ => "Append",
+    };
+    let message =
+        format!("{feature} needs feature level {needed}, which the cluster does not have yet: {why}");
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 

@@ -5,8 +5,9 @@ use raftlog_planted::Planted;
 use super::format::payload_capacity;
 use crate::disk::SECTOR_BYTES;
 
-/// The maximum length of a record on disk in bytes: an operation with its session, and some reserve.
-pub const RECORD_BYTES_MAX: usize = (1 << 20) + (128 << 10);
+/// The maximum length of a record on disk in bytes: a submission of 1 MiB, up to 136 KiB for the lengths of its operations and headers,
+/// its session, and some reserve.
+pub const RECORD_BYTES_MAX: usize = (1 << 20) + (192 << 10);
 /// The maximum length of a state in bytes.
 pub const STATE_BYTES_MAX: usize = 64 << 10;
 /// The maximum payload of a batch in bytes; lower for small segments. An [`crate::Append`] up to this length is atomic.

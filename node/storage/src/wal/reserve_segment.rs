@@ -13,7 +13,7 @@ use crate::disk::{FileName, Op, SECTOR_BYTES};
 use crate::record::Record;
 
 /// Space for votes and for the first entries of terms. An election writes about 2 KiB.
-const ELECTIONS_BYTES: u64 = 512 << 10;
+const ELECTIONS_BYTES: u64 = 444 << 10;
 /// Stamps, headers and padding add at most about this fraction to the records.
 const RECORD_BYTES_PER_OVERHEAD: u64 = 16;
 
@@ -53,6 +53,8 @@ impl ReserveSegment {
 }
 
 /// The length of the file. The last record that a caller accepts may exceed its limit.
+///
+/// The length must not grow between versions, or a node that is upgraded on a full disk would lose its reserve.
 fn file_bytes(reserved_bytes: u64) -> u64 {
     let records = reserved_bytes + RECORD_BYTES_MAX as u64;
     (records + records / RECORD_BYTES_PER_OVERHEAD + ELECTIONS_BYTES).next_multiple_of(SECTOR_BYTES)
@@ -98,5 +100,19 @@ impl<R: Record> Wal<R> {
         let preallocation = self.allocator.use_reserve(self.next_batch_bytes()?, length)?;
         self.reserve = ReserveSegment::Changing;
         Some(preallocation)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reserve_of_a_released_version_is_long_enough() {
+        let released = 3_912 << 10;
+        assert_eq!(
+            ReserveSegment::new(2 << 20, Some(released)),
+            ReserveSegment::Ready(released)
+        );
     }
 }

@@ -21,7 +21,7 @@ class NewOperation:
     subject: str = ""
     """What the operation is about, such as `orders/42`: up to 256 bytes. Subjects that begin with `$` are reserved."""
     headers: Mapping[str, str] | None = None
-    """Up to 16 pairs, 4 KiB in all. Names consist of `a-z`, `0-9` and `-`."""
+    """Up to 32 pairs (16 below feature level 5), 4 KiB in all. Names consist of `a-z`, `0-9` and `-`."""
 
 
 @dataclass(frozen=True, slots=True)

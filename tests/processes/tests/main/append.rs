@@ -178,7 +178,7 @@ async fn submissions_are_atomic_conditional_and_appended_once() {
         status
             .progress
             .iter()
-            .all(|it| it.replicator_feature_level == 4 && it.clock_offset_micros.is_some()),
+            .all(|it| it.replicator_feature_level == 5 && it.clock_offset_micros.is_some()),
         "{status:?}"
     );
     for (name, range) in [
@@ -227,7 +227,7 @@ async fn each_limit_is_refused_and_appends_nothing() {
         (one(&text(257), "x"), "256 bytes"),
         (one("a\nb", "x"), "control characters"),
         (one("$tick", "x"), "reserved"),
-        (with_headers(17, "", ""), "16 headers"),
+        (with_headers(33, "", ""), "32 headers"),
         (with_headers(1, "", &text(4_096)), "4 KiB"),
         (with_headers(1, "A", ""), "a-z"),
         (with_headers(1, "", "\r"), "control characters"),

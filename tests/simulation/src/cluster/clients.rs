@@ -194,7 +194,7 @@ impl Cluster {
                 Refusal::NotAppended(_) | Refusal::ForeignSession => Seen::RefusedNotAppended,
                 Refusal::InvalidOperation(_) => Seen::ConditionInvalid,
                 Refusal::SequenceReused(_) => Seen::SequenceReused,
-                Refusal::FeatureUnavailable(_) => Seen::FeatureUnavailable,
+                Refusal::FeatureUnavailable(..) => Seen::FeatureUnavailable,
                 Refusal::ConditionFailed { .. } => Seen::ConditionFailed,
                 Refusal::ConditionTooOld { .. } => Seen::ConditionTooOld,
                 Refusal::KeyReused(_) => Seen::KeyReused,

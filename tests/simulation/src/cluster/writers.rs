@@ -296,7 +296,7 @@ impl Cluster {
                 self.begin_submission(writer, sequence);
             }
             // These may last for the rest of the run.
-            Err(Refusal::FeatureUnavailable(_) | Refusal::KeysFull) if gives_up => {}
+            Err(Refusal::FeatureUnavailable(..) | Refusal::KeysFull) if gives_up => {}
             Ok(_)
             | Err(
                 Refusal::ConditionFailed { .. }

@@ -54,6 +54,12 @@ pub(crate) trait Call: Sized {
     /// Adds the outcomes of what [`Call::restrict`] has taken out.
     fn add_refused(_: &mut Self::Response, _: Refused) {}
 
+    /// The feature level below which all its submissions are refused, if that is not the first. A follower checks this level too,
+    /// because a leader of an earlier version would give another reason.
+    fn level(&self) -> Option<FeatureLevel> {
+        None
+    }
+
     /// Its session; empty for none.
     fn client_id(&self) -> &str;
 
@@ -98,13 +104,15 @@ impl OperationsService {
         };
         let route = self.route(origin.is_forwarded)?;
         // The rare cases are boxed, because their futures are many times larger than the rest of the call.
-        if C::NEEDS_ATTRIBUTES && self.core.published().feature_level < Some(FeatureLevel::ATTRIBUTES) {
-            let asking = Box::pin(self.why_below(FeatureLevel::ATTRIBUTES, &route));
+        if let Some(level) = call.level()
+            && self.core.published().feature_level < Some(level)
+        {
+            let asking = Box::pin(self.why_below(level, &route));
             if let Some(why) = until(origin.answer_until(), asking)
                 .await
                 .ok_or_else(C::timed_out)??
             {
-                return Err(refusal::feature_unavailable(why));
+                return Err(refusal::feature_unavailable(level, why));
             }
         }
         let mut response = match route {
@@ -142,9 +150,9 @@ impl OperationsService {
             .await
             .ok_or_else(C::timed_out)?
         {
-            Err(status) if C::NEEDS_ATTRIBUTES && status.code() == Code::Unimplemented => {
-                Err(refusal::feature_unavailable(Holdback::OldNode(leader.node)))
-            }
+            Err(status) if C::NEEDS_ATTRIBUTES && status.code() == Code::Unimplemented => Err(
+                refusal::feature_unavailable(FeatureLevel::ATTRIBUTES, Holdback::OldNode(leader.node)),
+            ),
             answer => answer.map(Response::into_inner),
         }
     }

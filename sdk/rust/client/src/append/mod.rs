@@ -35,8 +35,8 @@ impl NewOperation {
         self
     }
 
-    /// Sets a header. An operation has up to 16, with 4 KiB in all. Names consist of `a-z`, `0-9` and `-`, and values have no control
-    /// characters.
+    /// Sets a header. An operation has up to 32 (16 below feature level 5), with 4 KiB in all. Names consist of `a-z`, `0-9` and `-`, and
+    /// values have no control characters.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.0.headers.insert(name.into(), value.into());
         self

@@ -7,9 +7,11 @@ mod execution;
 mod key;
 
 use raftlog_access::Limits;
+use raftlog_application::attributes::{FEW_HEADERS_MAX, HEADERS_MAX};
 use raftlog_core::Refusal;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{error, reason};
+use raftlog_raft::feature::FeatureLevel;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
@@ -44,6 +46,18 @@ impl Call for v1::AppendRequest {
             fail(&mut outcome, &status);
             // The response may be that of another node.
             response.outcomes.insert(at.min(response.outcomes.len()), outcome);
+        }
+    }
+
+    fn level(&self) -> Option<FeatureLevel> {
+        let has_many_headers = |submission: &v1::AppendSubmission| {
+            let mut counts = submission.operations.iter().map(|it| it.headers.len());
+            counts.any(|count| count > FEW_HEADERS_MAX && count <= HEADERS_MAX)
+        };
+        if self.submissions.iter().all(has_many_headers) {
+            Some(FeatureLevel::MORE_HEADERS)
+        } else {
+            Some(FeatureLevel::ATTRIBUTES)
         }
     }
 
@@ -119,7 +133,7 @@ fn unless_all_refused(results: Answers) -> Result<Answers, Refusal> {
         Some(
             first @ Err(
                 refused @ (Refusal::NotLeader { .. }
-                | Refusal::FeatureUnavailable(_)
+                | Refusal::FeatureUnavailable(..)
                 | Refusal::ForeignSession),
             ),
         ) if results.iter().all(|result| result == first) => Err(refused.clone()),
