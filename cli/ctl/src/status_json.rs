@@ -186,6 +186,7 @@ pub(crate) fn level_wait(wait: &FeatureLevelWait) -> Object {
         FeatureLevelWaitKind::NoReplicator => "no-replicator",
         FeatureLevelWaitKind::OldReplicator => "old-replicator",
         FeatureLevelWaitKind::Delay => "delay",
+        FeatureLevelWaitKind::Command => "command",
         FeatureLevelWaitKind::Raising => "raising",
     };
     Object::default()

@@ -32,8 +32,15 @@ impl FeatureLevel {
     pub const CONSUMERS: Self = Self(NonZeroU8::MIN.saturating_add(3));
     /// The leader appends the outputs of its state machine, and snapshots have their number.
     pub const OUTPUTS: Self = Self::CONSUMERS;
+    /// The owner of a consumer is as fine as the access rules that tell clients apart.
+    pub const FINE_OWNERS: Self = Self(NonZeroU8::MIN.saturating_add(4));
+    /// An operation may have more headers.
+    pub const MORE_HEADERS: Self = Self::FINE_OWNERS;
+    /// The highest level that a cluster which keeps all operations reaches without a command. Higher levels may change how it stores its
+    /// history, so its owner chooses the time.
+    pub const AUTOMATIC_WITH_HISTORY: Self = Self::CONSUMERS;
     /// The highest level that this version supports.
-    pub const LATEST: Self = Self::CONSUMERS;
+    pub const LATEST: Self = Self::FINE_OWNERS;
     /// One more than any binary supports. Tests use it to run two versions in one cluster; its only rule is that
     /// the replicated state counts its entries.
     pub const REHEARSED: Self = Self(Self::LATEST.0.saturating_add(1));
@@ -82,6 +89,8 @@ pub enum Holdback {
     OldReplicator(NodeNumber),
     /// All members support a higher level. For this long, the upgrade can still be undone.
     Delay(Duration),
+    /// All members support a higher level, which is above [`FeatureLevel::AUTOMATIC_WITH_HISTORY`].
+    Command,
     /// The members are confirming their support, or the entry is not committed yet.
     Raising,
 }
@@ -94,7 +103,7 @@ impl Holdback {
             | Self::OldNode(node)
             | Self::NoReplicator(node)
             | Self::OldReplicator(node) => Some(node),
-            Self::Delay(_) | Self::Raising => None,
+            Self::Delay(_) | Self::Command | Self::Raising => None,
         }
     }
 }
@@ -118,6 +127,10 @@ impl fmt::Display for Holdback {
                 f,
                 "the leader raises the level in {} s, and until then the upgrade can be undone: wait, or run 'raftctl feature-level raise'",
                 remaining.as_millis().div_ceil(1_000)
+            ),
+            Self::Command => f.write_str(
+                "a cluster with --retain-all raises the level only on command, and until then the upgrade can be undone: upgrade the \
+                 archiver, and run 'raftctl feature-level raise'",
             ),
             Self::Raising => f.write_str("the leader is raising the level: try again in a moment"),
         }
@@ -223,8 +236,8 @@ mod tests {
             .to_string();
         assert_eq!(
             error,
-            "the cluster is at feature level 5, which cannot be lowered, and this version supports levels 1 to 4: run a version that \
-             supports level 5"
+            "the cluster is at feature level 6, which cannot be lowered, and this version supports levels 1 to 5: run a version that \
+             supports level 6"
         );
     }
 

@@ -31,7 +31,7 @@ pub(crate) struct FeatureLevelArgs {
 enum FeatureLevelCommand {
     /// Raise the level now, without waiting for --feature-level-delay
     ///
-    /// Afterwards the upgrade cannot be undone. Exits with 3 if a member or its replicator does not support the level.
+    /// A cluster with --retain-all goes beyond level 4 only by this command. Afterwards the upgrade cannot be undone. Exits with 3 if a member or its replicator does not support the level.
     Raise {
         /// Time limit
         #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]

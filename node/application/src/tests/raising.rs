@@ -170,3 +170,47 @@ fn new_cluster_with_a_replicator_of_level_3_serves_that_level_at_once() {
     let mut members = cluster.members.values();
     assert!(members.all(|raft| raft.founding_until(cluster.now).is_none()));
 }
+
+/// A cluster of that level whose members have all been upgraded, and its leader. Only the member `keeper` keeps all operations.
+fn upgraded_with_history(level: FeatureLevel, keeper: u64) -> (Cluster, u64) {
+    let mut cluster = Cluster::with(3, |config| {
+        config.supports = Supports::new(FIRST, level).unwrap();
+        config.retain_all = config.id.get() == keeper;
+    })
+    .with_replicators();
+    cluster.elect();
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.levels(), [level; 3]);
+    for n in 1..=3 {
+        cluster.install_version(n, Supports::default());
+    }
+    let leader = cluster.elect();
+    (cluster, leader)
+}
+
+#[test]
+fn cluster_with_history_goes_beyond_level_4_only_on_command() {
+    for (level, keeper) in [
+        (ATTRIBUTES, 1),
+        (FeatureLevel::CONSUMERS, 2),
+        (FeatureLevel::CONSUMERS, 3),
+    ] {
+        let (mut cluster, leader) = upgraded_with_history(level, keeper);
+        cluster.run(21 * MINUTE);
+        assert_eq!(cluster.levels(), [FeatureLevel::CONSUMERS; 3]);
+        assert_eq!(holdback(&cluster, leader), Some(Holdback::Command));
+        let now = cluster.now;
+        cluster.raft(leader).end_feature_level_delay(now);
+        cluster.flush(leader);
+        cluster.run(5 * SECOND);
+        assert_eq!(cluster.levels(), [LATEST; 3]);
+    }
+}
+
+#[test]
+fn new_cluster_with_history_starts_at_the_highest_level() {
+    let mut cluster = Cluster::with(3, |config| config.retain_all = true).with_replicators();
+    cluster.elect();
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.levels(), [LATEST; 3]);
+}

@@ -11,8 +11,8 @@ use super::follower::invitation;
 use super::node::{TestNode, config, empty_disk, waiting_config};
 use crate::{FromReplicator, Input, NodeConfig, Position, ReplicatorEvent};
 
-const REFUSAL: &str = "the cluster is at feature level 5, which cannot be lowered, and this version supports levels 1 to 4: run a version \
-                       that supports level 5";
+const REFUSAL: &str = "the cluster is at feature level 6, which cannot be lowered, and this version supports levels 1 to 5: run a version \
+                       that supports level 6";
 
 fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
     let config = NodeConfig {

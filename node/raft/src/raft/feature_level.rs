@@ -1,6 +1,6 @@
 //! Feature levels in consensus (see [`crate::feature`]). A leader raises the level once all members and their replicators have supported
 //! a higher level for a while, and have just confirmed that. A member that does not support the level reports that, and ignores messages
-//! of that level.
+//! of that level. A cluster that keeps all operations also needs a command to go beyond [`FeatureLevel::AUTOMATIC_WITH_HISTORY`].
 
 use raftlog_planted::Bug;
 use raftlog_time::Time;
@@ -93,12 +93,28 @@ impl<A: Application> Raft<A> {
         }
         Some(match (leading.common_level(now), leading.state.raising) {
             (Err(holdback), _) => holdback,
+            (Ok(_), Some(raising)) if self.permitted_level(raising) <= self.feature_level() => {
+                Holdback::Command
+            }
             (Ok(_), Some(Raising { due, .. })) if now < due => Holdback::Delay(due - now),
             (Ok(_), _) => Holdback::Raising,
         })
     }
 
-    /// Ends the delay before the feature level is raised, if all members support a higher level.
+    /// The level that this leader may append after the delay.
+    fn permitted_level(&self, raising: Raising) -> FeatureLevel {
+        let keeps_history = self.config.retain_all
+            || self
+                .progress()
+                .any(|(_, progress)| progress.history_after.is_some());
+        if keeps_history && !raising.is_approved {
+            raising.level.min(FeatureLevel::AUTOMATIC_WITH_HISTORY)
+        } else {
+            raising.level
+        }
+    }
+
+    /// Ends the delay before the feature level is raised, and the wait for a command, if all members support a higher level.
     pub fn end_feature_level_delay(&mut self, now: Time) {
         self.expire(now);
         self.raise_feature_level(now);
@@ -106,6 +122,7 @@ impl<A: Application> Raft<A> {
             && let Some(raising) = &mut leader_state.raising
         {
             raising.due = raising.due.min(now);
+            raising.is_approved = true;
         }
         self.raise_feature_level(now);
     }
@@ -141,11 +158,16 @@ impl<A: Application> Raft<A> {
         let mut raising = *leader_state.raising.get_or_insert(Raising {
             level: common,
             due,
+            is_approved: is_founding,
             round: None,
         });
-        if now < raising.due {
+        let permitted = self.permitted_level(raising);
+        if now < raising.due || permitted <= level {
             return;
         }
+        let Role::Leader(leader_state) = &mut self.role else {
+            return;
+        };
         let round = *raising.round.get_or_insert_with(|| leader_state.request_round());
         leader_state.raising = Some(raising);
         let is_confirmed = self
@@ -159,11 +181,11 @@ impl<A: Application> Raft<A> {
         if let Role::Leader(leader_state) = &mut self.role {
             leader_state.raising = None;
         }
-        self.append_control(Control::FeatureLevel(common));
+        self.append_control(Control::FeatureLevel(permitted));
         self.notice(Notice::FeatureLevelRaised {
             node: self.own_node(),
             from: level,
-            to: common,
+            to: permitted,
         });
     }
 

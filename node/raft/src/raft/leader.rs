@@ -54,6 +54,8 @@ pub(super) struct Raising {
     pub(super) level: FeatureLevel,
     /// The end of the delay.
     pub(super) due: Time,
+    /// Whether a command has asked for the level, or the cluster is new.
+    pub(super) is_approved: bool,
     /// After the delay, the round in which all members have to confirm their support.
     pub(super) round: Option<u64>,
 }

@@ -14,6 +14,7 @@ use super::processes::Process;
 use crate::coverage::Seen;
 use crate::fault::Fault;
 use crate::happening::{Happening, Target};
+use crate::options::History;
 
 impl Cluster {
     /// Upgrades processes of a pod, or sometimes rolls back those of the victim.
@@ -100,9 +101,13 @@ impl Cluster {
             let pod = &self.pods[&member.node];
             self.core.contains(&member.node) && pod.member == Some(member.id) && pod.is_current()
         };
+        let automatic = if self.options.history == History::All {
+            FeatureLevel::AUTOMATIC_WITH_HISTORY
+        } else {
+            FeatureLevel::LATEST
+        };
         self.latest_raft().is_some_and(|raft| {
-            raft.committed_feature_level() < FeatureLevel::LATEST
-                && raft.configuration().members().iter().all(is_ready)
+            raft.committed_feature_level() < automatic && raft.configuration().members().iter().all(is_ready)
         })
     }
 }

@@ -59,6 +59,10 @@ impl Context<'_> {
                     wait.remaining_milliseconds.div_ceil(60_000)
                 ),
             ),
+            FeatureLevelWaitKind::Command => (
+                "AwaitsCommand",
+                "it keeps all operations, so the upgrade can be undone until you run raftctl feature-level raise".into(),
+            ),
             FeatureLevelWaitKind::Raising => ("Raising", "the leader is raising it".into()),
             FeatureLevelWaitKind::Unspecified => ("HeldBack", excerpt(&wait.message)),
         }
