@@ -39,8 +39,9 @@ step_more_images() {
   rm -r "$programs"
   build_released_images 5b0c534 released node replicator
   build_released_images 93444da second operator node replicator
-  build_released_images 5ddadeb2 previous operator node replicator
-  load_images key-value ledger node-next {node,replicator}-released {operator,node,replicator}-{second,previous}
+  build_released_images 5ddadeb2 third operator node replicator
+  build_released_images 18241df4 previous operator node replicator
+  load_images key-value ledger node-next {node,replicator}-released {operator,node,replicator}-{second,third,previous}
 }
 
 # Images of a released commit, from which a test upgrades.

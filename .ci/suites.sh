@@ -30,7 +30,7 @@ minutes_of() { # SUITE
 }
 
 operator_tests=(operators:: life:: failover::)
-storage_tests=(majority:: backups:: archives:: storage:: deletion::)
+storage_tests=(majority:: backups:: copies:: archives:: rewinds:: storage:: deletion::)
 security_tests=(security:: rotation:: upgrades:: rollbacks::)
 
 step_kubernetes_operator() { kubernetes_tests "${operator_tests[@]}"; }
@@ -123,7 +123,7 @@ step_optimized() {
 # The shipped binaries commit about as fast as those of the last release, in turns with them. The limit leaves room for the noise of a
 # shared host; the instruction counts find smaller regressions.
 step_throughput() {
-  local release=5ddadeb2 baseline=$PWD/target/ci/baseline optimized=$releases name
+  local release=18241df4 baseline=$PWD/target/ci/baseline optimized=$releases name
   # Those next to the checkout are optimized, unlike those that the step released_binaries makes.
   if [ ! -x "$optimized/check" ]; then
     optimized=target/released-dist

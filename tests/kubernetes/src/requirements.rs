@@ -30,6 +30,8 @@ pub struct Images {
     pub replicator_released: Option<String>,
     /// The images of the second release, 0.1.0 (93444da), if any.
     pub second: Option<Release>,
+    /// The images of the third release, 0.2.0, if any.
+    pub third: Option<Release>,
     /// The images of the previous release, if any.
     pub previous: Option<Release>,
     /// The image with the key-value store, if any.
@@ -76,6 +78,7 @@ impl Images {
             node_released: given("node-released"),
             replicator_released: given("replicator-released"),
             second: release("second"),
+            third: release("third"),
             previous: release("previous"),
             key_value: given("key-value"),
             ledger: given("ledger"),

@@ -21,6 +21,8 @@ pub enum Version {
     V0_1,
     /// Version 0.2.0, which has feature level 3.
     V0_2,
+    /// Version 0.3.0, which has feature level 4.
+    V0_3,
 }
 
 impl Version {
@@ -28,6 +30,7 @@ impl Version {
         match self {
             Self::V0_1 => "93444da",
             Self::V0_2 => "5ddadeb2",
+            Self::V0_3 => "18241df4",
         }
     }
 }
@@ -56,7 +59,7 @@ impl Released {
         released
     }
 
-    /// Starts a cluster that version 0.2.0 has founded, and that can still return to it, because it has feature level 3.
+    /// Starts a cluster that this version has founded, and that can still return to it, because it has its feature level.
     pub async fn start_upgraded(&self, options: Options) -> Cluster {
         let mut cluster = Cluster::prepare(options).await;
         for node in cluster.numbers() {
@@ -67,22 +70,16 @@ impl Released {
         }
         cluster.start_all();
         for node in cluster.numbers() {
-            eventually("feature level 3", async || {
-                let level = cluster
-                    .status(node)
-                    .await
-                    .map_or(0, |status| status.feature_level);
-                (level == 3).then_some(()).ok_or(format!("level {level}"))
+            eventually("the feature level of the release", async || {
+                let status = cluster.status(node).await.map_err(|why| format!("{why:?}"))?;
+                let level = status.feature_level;
+                (level == status.feature_level_max)
+                    .then_some(())
+                    .ok_or(format!("level {level}"))
             })
             .await;
         }
-        cluster.kill_all().await;
-        for node in cluster.numbers() {
-            cluster.node(node).install("raft-node");
-            cluster.replicator(node).install("raft-replicator");
-        }
-        cluster.start_all();
-        cluster.wait_until_ready().await;
+        upgrade_at_once(&mut cluster).await;
         cluster
     }
 
@@ -90,4 +87,15 @@ impl Released {
     pub fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
+}
+
+/// Kills all members, and starts them with the binaries under test.
+pub async fn upgrade_at_once(cluster: &mut Cluster) {
+    cluster.kill_all().await;
+    for node in cluster.numbers() {
+        cluster.node(node).install("raft-node");
+        cluster.replicator(node).install("raft-replicator");
+    }
+    cluster.start_all();
+    cluster.wait_until_ready().await;
 }

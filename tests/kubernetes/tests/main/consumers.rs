@@ -24,7 +24,7 @@ use crate::archives;
 use crate::plugin::Shell;
 
 /// Its chart has neither the CRD of RaftConsumers nor RBAC permissions for them.
-const PREVIOUS: &str = "5ddadeb2";
+const WITHOUT_CONSUMERS: &str = "5ddadeb2";
 /// More than the ten whose failure means that an endpoint is down.
 const CUSTOMERS: usize = 12;
 const REJECTED: &str = "orders/0";
@@ -67,7 +67,7 @@ pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &Im
     let machines = Machines::given();
 
     // The chart of the previous release with this operator serves clusters.
-    let installed = Installation::of_commit("teams", images, PREVIOUS, &[]);
+    let installed = Installation::of_commit("teams", images, WITHOUT_CONSUMERS, &[]);
     let teams @ [billing, shipping] = &['b', 's'].map(|letter| Team::new(&installed, letter));
     let mut spec = store(&installed, 3, &[]);
     spec["replicator"] = json!({"retention": {"all": true}});

@@ -10,9 +10,10 @@ use kubernetes_tests::writer::Writer;
 use serde_json::{Value, json};
 
 const REPLICAS: u32 = 3;
-/// The commits of the second release, and of the previous release.
+/// The commits of the second, the third and the previous release.
 const SECOND: &str = "93444da";
-const PREVIOUS: &str = "5ddadeb2";
+const THIRD: &str = "5ddadeb2";
+const PREVIOUS: &str = "18241df4";
 
 /// The spec requires TLS from the beginning, which the images do not know. There is no way back after the feature level is raised.
 pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images: &Images) {
@@ -46,12 +47,12 @@ pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images
     until_delayed(&cluster);
 
     eventually("the raise", || cluster.raftctl(1, &["feature-level", "raise"]));
-    cluster.until_status("featureLevel", 4);
-    cluster.until_event("FeatureLevelRaised", "from 1 to 4");
+    cluster.until_status("featureLevel", 5);
+    cluster.until_event("FeatureLevelRaised", "from 1 to 5");
     let pods = cluster.pod_uids();
     cluster.patch(&json!({"image": released}));
     let refused = cluster.until_degraded("ImageTooOld");
-    assert!(refused.message.contains("feature level 4"), "{refused:?}");
+    assert!(refused.message.contains("feature level 5"), "{refused:?}");
     cluster.until("Progressing", false);
     assert_eq!(cluster.text("/status/images/node").as_ref(), Ok(&images.node));
     change("corrected the spec after the raise", &latest, "Require");
@@ -80,7 +81,7 @@ pub(crate) fn the_second_release_is_upgraded_under_load_operator_first(images: &
     cluster.until_ready(REPLICAS);
     until_delayed(&cluster);
     eventually("the raise", || cluster.raftctl(1, &["feature-level", "raise"]));
-    cluster.until_status("featureLevel", 4);
+    cluster.until_status("featureLevel", 5);
     let gap = writer.longest_gap_ms(began);
     let count = writer.check(&[], REPLICAS).len();
     report(&format!(
@@ -88,21 +89,34 @@ pub(crate) fn the_second_release_is_upgraded_under_load_operator_first(images: &
     ));
 }
 
-/// The new operator restarts no pod, although it would give a new cluster with a limit another template.
+pub(crate) fn the_third_release_is_upgraded_under_load_operator_first(images: &Images) {
+    let release = requirements::release("third", images.third.as_ref());
+    upgrade_event_store(&install("third", images, THIRD, release), images, "Delay");
+}
+
 pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images: &Images) {
     let release = requirements::release("previous", images.previous.as_ref());
-    let installed = install("previous", images, PREVIOUS, release);
+    upgrade_event_store(
+        &install("previous", images, PREVIOUS, release),
+        images,
+        "AwaitsCommand",
+    );
+}
+
+/// The new operator restarts no pod, although it may give a new cluster another template. After the upgrade, the feature level waits for
+/// that reason.
+fn upgrade_event_store(installed: &Installation, images: &Images, reason: &str) {
     let create = |name, replicas, retention: Value| {
         let mut spec = small(replicas);
         spec["replicator"] = json!({"retention": retention});
-        RaftCluster::create(&installed, name, &spec)
+        RaftCluster::create(installed, name, &spec)
     };
     let cluster = create("demo", REPLICAS, json!({"all": true}));
     let limited = create("limited", 1, json!({"age": "1h"}));
     cluster.until_ready(REPLICAS);
     limited.until_ready(1);
     let pods = [cluster.pod_uids(), limited.pod_uids()];
-    let toolbox = Toolbox::new(&installed, None);
+    let toolbox = Toolbox::new(installed, None);
     let writer = Writer::start(&toolbox, &cluster);
     let began = now_ms();
 
@@ -124,10 +138,14 @@ pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images:
     cluster.patch(&json!({"image": {"node": images.node, "replicator": images.replicator}}));
     cluster.until_ready(REPLICAS);
     cluster.until_reason("HistoryIncomplete", false, "Complete");
+    cluster.until_reason("FeatureLevelPending", true, reason);
+    cluster.until("Degraded", false);
+    eventually("the raise", || cluster.raftctl(1, &["feature-level", "raise"]));
+    cluster.until_status("featureLevel", 5);
     let gap = writer.longest_gap_ms(began);
     let count = writer.check(&[], REPLICAS).len();
     report(&format!(
-        "upgraded from {PREVIOUS}: {count} operations, longest time without an acknowledgement {gap} ms"
+        "upgraded an event store: {count} operations, longest time without an acknowledgement {gap} ms"
     ));
 }
 

@@ -10,7 +10,7 @@ use processes::key_value::{self, Submitted, Writes};
 use processes::load::{Load, Outcomes};
 use processes::machines::{Kind, Machines};
 use processes::process::{self, Process};
-use processes::released::{Released, Version};
+use processes::released::{Released, Version, upgrade_at_once};
 use processes::wait::eventually;
 use processes::{api, binaries, history};
 use raftlog_proto::error::reason_of;
@@ -24,8 +24,13 @@ use crate::consumers::Consumer;
 
 /// Starts three members of a release, with its key-value store.
 async fn start(release: &Released) -> (Cluster, Machines) {
+    start_with(release, |_| {}).await
+}
+
+async fn start_with(release: &Released, configure: fn(&mut Options)) -> (Cluster, Machines) {
     // The leader has to stay unless it is stopped.
     let mut options = Options::with_timings("2s..3s", "100ms").of(3);
+    configure(&mut options);
     let mut machines = Machines::beside(&mut options, Kind::KeyValue);
     let mut cluster = Cluster::prepare(options).await;
     for node in cluster.numbers() {
@@ -109,14 +114,109 @@ async fn cannot_be_raised(cluster: &Cluster, node: u32, words: &str) {
     assert!(status.message().contains(words), "{status:?}");
 }
 
-/// The cluster stays at feature level 3 during the delay, so each version has to read everything that the other writes, snapshots included.
 #[test_support::test]
 async fn upgrade_from_0_2_and_rollback_lose_nothing() {
     let release = Released::unpack(Version::V0_2);
+    let (mut cluster, _machines) = start(&release).await;
+    upgrade_and_roll_back(&mut cluster, &release).await;
+}
+
+/// The delay is over at once, so only the missing command keeps the way back open.
+#[test_support::test]
+async fn event_store_of_0_3_can_go_back_until_a_command_raises_its_level() {
+    let release = Released::unpack(Version::V0_3);
+    let (mut cluster, _machines) = start_with(&release, |options| {
+        options
+            .node_flags
+            .extend(["--retain-all", "--feature-level-delay=0"].map(str::to_owned));
+        options.replicator_flags.push("--retain-all".to_owned());
+    })
+    .await;
+    upgrade_and_roll_back(&mut cluster, &release).await;
+
+    upgrade_at_once(&mut cluster).await;
+    eventually("the wait for a command", async || {
+        let shown = cluster.raftctl(&["feature-level", "-o", "json"]).await.text();
+        shown.contains(r#""kind":"command""#).then_some(()).ok_or(shown)
+    })
+    .await;
+    cluster.raftctl(&["health", "--wait"]).await.expect(0, &[]);
+    cluster
+        .raftctl(&["feature-level", "raise"])
+        .await
+        .expect(0, &["from 4 to 5"]);
+
+    let leader = cluster.leader().await;
+    let mut node = ClusterClient::new(api::channel(cluster.address(leader)));
+    api::call(node.take_snapshot(TakeSnapshotRequest::default()))
+        .await
+        .unwrap();
+    cluster.node(leader).terminate().await;
+    cluster.node(leader).install_from(&release.path("raft-node"));
+    cluster.node(leader).start();
+    assert_eq!(cluster.node(leader).process().wait().await.code(), Some(1));
+    let said = cluster.node(leader).process().stderr().join("\n");
+    assert!(
+        said.contains("feature level 5") && !said.contains("corrupt"),
+        "{said}"
+    );
+    cluster.node(leader).install("raft-node");
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+}
+
+/// The only snapshot in the archive is from before the raise, and no operation needs level 5.
+#[test_support::test]
+async fn restored_cluster_has_the_level_that_its_source_had_at_the_target() {
+    let release = Released::unpack(Version::V0_3);
+    let mut cluster = release.start_upgraded(Options::quick().of(1)).await;
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", directory.path().display());
+    let archive = ["archive", "--to", &url, "--once"];
+    for command in [
+        &["submit", "before"][..],
+        &archive,
+        &["feature-level", "raise"],
+        &["submit", "after"],
+        &archive,
+    ] {
+        cluster.raftctl(command).await.expect(0, &[]);
+    }
+    let verify = ["archive", "verify", "--from", &url].map(str::to_owned);
+    process::run(&release.path("raftctl"), &verify, b"")
+        .await
+        .expect(0, &[]);
+
+    for (target, level) in [("1", 4), ("2", 5)] {
+        cluster.kill_all().await;
+        cluster.node(1).delete_directory();
+        cluster.replicator(1).delete_directory();
+        let data = cluster.node(1).directory().display().to_string();
+        let restore = [
+            "archive",
+            "restore",
+            "--from",
+            &url,
+            "--at",
+            target,
+            "--data-dir",
+            &data,
+            "--id",
+            "1",
+            "--yes",
+        ];
+        cluster.raftctl(&restore).await.expect(0, &[]);
+        cluster.start_all();
+        cluster.wait_until_ready().await;
+        assert_eq!(cluster.status(1).await.unwrap().feature_level, level);
+    }
+}
+
+/// The cluster stays at its feature level, so each version has to read everything that the other writes, snapshots included.
+async fn upgrade_and_roll_back(cluster: &mut Cluster, release: &Released) {
     let names = ["raft-node", "raft-replicator"];
     let old = names.map(|name| release.path(name));
-    let (mut cluster, _machines) = start(&release).await;
-    let load = start_load(&cluster).await;
+    let load = start_load(cluster).await;
 
     let mut steps = String::new();
     for version in [names.map(binaries::path), [&*old[0], &*old[1]]] {
@@ -130,11 +230,11 @@ async fn upgrade_from_0_2_and_rollback_lose_nothing() {
             api::call(node.take_snapshot(TakeSnapshotRequest::default()))
                 .await
                 .unwrap();
-            install(&mut cluster, &load, member, version).await;
+            install(cluster, &load, member, version).await;
         }
     }
 
-    check(&cluster, load.finish().await).await;
+    check(cluster, load.finish().await).await;
     let read = cluster
         .raftctl(&["watch", "--subject", "steps", "-o", "raw"])
         .await;
@@ -167,7 +267,7 @@ async fn consumers_work_once_the_level_is_raised_from_3_under_load() {
 
     has_no_consumers(&cluster, second, "raises the level in").await;
     let raised = raise(&cluster, second).await.unwrap();
-    assert_eq!((raised.previous_level, raised.level), (3, 4));
+    assert_eq!((raised.previous_level, raised.level), (3, 5));
     let consumer = Consumer::at(&cluster, first, "all")
         .create(json!({"start": "first"}))
         .await;
@@ -243,7 +343,7 @@ async fn upgrade_rollback_and_raise_lose_nothing() {
     install(&mut cluster, &load, leader, new).await;
     is_unavailable(&cluster, &[leader], "raises the level in 59").await;
     let raised = raise(&cluster, leader).await.unwrap();
-    assert_eq!((raised.previous_level, raised.level), (1, 4));
+    assert_eq!((raised.previous_level, raised.level), (1, 5));
 
     let pair = submission(&[("s", "put a 1"), ("t", "put b 2")], &[("s", 0)]);
     assert_eq!(
@@ -290,14 +390,14 @@ async fn upgrade_rollback_and_raise_lose_nothing() {
     is_not_fed(&mut cluster, leader, &old_replicator).await;
 }
 
-/// At level 4, a released replicator gets no operations, and its node says so.
+/// At level 5, a released replicator gets no operations, and its node says so.
 async fn is_not_fed(cluster: &mut Cluster, node: u32, released: &Path) {
     cluster.replicator(node).kill().await;
     cluster.replicator(node).delete_directory();
     cluster.replicator(node).install_from(released);
     cluster.start_all();
     cluster
-        .wait_until_unready(node, &["feature level 4", "upgrade the replicator"])
+        .wait_until_unready(node, &["feature level 5", "upgrade the replicator"])
         .await;
     let status = api::call(
         api::operation_log(cluster.replicator_address(node))
