@@ -74,7 +74,8 @@ impl Failure {
         match self {
             Self::OutputClosed => ExitCode::SUCCESS,
             Self::Exit { code, message } => {
-                eprintln!("raftctl: {}", message.replace(['\n', '\r'], " "));
+                let line = message.replace(['\n', '\r'], " ");
+                eprintln!("raftctl: {}", raftlog_text::escape_unicode_instructions(&line));
                 ExitCode::from(*code)
             }
         }

@@ -7,9 +7,10 @@ use std::os::fd::AsFd as _;
 use clap::ValueEnum;
 use comfy_table::Table;
 use indicatif::{ProgressBar, ProgressStyle};
+use raftlog_text::{escape_unicode_instructions, is_instruction};
 use serde::Serialize;
 
-use crate::{failure::Failure, text::is_instruction};
+use crate::failure::Failure;
 
 /// The value of `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -37,7 +38,7 @@ impl Output {
     }
 
     pub(crate) fn line(&mut self, line: &str) -> Result<(), Failure> {
-        self.bytes(line.as_bytes())
+        self.bytes(escape_unicode_instructions(line).as_bytes())
     }
 
     /// Writes the bytes and a newline.
@@ -76,12 +77,12 @@ impl Output {
         raw: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
         let text = match format {
-            Format::Table => table(),
+            Format::Table => escape_unicode_instructions(&table()).into_owned(),
             Format::Json => json(value)?,
             Format::Yaml => yaml(value)?,
             Format::Raw => raw(),
         };
-        self.line(text.trim_end_matches('\n'))?;
+        self.bytes(text.trim_end_matches('\n').as_bytes())?;
         self.flush()
     }
 }
@@ -196,18 +197,7 @@ fn json(value: &impl Serialize) -> Result<String, Failure> {
     let line = serde_json::to_string(value).map_err(|error| {
         Failure::failed(format!("cannot write the result as JSON: {error}; use -o table"))
     })?;
-    if line.is_ascii() {
-        return Ok(line);
-    }
-    let mut escaped = String::with_capacity(line.len());
-    for letter in line.chars() {
-        if is_instruction(letter) {
-            escaped += &format!("\\u{:04x}", u32::from(letter));
-        } else {
-            escaped.push(letter);
-        }
-    }
-    Ok(escaped)
+    Ok(escape_unicode_instructions(&line).into_owned())
 }
 
 /// The library does not escape every character that a terminal obeys. A result with one is written as JSON, which is YAML too.

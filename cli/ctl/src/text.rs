@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use raftlog_text::is_instruction;
+
 /// The maximum number of bytes of an operation that are printed.
 const PRINTED_BYTES_MAX: usize = 256;
 
@@ -43,12 +45,6 @@ fn printable_up_to(operation: &[u8], max: usize) -> String {
         let _ = write!(text, "…(+{} bytes)", rest.len());
     }
     text
-}
-
-/// Whether a terminal would obey the character instead of showing it: a control character, a line end, or one that reverses the rest of
-/// the line.
-pub(crate) fn is_instruction(letter: char) -> bool {
-    letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 fn escape(text: &mut String, bytes: &[u8]) {

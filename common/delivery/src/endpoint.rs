@@ -57,5 +57,8 @@ pub(crate) fn printable_line(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     let line = text.lines().map(str::trim).find(|line| !line.is_empty());
     let chars = line.unwrap_or_default().chars();
-    chars.filter(|it| !it.is_control()).take(LINE_CHARS_MAX).collect()
+    chars
+        .filter(|it| !raftlog_text::is_instruction(*it))
+        .take(LINE_CHARS_MAX)
+        .collect()
 }

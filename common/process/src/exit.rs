@@ -24,7 +24,7 @@ pub fn usage(binary: &str, message: &str) -> ExitCode {
 }
 
 fn say(binary: &str, message: &str) {
-    let line = message.replace('\n', " ");
+    let line = raftlog_text::escape_unicode_instructions(message).replace('\n', " ");
     // A closed stderr does not change the exit code.
     let _ = writeln!(std::io::stderr(), "{binary}: {line}");
 }

@@ -1,5 +1,6 @@
 //! `--log-format plain|json`: a plain line is exactly the message, a JSON line is one object. `RUST_LOG` filters both.
 
+use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 use std::io;
 use std::time::SystemTime;
@@ -27,7 +28,7 @@ pub enum LogFormat {
 impl LogFormat {
     /// Renders a line, without its newline. Line breaks in a plain message are escaped as `\n`, so that each message is one line.
     pub fn render(self, at: SystemTime, level: Level, message: &str, fields: &Map<String, Value>) -> String {
-        match self {
+        let line = match self {
             Self::Plain if message.contains(['\n', '\r']) => {
                 message.replace('\n', "\\n").replace('\r', "\\r")
             }
@@ -39,6 +40,10 @@ impl LogFormat {
                 "fields": fields,
             })
             .to_string(),
+        };
+        match raftlog_text::escape_unicode_instructions(&line) {
+            Cow::Borrowed(_) => line,
+            Cow::Owned(escaped) => escaped,
         }
     }
 }
@@ -278,5 +283,13 @@ mod tests {
         assert_eq!(second["message"], "two\nlines");
         assert_eq!(second["level"], "WARN");
         assert_eq!(second["fields"], json!({"node": 1, "why": "gone"}));
+    }
+
+    #[test]
+    fn text_of_a_user_cannot_reverse_a_line() {
+        for format in [LogFormat::Plain, LogFormat::Json] {
+            let line = format.render(SystemTime::UNIX_EPOCH, Level::INFO, "é\u{202e}b", &Map::new());
+            assert!(line.contains("é\\u202eb"), "{line}");
+        }
     }
 }

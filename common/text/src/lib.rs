@@ -4,24 +4,33 @@ use std::borrow::Cow;
 use std::error::Error;
 use std::io;
 
-/// JSON allows these characters in strings, but some clients end a line at them, such as those that use Python's `splitlines`.
-pub const UNICODE_LINE_ENDS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
-
-/// JSON, or a part of a string in it, with [`UNICODE_LINE_ENDS`] escaped.
-pub fn escape_line_ends(json: &str) -> Cow<'_, str> {
-    let mut escaped = Cow::Borrowed(json);
-    if !json.is_ascii() {
-        for end in UNICODE_LINE_ENDS.into_iter().filter(|end| json.contains(*end)) {
-            escaped = escaped.replace(end, &format!("\\u{:04x}", u32::from(end))).into();
-        }
-    }
-    escaped
+/// Whether a terminal or a reader of lines would obey the character instead of showing it: a control character, a line end of Unicode, or
+/// a character that changes the direction of the text after it.
+pub fn is_instruction(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// `text` without line breaks and other control characters, which could forge a log line or drive a terminal. Text of more than
+/// Writes the [instructions](is_instruction) outside ASCII as `\uXXXX`. JSON allows them in strings, and keeps its meaning this way.
+pub fn escape_unicode_instructions(text: &str) -> Cow<'_, str> {
+    let needs_escape = |letter: char| !letter.is_ascii() && is_instruction(letter);
+    if text.is_ascii() || !text.contains(needs_escape) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if needs_escape(letter) {
+            escaped += &format!("\\u{:04x}", u32::from(letter));
+        } else {
+            escaped.push(letter);
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// `text` without line breaks and other [instructions](is_instruction), which could forge a log line or drive a terminal. Text of more than
 /// `chars_max` characters is cut to that length, and ends with `…`.
 pub fn one_line(text: &str, chars_max: usize) -> String {
-    let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());
+    let words = text.split(|letter: char| letter.is_whitespace() || is_instruction(letter));
     let words = words.filter(|word| !word.is_empty());
     let mut letters = words.flat_map(|word| " ".chars().chain(word.chars())).skip(1);
     let mut line: String = letters.by_ref().take(chars_max).collect();
@@ -61,6 +70,7 @@ mod tests {
     fn a_line_has_no_control_characters_and_shows_where_it_was_cut() {
         assert_eq!(one_line(" a\r\n\tb\u{1b}[2J\u{2028}c\n", 9), "a b [2J c");
         assert_eq!(one_line("äöüäöü", 4), "äöü…");
+        assert_eq!(one_line("a\u{202e}b\u{2067}c", 9), "a b c");
         assert_eq!(one_line("a", 0), "");
     }
 

@@ -98,12 +98,12 @@ pub(crate) fn add_operation<M: SerializeMap>(
     Ok(())
 }
 
-/// Compact JSON that also escapes [`raftlog_text::UNICODE_LINE_ENDS`].
+/// Compact JSON that also escapes the characters that terminals obey, and at which Python's `splitlines` ends a line.
 struct OneLine;
 
 impl Formatter for OneLine {
     fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, text: &str) -> io::Result<()> {
-        writer.write_all(raftlog_text::escape_line_ends(text).as_bytes())
+        writer.write_all(raftlog_text::escape_unicode_instructions(text).as_bytes())
     }
 }
 

@@ -129,8 +129,8 @@ impl Problem {
     /// have a name, so that no client takes them for an operation.
     pub(crate) fn last_event(&self) -> Vec<u8> {
         if self.is_temporary() {
-            let could_end_line = |it: char| it.is_control() || raftlog_text::UNICODE_LINE_ENDS.contains(&it);
-            let comment = format!("{}: {}", self.reason, self.detail).replace(could_end_line, " ");
+            let comment =
+                format!("{}: {}", self.reason, self.detail).replace(raftlog_text::is_instruction, " ");
             return format!(": {comment}\nevent: reconnect\ndata:\nretry: 1000\n\n").into_bytes();
         }
         let mut event = b"event: problem\ndata: ".to_vec();
@@ -194,7 +194,7 @@ impl IntoResponse for Problem {
 pub(crate) fn quoted(text: &str) -> String {
     let characters = text.chars().take(QUOTED_MAX);
     characters
-        .map(|it| if it.is_control() { '?' } else { it })
+        .map(|it| if raftlog_text::is_instruction(it) { '?' } else { it })
         .collect()
 }
 

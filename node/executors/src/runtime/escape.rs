@@ -34,7 +34,7 @@ fn is_special(byte: u8) -> bool {
     !(b' '..=b'~').contains(&byte) || byte == b'\\'
 }
 
-/// Valid UTF-8 is printed as it is; control characters, backslashes and invalid bytes as `\xNN`. After 256
+/// Valid UTF-8 is printed as it is; [instructions](raftlog_text::is_instruction), backslashes and invalid bytes as `\xNN`. After 256
 /// bytes of the operation, the number of remaining bytes follows: `…(+N bytes)`. A character that does not
 /// fit into the 256 bytes counts as remaining.
 pub(crate) fn shown(data: &[u8]) -> Cow<'_, str> {
@@ -78,11 +78,13 @@ fn with_escapes(kept: &[u8]) -> String {
     String::from_utf8(text).expect("only whole characters are kept")
 }
 
-/// The character of several bytes that `data` begins with, padded, and its length. `None` for a control character and for invalid UTF-8:
+/// The character of several bytes that `data` begins with, padded, and its length. `None` for an instruction and for invalid UTF-8:
 /// see table 3-7 of the Unicode standard.
 fn printable_character(data: &[u8]) -> Option<([u8; ESCAPE_BYTES], usize)> {
     match *data {
         [0xc2 | 0xe0, 0x80..=0x9f, ..]
+        | [0xe2, 0x80, 0xa8..=0xae, ..]
+        | [0xe2, 0x81, 0xa6..=0xa9, ..]
         | [0xed, 0xa0..=0xbf, ..]
         | [0xf0, 0x80..=0x8f, ..]
         | [0xf4, 0x90..=0xbf, ..] => None,
@@ -139,7 +141,7 @@ mod tests {
         };
         for chunk in data.utf8_chunks() {
             for character in chunk.valid().chars() {
-                if character.is_control() || character == '\\' {
+                if raftlog_text::is_instruction(character) || character == '\\' {
                     escape(character.to_string().as_bytes(), &mut text);
                 } else {
                     text.push(character);
@@ -196,6 +198,16 @@ mod tests {
                 assert_eq!(with_escapes(&data), with_simple_escapes(&data), "{data:x?}");
             }
         }
+    }
+
+    #[test]
+    fn characters_that_reverse_a_line_are_escaped() {
+        assert_eq!(shown("a\u{202e}b".as_bytes()), "a\\xe2\\x80\\xaeb");
+        let punctuation: String = ('\u{2000}'..='\u{20ff}').collect();
+        assert_eq!(
+            with_escapes(punctuation.as_bytes()),
+            with_simple_escapes(punctuation.as_bytes())
+        );
     }
 
     #[test]
