@@ -44,6 +44,8 @@ pub const SUBMISSIONS_MAX: usize = 1_024;
 pub const APPEND_BYTES_MAX: usize = 4 << 20;
 /// Maximum size of a page of the list of subjects, in bytes. The libraries of gRPC accept this much by default.
 pub const SUBJECTS_PAGE_BYTES_MAX: usize = 4 << 20;
+/// Pages of subjects up to this size have their own memory in servers. Every page without operations is that short.
+pub const SHORT_SUBJECTS_PAGE_BYTES_MAX: usize = 320 << 10;
 /// Maximum number of headers in an `AppendRequest`, over all its operations.
 pub const APPEND_HEADERS_MAX: usize = 128 << 10;
 /// Maximum number of subjects and prefixes in a read or watch, together.

@@ -9,7 +9,7 @@ use tonic::Status;
 use crate::audit::Audit;
 use crate::guard::{Guard, forbidden};
 use crate::identity::Identity;
-use crate::rules::{Permission, TO_CONSUME};
+use crate::rules::{Permission, TO_CONSUME, certificate_names};
 
 impl Guard {
     /// The permissions that the rules in force give a client. Without rules, every client is `admin`.
@@ -27,6 +27,8 @@ impl Guard {
             consumes_all: permissions.include(Permission::Consume) && permissions.include(Permission::Read),
             prefixes: granted.prefixes(&TO_CONSUME),
             namespace: namespace.unwrap_or_default().to_owned(),
+            certificate_names: certificate_names(identity),
+            names_in_rules: self.names_to_consume(identity),
         }
     }
 
@@ -43,20 +45,6 @@ impl Guard {
             "the consumer has subjects that {identity} may not consume and read: declare a filter within the client's prefixes, or have an \
              administrator narrow or delete a consumer that exists; the access rule {} would allow it",
             self.granted(identity).rule_with(&TO_CONSUME, groups.into_iter())
-        ))
-    }
-
-    /// Adds the rule that would allow the call to a replicator's refusal, such as that of another owner's consumer.
-    pub fn with_consumer_rule(&self, identity: &Identity, refusal: &Status, only_views: bool) -> Status {
-        let needed = if only_views {
-            Permission::Read
-        } else {
-            Permission::Admin
-        };
-        let rule = self.granted(identity).rule(&[needed], "");
-        forbidden(&format!(
-            "{}; the access rule {rule} would allow it",
-            refusal.message()
         ))
     }
 

@@ -201,6 +201,13 @@ impl Guard {
         rules.map_or(Granted::ALL, |rules| rules.granted(identity))
     }
 
+    /// See [`Rules::names_to_consume`].
+    pub(crate) fn names_to_consume(&self, identity: &Identity) -> Vec<String> {
+        let access = self.shared.access.borrow();
+        let rules = access.rules.as_ref();
+        rules.map_or_else(Vec::new, |rules| rules.names_to_consume(identity))
+    }
+
     /// Whether the log is shared by prefixes, and this client, or else an anonymous one, may not read all of it.
     pub fn hides_operations_from(&self, identity: Option<&Identity>) -> bool {
         let (access, identity) = (
@@ -331,7 +338,8 @@ impl Guard {
             Ok(identity) => {
                 call.by_token = identity;
                 self.check(call).map(|(identity, limits)| {
-                    call.reader = is_read(&call.path).then(|| Reader::new(limits.clone()));
+                    call.reader = is_read(&call.path)
+                        .then(|| Reader::new(identity.as_client(call.from()), limits.clone()));
                     call.limits = limits;
                     identity
                 })

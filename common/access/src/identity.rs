@@ -1,10 +1,12 @@
 //! The identity of a call.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use raftlog_net::budget::Client;
 use raftlog_tls::Names;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
@@ -84,6 +86,14 @@ impl Identity {
                 let first = names.find(|(_, name)| !name.is_empty());
                 first.map_or_else(String::new, |(kind, name)| [kind, name].concat())
             }
+        }
+    }
+
+    /// Stands for this client in the queues for memory. Anonymous clients differ only by their hosts.
+    pub fn as_client(&self, from: Option<SocketAddr>) -> Client {
+        match self {
+            Self::Anonymous => Client::named(from.map(|from| from.ip())),
+            named => Client::named(named),
         }
     }
 

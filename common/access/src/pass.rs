@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use http::request::Parts;
+use raftlog_net::budget::Client;
 use raftlog_net::listener::Caller;
 use tonic::Status;
 
@@ -53,6 +54,12 @@ impl Pass {
     /// The client; `None` while every client may do everything.
     pub fn identity(&self) -> Option<&Identity> {
         self.0.as_ref().map(|checked| &checked.identity)
+    }
+
+    /// Stands for the client of the request in the queues for memory.
+    pub fn client(&self, request: &Parts) -> Client {
+        let from = Caller::of(&request.extensions).and_then(Caller::address);
+        self.identity().unwrap_or(&Identity::Anonymous).as_client(from)
     }
 
     /// Present if the client has its permission only for some prefixes.

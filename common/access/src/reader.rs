@@ -1,11 +1,14 @@
 //! The check of what a call of `OperationLog` asks for. A limited client is refused what is outside its prefixes. Nothing is left out
 //! silently, because `searched_through` would then vouch for operations that the client has not seen.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use raftlog_net::budget::Client;
 use raftlog_proto::v1::{ListSubjectsRequest, ReadRequest};
 use tonic::{Code, Status};
 
+use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::rules::Permission;
 
@@ -26,20 +29,31 @@ pub struct Reader(Option<Arc<Reading>>);
 
 #[derive(Debug)]
 struct Reading {
+    client: Client,
     limits: Option<Arc<Limits>>,
     /// The subjects and prefixes of the call, which is checked again when the rules change.
     filter: OnceLock<Vec<String>>,
 }
 
 impl Reader {
-    pub(crate) fn new(limits: Option<Arc<Limits>>) -> Self {
+    pub(crate) fn new(client: Client, limits: Option<Arc<Limits>>) -> Self {
         let filter = OnceLock::new();
-        Self(Some(Arc::new(Reading { limits, filter })))
+        Self(Some(Arc::new(Reading {
+            client,
+            limits,
+            filter,
+        })))
     }
 
     /// The client of a request that has passed the guard.
     pub fn of(extensions: &http::Extensions) -> Self {
         extensions.get().cloned().unwrap_or_default()
+    }
+
+    /// Stands for this client, which has connected `from` there, in the queues for memory.
+    pub fn client(&self, from: Option<SocketAddr>) -> Client {
+        let reading = self.0.as_ref();
+        reading.map_or_else(|| Identity::Anonymous.as_client(from), |reading| reading.client)
     }
 
     fn limits(&self) -> Option<&Limits> {

@@ -1,11 +1,35 @@
 //! A number of bytes that all clients share. A slow client may keep its share for as long as nobody waits for bytes.
+//!
+//! Clients take turns: only one share of a [`Client`] is in the queue for bytes. So the wait of a client does not grow with the number of
+//! responses that another client leaves unread.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
+
+/// Stands for a client, whichever connection it uses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Client(pub u64);
+
+impl Client {
+    /// The client with this identity or address.
+    pub fn named(name: impl Hash) -> Self {
+        Self(BuildHasherDefault::<DefaultHasher>::new().hash_one(name))
+    }
+}
+
+/// The tasks of one client that wait for bytes.
+#[derive(Debug, Default)]
+struct Line {
+    tasks: usize,
+    /// Its holder is in the queue of the budget.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
 
 /// Bytes that [`Share`]s take in the order of their requests.
 #[derive(Debug)]
@@ -14,6 +38,8 @@ pub struct Budget {
     free: Semaphore,
     /// The number of tasks that wait for bytes.
     waiting: watch::Sender<usize>,
+    /// Has a client only while it has such a task.
+    lines: Mutex<HashMap<Client, Line>>,
     used: Gauge,
     evictions: Counter,
 }
@@ -23,6 +49,26 @@ pub struct Budget {
 pub struct Share {
     budget: Arc<Budget>,
     bytes: usize,
+    /// Without a client, a share joins the queue at once.
+    client: Option<Client>,
+}
+
+/// The place of a task in the line of its client.
+struct Place<'a> {
+    budget: &'a Budget,
+    client: Client,
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut lines = self.budget.lines();
+        let line = lines.get_mut(&self.client).expect("a place is in a line");
+        line.tasks -= 1;
+        if line.tasks == 0 {
+            lines.remove(&self.client);
+        }
+    }
 }
 
 /// Counts a task that waits for bytes.
@@ -41,6 +87,7 @@ impl Budget {
             max,
             free: Semaphore::new(max),
             waiting: watch::Sender::new(0),
+            lines: Mutex::default(),
             used: used.clone(),
             evictions: evictions.clone(),
         })
@@ -56,6 +103,29 @@ impl Budget {
         Share {
             budget: Arc::clone(self),
             bytes: 0,
+            client: None,
+        }
+    }
+
+    /// A share without bytes, which waits behind the other shares of its client.
+    pub fn share_for(self: &Arc<Self>, client: Client) -> Share {
+        let mut share = self.share();
+        share.client = Some(client);
+        share
+    }
+
+    fn lines(&self) -> MutexGuard<'_, HashMap<Client, Line>> {
+        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn line_up(&self, client: Client) -> Place<'_> {
+        let mut lines = self.lines();
+        let line = lines.entry(client).or_default();
+        line.tasks += 1;
+        Place {
+            budget: self,
+            client,
+            turn: Arc::clone(&line.turn),
         }
     }
 
@@ -86,12 +156,17 @@ impl Share {
             .is_ok()
     }
 
-    /// Adds bytes as soon as they are free, in the order of the calls.
+    /// Adds bytes as soon as they are free, and it is the turn of this share.
     pub async fn grow(&mut self, bytes: usize) {
         if !self.try_grow(bytes) {
             let budget = &*self.budget;
             budget.waiting.send_modify(|count| *count += 1);
             let _waiting = Waiting(&budget.waiting);
+            let place = self.client.map(|client| budget.line_up(client));
+            let _turn = match &place {
+                Some(place) => Some(place.turn.lock().await),
+                None => None,
+            };
             let permit = budget.free.acquire_many(self.addable(bytes)).await;
             self.bytes += budget.take(permit.expect("nothing closes the semaphore"));
         }
@@ -155,5 +230,30 @@ mod tests {
         assert_eq!(budget.used.get(), 10);
         drop(other);
         assert_eq!((budget.used.get(), budget.free.available_permits()), (0, 10));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wait_does_not_grow_with_the_unread_responses_of_another_client() {
+        let patience = Duration::from_secs(2);
+        let budget = Budget::new(4, &Gauge::default(), &Counter::default());
+        let mut unread = tokio::task::JoinSet::new();
+        for _ in 0..100 {
+            let mut share = budget.share_for(Client(1));
+            unread.spawn(async move {
+                share.grow(1).await;
+                share.evicted(Instant::now() + patience).await;
+            });
+        }
+        budget
+            .waiting
+            .subscribe()
+            .wait_for(|count| *count == 96)
+            .await
+            .unwrap();
+        let began = Instant::now();
+        budget.share_for(Client(2)).grow(1).await;
+        assert_eq!(began.elapsed(), patience);
+        unread.shutdown().await;
+        assert!(budget.lines().is_empty());
     }
 }

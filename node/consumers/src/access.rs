@@ -1,8 +1,9 @@
 //! A caller's permissions for a consumer. Every call checks them again, so a rule that is narrowed applies at once.
 
-use raftlog_proto::v1::{ConsumerCaller, ConsumerFilter};
+use raftlog_proto::v1::{ConsumerCaller, ConsumerFilter, ConsumerSettings};
 
 use crate::api::Refusal;
+use crate::owner;
 use crate::settings::Settings;
 
 /// A refusal names at most this many subjects and prefixes, because it travels in headers.
@@ -28,13 +29,31 @@ pub(crate) fn may_consume(caller: &ConsumerCaller) -> Result<(), Refusal> {
 pub(crate) fn may_use(caller: &ConsumerCaller, settings: &Settings) -> Result<(), Refusal> {
     may_consume(caller)?;
     forbid_unless(
-        caller.admin || caller.name == settings.owner,
-        "only its owner and admin may use a consumer, and only admin may give it another owner: use another name, or ask an administrator",
+        caller.admin || owner::is(caller, &settings.owner),
+        "the consumer with this name has another owner: use another name, or have an administrator change its owner",
     )?;
     if caller.admin || caller.consumes_all {
         return Ok(());
     }
     check_within(&settings.filter, &caller.prefixes)
+}
+
+/// The settings after a declaration, if the caller may make it. Only `admin` changes the owner. Other callers may name themselves.
+pub(crate) fn declared(
+    caller: &ConsumerCaller,
+    before: &Settings,
+    given: &ConsumerSettings,
+) -> Result<Settings, Refusal> {
+    let mut given = given.clone();
+    if let Some(named) = given.owner.take_if(|_| !caller.admin) {
+        forbid_unless(
+            owner::is(caller, &named),
+            "only admin may give a consumer another owner: leave the owner out, or ask an administrator",
+        )?;
+    }
+    let settings = before.with(&given)?;
+    may_use(caller, &settings)?;
+    Ok(settings)
 }
 
 /// Checks that the caller may see the settings, the status and the queues.

@@ -15,6 +15,7 @@ mod access;
 mod api;
 mod consumer;
 mod epoch;
+mod owner;
 mod read;
 mod settings;
 pub mod stored;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::http::request::Parts;
 use raftlog_access::{Identity, Limits, Sight};
-use raftlog_net::budget::Share;
+use raftlog_net::budget::{self, Share};
 use raftlog_net::streams::{Kind, Slot};
 use raftlog_proto::v1::{self, consumer_answer, consumer_call};
 use tonic::Status;
@@ -61,7 +61,12 @@ pub struct Client<'a> {
 #[tonic::async_trait]
 pub trait Replicator: Send + Sync {
     /// Takes one of the node's slots for watches and reads, for the connection from `address`.
-    fn slot(&self, kind: Kind, address: Option<SocketAddr>) -> Result<Arc<Slot>, Status>;
+    fn slot(
+        &self,
+        kind: Kind,
+        address: Option<SocketAddr>,
+        client: budget::Client,
+    ) -> Result<Arc<Slot>, Status>;
 
     /// The body of the gRPC response to `Read`.
     async fn read(&self, slot: &Arc<Slot>, sight: Sight, request: &v1::ReadRequest) -> Result<Body, Status>;

@@ -15,6 +15,8 @@ use crate::problem::Problem;
 
 /// The budget for messages of the replicator that are short, so that responses at the end of the log do not wait for those that catch up.
 pub(crate) const SHORT_BUDGET_BYTES: usize = 16 << 20;
+/// The budget for short pages of subjects, so that they do not wait for long pages.
+const SHORT_PAGES_BUDGET_BYTES: usize = 8 << 20;
 /// The budget for all others, and for long results.
 const LONG_BUDGET_BYTES: usize = 48 << 20;
 
@@ -36,6 +38,7 @@ pub(crate) struct Shared {
 #[derive(Debug, Clone)]
 pub(crate) struct Budgets {
     pub(crate) short: Arc<Budget>,
+    pub(crate) short_pages: Arc<Budget>,
     pub(crate) long: Arc<Budget>,
 }
 
@@ -43,6 +46,7 @@ impl Budgets {
     pub(crate) fn new(metrics: &Metrics) -> Self {
         Self {
             short: metrics.budget(SHORT_BUDGET_BYTES),
+            short_pages: metrics.budget(SHORT_PAGES_BUDGET_BYTES),
             long: metrics.budget(LONG_BUDGET_BYTES),
         }
     }

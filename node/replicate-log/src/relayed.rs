@@ -15,6 +15,8 @@ pub const LIMITED_READ_ONE: &str = "LimitedReadOne";
 pub const OUTSIDE_PREFIXES: &str = "raftlog-outside-prefixes-bin";
 /// Metadata: the member ID of the node, in decimal. Only the replicator that is paired with it answers.
 pub const MEMBER: &str = "raftlog-relayed-by";
+/// Metadata: a number in decimal that stands for the node's client, so that clients take turns at the replicator too.
+pub const CLIENT: &str = "raftlog-client";
 /// Metadata, present if the node has no access rules. A replicator whose own rules restrict reading then refuses the call.
 pub const UNCHECKED: &str = "raftlog-unchecked";
 /// Maximum number of pulls that a node has in progress. They wait on one connection to its replicator, which has streams for them.

@@ -88,8 +88,13 @@ impl Backend for HttpBackend {
 
 #[tonic::async_trait]
 impl Replicator for Relay {
-    fn slot(&self, kind: streams::Kind, address: Option<SocketAddr>) -> Result<Arc<Slot>, Status> {
-        Relay::slot(self, kind, address)
+    fn slot(
+        &self,
+        kind: streams::Kind,
+        address: Option<SocketAddr>,
+        client: raftlog_net::budget::Client,
+    ) -> Result<Arc<Slot>, Status> {
+        Relay::slot(self, kind, address, client)
     }
 
     async fn read(&self, slot: &Arc<Slot>, sight: Sight, request: &v1::ReadRequest) -> Result<Body, Status> {

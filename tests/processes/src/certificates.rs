@@ -113,7 +113,21 @@ impl Certificates {
     /// # Panics
     /// When it cannot be created.
     pub fn client(&self, name: &str, at: SystemTime) -> Client {
-        self.client_of(&self.clients, Purpose::Client, name, at)
+        self.client_of(&self.clients, Purpose::Client, name, &[], at)
+    }
+
+    /// A client with a certificate of the client CA that also has a DNS name.
+    ///
+    /// # Panics
+    /// When it cannot be created.
+    pub fn client_with_dns_name(&self, name: &str, dns_name: &str) -> Client {
+        self.client_of(
+            &self.clients,
+            Purpose::Client,
+            name,
+            &[dns_name.to_owned()],
+            SystemTime::now(),
+        )
     }
 
     /// A client with a certificate of a member.
@@ -121,7 +135,7 @@ impl Certificates {
     /// # Panics
     /// When it cannot be created.
     pub fn member(&self) -> Client {
-        self.client_of(&self.peers, Purpose::Member, "member", SystemTime::now())
+        self.client_of(&self.peers, Purpose::Member, "member", &[], SystemTime::now())
     }
 
     /// A client with a certificate of an untrusted CA.
@@ -130,7 +144,7 @@ impl Certificates {
     /// When it cannot be created.
     pub fn stranger(&self) -> Client {
         let ca = Ca::create("strangers", SystemTime::now()).expect("a CA");
-        self.client_of(&ca, Purpose::Client, "stranger", SystemTime::now())
+        self.client_of(&ca, Purpose::Client, "stranger", &[], SystemTime::now())
     }
 
     /// A client without a certificate.
@@ -142,8 +156,15 @@ impl Certificates {
         Client::new(&trusted, None).expect("settings of a client")
     }
 
-    fn client_of(&self, ca: &Ca, purpose: Purpose, name: &str, at: SystemTime) -> Client {
-        let pair = ca.issue(name, &[], purpose, at).expect("a certificate");
+    fn client_of(
+        &self,
+        ca: &Ca,
+        purpose: Purpose,
+        name: &str,
+        dns_names: &[String],
+        at: SystemTime,
+    ) -> Client {
+        let pair = ca.issue(name, dns_names, purpose, at).expect("a certificate");
         let [certificate, key] = ["crt", "key"].map(|kind| format!("client-{name}.{kind}"));
         self.write(&certificate, &pair.certificate);
         self.write(&key, &pair.key);

@@ -154,6 +154,16 @@ impl Principal {
         given.next().filter(|_| given.next().is_none())
     }
 
+    /// A name of a certificate, in the form of a submitter.
+    fn as_certificate_name(&self) -> Option<String> {
+        match self {
+            Self::ServiceAccount(_) => None,
+            Self::CommonName(name) => Some(format!("cn:{name}")),
+            Self::DnsName(name) => Some(format!("dns:{name}")),
+            Self::Uri(name) => Some(format!("uri:{name}")),
+        }
+    }
+
     fn names(identity: &Identity) -> Vec<Self> {
         match identity {
             Identity::Anonymous | Identity::Member => Vec::new(),
@@ -352,6 +362,14 @@ impl AccessFile {
     }
 }
 
+/// All names of a client's certificate, each in the form of a submitter.
+pub(crate) fn certificate_names(identity: &Identity) -> Vec<String> {
+    Principal::names(identity)
+        .iter()
+        .filter_map(Principal::as_certificate_name)
+        .collect()
+}
+
 fn is_service_account(name: &str) -> bool {
     let parts: Vec<&str> = name.split('/').collect();
     parts.len() == 2 && parts.iter().all(|part| !part.is_empty())
@@ -375,8 +393,35 @@ impl Rules {
         Granted {
             unlimited: self.of_names(identity, &names),
             limited: limited.cloned().collect(),
-            who: names.into_iter().next(),
+            who: self.name_to_propose(&names).cloned(),
         }
+    }
+
+    /// Other clients may have the same common name. So a proposed rule prefers another name that the rules know the client by.
+    fn name_to_propose<'a>(&self, names: &'a [Principal]) -> Option<&'a Principal> {
+        let mut others = names
+            .iter()
+            .filter(|name| !matches!(name, Principal::CommonName(_)));
+        let known = others.find(|name| self.principals.contains_key(name) || self.limited.contains_key(name));
+        known.or(names.first())
+    }
+
+    /// The names of a certificate to which a rule gives a permission that a worker needs.
+    pub(crate) fn names_to_consume(&self, identity: &Identity) -> Vec<String> {
+        let gives = |name: &Principal, permission: Permission| {
+            let mut limited = LIMITABLE
+                .iter()
+                .zip(self.limited.get(name).into_iter().flat_map(|sets| sets.iter()));
+            self.principals
+                .get(name)
+                .is_some_and(|given| given.include(permission))
+                || limited.any(|(given, prefixes)| *given == permission && prefixes.iter().next().is_some())
+        };
+        let names = Principal::names(identity);
+        let names = names
+            .iter()
+            .filter(|name| TO_CONSUME.iter().any(|needed| gives(name, *needed)));
+        names.filter_map(Principal::as_certificate_name).collect()
     }
 
     /// The permissions that an identity has for all subjects.

@@ -14,6 +14,7 @@ use raftlog_proto::v1::{ReadRequest, WatchRequest};
 use thiserror::Error;
 
 use super::writers::Writers;
+use crate::budget::Client;
 
 /// What a slot is taken for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +71,7 @@ struct Taken {
 pub struct Slot {
     of: Arc<Slots>,
     pool: Pool,
+    client: Client,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -136,12 +138,22 @@ impl Slots {
 
     /// Takes a slot for a response on the connection from `peer`: a reserved slot, or else a common slot.
     pub fn take(self: &Arc<Self>, kind: Kind, peer: Option<SocketAddr>) -> Result<Arc<Slot>, Full> {
+        self.take_for(kind, peer, Client::default())
+    }
+
+    /// Like [`Self::take`], for a response that takes turns with those of other clients.
+    pub fn take_for(
+        self: &Arc<Self>,
+        kind: Kind,
+        peer: Option<SocketAddr>,
+        client: Client,
+    ) -> Result<Arc<Slot>, Full> {
         let pool = self.count(kind, peer).inspect_err(|_| {
             self.refused.inc();
         })?;
         self.connected.inc();
         let of = Arc::clone(self);
-        Ok(Arc::new(Slot { of, pool }))
+        Ok(Arc::new(Slot { of, pool, client }))
     }
 
     fn count(&self, kind: Kind, peer: Option<SocketAddr>) -> Result<Pool, Full> {
@@ -174,6 +186,11 @@ impl Slots {
 }
 
 impl Slot {
+    /// The client of the response.
+    pub fn client(&self) -> Client {
+        self.client
+    }
+
     /// Whether it is one of the reserved slots.
     pub fn is_reserved(&self) -> bool {
         matches!(self.pool, Pool::Reserved(_))

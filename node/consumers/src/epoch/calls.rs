@@ -13,6 +13,7 @@ use super::Epoch;
 use super::views::View;
 use crate::api::{Call, CallId, Effect, Refusal, Request, Response, require, start_of};
 use crate::consumer::{Consumer, check_listing};
+use crate::owner;
 use crate::settings::{Settings, check_name};
 use crate::{Context, access};
 
@@ -205,8 +206,7 @@ impl Epoch {
             }
             existing => existing?,
         };
-        let settings = consumer.settings.with(&given)?;
-        access::may_use(caller, &settings)?;
+        let settings = access::declared(caller, &consumer.settings, &given)?;
         if settings.order != consumer.settings.order {
             return Err(Refusal::OtherOrder(name.clone()));
         }
@@ -234,9 +234,8 @@ impl Epoch {
         context: &mut Context,
     ) -> Result<(), Refusal> {
         let caller = &call.caller;
-        let settings = Settings::new(caller.name.clone()).with(given)?;
         access::may_name(caller, name)?;
-        access::may_use(caller, &settings)?;
+        let settings = access::declared(caller, &Settings::new(owner::of(caller)), given)?;
         let position = position_of(call)?;
         if self.consumers.len() >= GROUPS_MAX {
             return Err(Refusal::TooManyConsumers("the cluster", GROUPS_MAX));
@@ -244,7 +243,7 @@ impl Epoch {
         let owned = self
             .consumers
             .values()
-            .filter(|consumer| consumer.settings.owner == caller.name);
+            .filter(|consumer| owner::is(caller, &consumer.settings.owner));
         if !caller.admin && owned.count() >= OWNED_MAX {
             return Err(Refusal::TooManyConsumers("this client", OWNED_MAX));
         }

@@ -137,3 +137,54 @@ fn an_owner_cannot_widen_or_give_away_its_consumer_and_its_pulls_end_with_its_ow
     rig.append("acme/1");
     assert_eq!(leases_of(rig.answer(pull)), []);
 }
+
+/// A client with these names in its certificate, of which the rules have `in_rules`.
+fn certificate(names: &[&str], in_rules: &[&str]) -> ConsumerCaller {
+    ConsumerCaller {
+        certificate_names: names.iter().map(ToString::to_string).collect(),
+        names_in_rules: in_rules.iter().map(ToString::to_string).collect(),
+        ..caller(names[0], &[""])
+    }
+}
+
+#[test]
+fn an_owner_has_the_names_that_the_rules_know_its_creator_by() {
+    let by_uri = certificate(&["cn:w", "uri:a", "dns:pod-1"], &["uri:a"]);
+    let by_common_name = certificate(&["cn:w", "dns:pod-1"], &["cn:w"]);
+    let with_comma = certificate(&["cn:w", "uri:a,uri:b"], &["uri:a,uri:b"]);
+    for (creator, other, is_allowed) in [
+        (&by_uri, certificate(&["cn:w", "uri:b"], &["uri:b"]), false),
+        (&by_uri, certificate(&["cn:x", "uri:a"], &["uri:a"]), false),
+        (&by_uri, certificate(&["cn:w,uri:a"], &["cn:w,uri:a"]), false),
+        (&by_uri, by_common_name.clone(), false),
+        (
+            &by_uri,
+            certificate(&["cn:w", "uri:a", "dns:pod-2"], &["uri:a"]),
+            true,
+        ),
+        (&by_uri, certificate(&["cn:w", "uri:a"], &["cn:w"]), true),
+        (
+            &by_common_name,
+            certificate(&["cn:w", "dns:pod-2"], &["cn:w"]),
+            true,
+        ),
+        (
+            &with_comma,
+            certificate(&["cn:w", "uri:a", "uri:b"], &["uri:a"]),
+            false,
+        ),
+        (&with_comma, with_comma.clone(), true),
+    ] {
+        let mut rig = Rig::with("", defaults());
+        rig.name = "new".into();
+        rig.caller = creator.clone();
+        // A client that names its submitter shares nothing by that.
+        rig.declare(owned_by("cn:w")).unwrap();
+        rig.caller = other.clone();
+        assert_eq!(
+            outcome(rig.declare(defaults())),
+            verdict(is_allowed),
+            "{creator:?} {other:?}"
+        );
+    }
+}

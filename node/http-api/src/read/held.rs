@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use http_body_util::BodyExt as _;
+use raftlog_net::budget::Client;
 use raftlog_net::streams::{Outlet, PIECE_BYTES};
 
 use super::outlet::write_held;
@@ -11,11 +12,16 @@ use super::upstream::GROWTH;
 use crate::shared::Budgets;
 
 /// The response that `encode` makes of `bytes` of results, once the budget allows it. It is aborted like a read if its client is too slow.
-pub(crate) async fn held(budgets: &Budgets, bytes: usize, encode: impl FnOnce() -> Response) -> Response {
+pub(crate) async fn held(
+    budgets: &Budgets,
+    client: Client,
+    bytes: usize,
+    encode: impl FnOnce() -> Response,
+) -> Response {
     if bytes <= PIECE_BYTES {
         return encode();
     }
-    let mut share = budgets.long.share();
+    let mut share = budgets.long.share_for(client);
     share.grow(bytes.saturating_mul(GROWTH)).await;
     let (mut head, body) = encode().into_parts();
     let text = body.collect().await.expect("the body is in memory").to_bytes();
@@ -42,7 +48,11 @@ mod tests {
         let metrics = Metrics::default();
         let budgets = Budgets::new(&metrics);
         let text = vec![7; 100_000];
-        let respond = |bytes| held(&budgets, bytes, || json::typed("text/plain", text.clone()));
+        let respond = |bytes| {
+            held(&budgets, Client::default(), bytes, || {
+                json::typed("text/plain", text.clone())
+            })
+        };
         let stalled = respond(text.len()).await;
         assert_eq!(metrics.buffered.get(), 100_000);
         // This needs the whole budget.

@@ -175,8 +175,10 @@ fn calls(
 ) -> Result<Calls, Problem> {
     Ok(Calls {
         sight: check(&reader)?,
+        slot: shared
+            .replicator
+            .slot(kind, address(request), reader.client(address(request)))?,
         reader,
-        slot: shared.replicator.slot(kind, address(request))?,
         replicator: Arc::clone(&shared.replicator),
         budgets: shared.budgets.clone(),
     })

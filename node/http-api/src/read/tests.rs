@@ -11,6 +11,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prost::Message;
 use raftlog_access::{Reader, Sight};
+use raftlog_net::budget::Client;
 use raftlog_net::streams::grpc::prefix;
 use raftlog_net::streams::{Kind, Outlet, PacedBody, Slot, Slots};
 use raftlog_proto::v1;
@@ -59,8 +60,8 @@ async fn send(outlet: &mut Outlet, message: &impl Message) {
 
 #[tonic::async_trait]
 impl Replicator for Mock {
-    fn slot(&self, kind: Kind, address: Option<SocketAddr>) -> Result<Arc<Slot>, Status> {
-        Ok(self.slots.take(kind, address).unwrap())
+    fn slot(&self, kind: Kind, address: Option<SocketAddr>, client: Client) -> Result<Arc<Slot>, Status> {
+        Ok(self.slots.take_for(kind, address, client).unwrap())
     }
 
     async fn read(&self, _: &Arc<Slot>, _: Sight, request: &v1::ReadRequest) -> Result<Body, Status> {
@@ -135,7 +136,7 @@ impl Mock {
         let (request, ()) = request.body(()).unwrap().into_parts();
         let mut streams = Vec::new();
         for _ in 0..count {
-            let slot = self.slot(Kind::Following, None).unwrap();
+            let slot = self.slot(Kind::Following, None, Client::default()).unwrap();
             let calls = Calls {
                 replicator: Arc::clone(self) as _,
                 slot: Arc::clone(&slot),

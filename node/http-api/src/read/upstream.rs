@@ -7,10 +7,10 @@ use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use prost::Message as _;
 use raftlog_access::{Reader, Sight};
-use raftlog_net::budget::Share;
+use raftlog_net::budget::{Budget, Client, Share};
 use raftlog_net::streams::Slot;
 use raftlog_net::streams::grpc::PREFIX_BYTES;
-use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason, v1};
+use raftlog_proto::{MESSAGE_BYTES_MAX, SHORT_SUBJECTS_PAGE_BYTES_MAX, error, reason, v1};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -43,6 +43,7 @@ pub(super) struct Upstream {
     token: Option<String>,
     format: Format,
     budgets: Budgets,
+    client: Client,
 }
 
 impl Calls {
@@ -69,7 +70,7 @@ impl Calls {
             .list_subjects(&self.slot, self.sight, request)
             .await?;
         let mut upstream = self.upstream(body, Format::Page);
-        let (bytes, share) = upstream.message().await?.ok_or_else(broken)?;
+        let (bytes, share) = upstream.message(budget_of_page).await?.ok_or_else(broken)?;
         // A call that is left before its end would be reset.
         if !upstream.is_at_end().await? {
             return Err(broken());
@@ -88,6 +89,7 @@ impl Calls {
             token: None,
             format,
             budgets: self.budgets.clone(),
+            client: self.slot.client(),
         }
     }
 }
@@ -115,7 +117,10 @@ impl Upstream {
     }
 
     /// The bytes of the next message with their share, or `None` after the last.
-    async fn message(&mut self) -> Result<Option<(Bytes, Share)>, Status> {
+    async fn message(
+        &mut self,
+        budget_of: fn(&Budgets, usize) -> &Arc<Budget>,
+    ) -> Result<Option<(Bytes, Share)>, Status> {
         if self.is_at_end().await? {
             return Ok(None);
         }
@@ -124,18 +129,17 @@ impl Upstream {
             [0, a, b, c, d] => u32::from_be_bytes([a, b, c, d]) as usize,
             _ => return Err(broken()),
         };
-        let mut share = match length {
-            0..=SHORT_BYTES_MAX => self.budgets.short.share(),
-            _ if length <= MESSAGE_BYTES_MAX => self.budgets.long.share(),
-            _ => return Err(broken()),
-        };
+        if length > MESSAGE_BYTES_MAX {
+            return Err(broken());
+        }
+        let mut share = budget_of(&self.budgets, length).share_for(self.client);
         share.grow(size_of::<Batch>() + GROWTH * length).await;
         Ok(Some((self.take(length).await?.into(), share)))
     }
 
     /// The next message, or `None` after the last. The call cannot go on if this is cancelled.
     pub(super) async fn next(&mut self) -> Result<Option<Batch>, Status> {
-        let Some((bytes, share)) = self.message().await? else {
+        let Some((bytes, share)) = self.message(budget_of_operations).await? else {
             return Ok(None);
         };
         let message = match &self.token {
@@ -174,6 +178,22 @@ impl Upstream {
             self.rest = self.rest.slice(count..);
         }
         Ok(bytes)
+    }
+}
+
+fn budget_of_operations(budgets: &Budgets, length: usize) -> &Arc<Budget> {
+    if length <= SHORT_BYTES_MAX {
+        &budgets.short
+    } else {
+        &budgets.long
+    }
+}
+
+fn budget_of_page(budgets: &Budgets, length: usize) -> &Arc<Budget> {
+    if length > SHORT_BYTES_MAX && length <= SHORT_SUBJECTS_PAGE_BYTES_MAX {
+        &budgets.short_pages
+    } else {
+        budget_of_operations(budgets, length)
     }
 }
 

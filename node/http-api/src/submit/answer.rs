@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
+use raftlog_net::budget::Client;
 use raftlog_proto::v1;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -34,6 +35,7 @@ struct Element<'a>(&'a [u8]);
 
 pub(super) async fn response(
     budgets: &Budgets,
+    client: Client,
     outcome: v1::SubmissionOutcome,
     form: Form,
     count: usize,
@@ -62,7 +64,7 @@ pub(super) async fn response(
         execution,
     };
     let bytes = outcome.results.iter().map(|it| it.result.len()).sum();
-    Ok(held(budgets, bytes, || json::response(status, &committed)).await)
+    Ok(held(budgets, client, bytes, || json::response(status, &committed)).await)
 }
 
 fn execution(outcome: &v1::SubmissionOutcome) -> Execution<'_> {
@@ -153,7 +155,15 @@ mod tests {
             };
             let metrics = Metrics::default();
             let budgets = Budgets::new(&metrics);
-            let unread = response(&budgets, outcome, Form::Document, 1, v1::WaitFor::Executed).await;
+            let unread = response(
+                &budgets,
+                Client::default(),
+                outcome,
+                Form::Document,
+                1,
+                v1::WaitFor::Executed,
+            )
+            .await;
             assert_eq!(unread.as_ref().unwrap().status(), StatusCode::OK);
             assert_eq!(metrics.buffered.get() > 6 * (64 << 10), is_counted);
         }

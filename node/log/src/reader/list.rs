@@ -1,8 +1,8 @@
 //! Pages of the list of subjects, as clients get them. The log is read only for what the index of subjects does not have.
 
 use prost::Message as _;
-use raftlog_net::budget::Share;
-use raftlog_proto::{SUBJECT_BYTES_MAX, SUBJECTS_PAGE_BYTES_MAX, v1};
+use raftlog_net::budget::{Client, Share};
+use raftlog_proto::{SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECT_BYTES_MAX, SUBJECTS_PAGE_BYTES_MAX, v1};
 use raftlog_raft::ids::OperationIndex;
 
 use super::batch::ENCODED_BYTES_MAX;
@@ -17,6 +17,24 @@ const ENTRY_BYTES_MAX: usize = SUBJECT_BYTES_MAX + 32;
 /// The number of the field `subjects`.
 const SUBJECTS_FIELD: u32 = 1;
 
+const _: () = assert!((LIMIT_MAX + 1) * ENTRY_BYTES_MAX <= SHORT_SUBJECTS_PAGE_BYTES_MAX);
+
+fn limit_of(request: &v1::ListSubjectsRequest) -> usize {
+    match usize::try_from(request.limit).unwrap_or(LIMIT_MAX) {
+        0 => LIMIT_DEFAULT,
+        limit => limit.min(LIMIT_MAX),
+    }
+}
+
+/// The memory that it takes to encode a page of at most `bytes_max`.
+fn memory_for(request: &v1::ListSubjectsRequest, bytes_max: usize) -> usize {
+    let limit = limit_of(request);
+    // The subjects are in memory twice while they are encoded.
+    let subjects = 2 * (limit + 1) * ENTRY_BYTES_MAX;
+    let operations = usize::from(request.with_operations) * bytes_max.min(limit * ENCODED_BYTES_MAX);
+    subjects + operations
+}
+
 impl OperationReader {
     /// The encoded `ListSubjectsResponse` for the log up to the committed operation `to`, and its share of the budget.
     pub async fn list_subjects(
@@ -24,19 +42,48 @@ impl OperationReader {
         request: &v1::ListSubjectsRequest,
         to: OperationIndex,
         hashes: Hashes,
+        client: Client,
     ) -> Result<(Vec<u8>, Share), ReadError> {
-        let limit = match usize::try_from(request.limit).unwrap_or(LIMIT_MAX) {
-            0 => LIMIT_DEFAULT,
-            limit => limit.min(LIMIT_MAX),
-        };
-        let mut share = self.pages.share();
-        // The subjects are in memory twice while they are encoded.
-        let operations =
-            usize::from(request.with_operations) * SUBJECTS_PAGE_BYTES_MAX.min(limit * ENCODED_BYTES_MAX);
-        share.grow(2 * (limit + 1) * ENTRY_BYTES_MAX + operations).await;
+        let mut share = self.pages.share_for(client);
+        let needed = memory_for(request, SUBJECTS_PAGE_BYTES_MAX);
+        if !share.try_grow(needed) {
+            // Most pages are far shorter than they could be, and need not wait for slow readers of long pages.
+            let mut short = self.short_pages.share_for(client);
+            short
+                .grow(memory_for(request, SHORT_SUBJECTS_PAGE_BYTES_MAX))
+                .await;
+            if let Some(page) = self
+                .encode_page(request, to, hashes, SHORT_SUBJECTS_PAGE_BYTES_MAX)
+                .await?
+            {
+                short.shrink_to(page.len());
+                return Ok((page, short));
+            }
+            drop(short);
+            share.grow(needed).await;
+        }
+        let page = self.encode_page(request, to, hashes, usize::MAX).await?;
+        let page = page.expect("no page is that long");
+        share.shrink_to(page.len());
+        Ok((page, share))
+    }
+
+    /// `None` if the page has more than `bytes_max`.
+    async fn encode_page(
+        &self,
+        request: &v1::ListSubjectsRequest,
+        to: OperationIndex,
+        hashes: Hashes,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<u8>>, ReadError> {
         let from = OperationIndex(request.from_index.max(1));
         let held_from = || self.held_from(from, Some(&Filter::any_subject()));
-        let page = Page::new(&request.prefix, &request.after, limit, held_from()?..=to);
+        let page = Page::new(
+            &request.prefix,
+            &request.after,
+            limit_of(request),
+            held_from()?..=to,
+        );
         let page = match self.index.list(page).await {
             Ok(page) => page,
             Err(NotLookedUp::Stopping) => return Err(ReadError::Stopping),
@@ -53,7 +100,11 @@ impl OperationReader {
                 hashes.apply(operation);
             }
             let length = prost::encoding::message::encoded_len(SUBJECTS_FIELD, &listed);
-            if last.is_some() && bytes.len() + length + ENTRY_BYTES_MAX > SUBJECTS_PAGE_BYTES_MAX {
+            let page_bytes = bytes.len() + length + ENTRY_BYTES_MAX;
+            if page_bytes > bytes_max {
+                return Ok(None);
+            }
+            if last.is_some() && page_bytes > SUBJECTS_PAGE_BYTES_MAX {
                 end = last;
                 break;
             }
@@ -69,8 +120,7 @@ impl OperationReader {
         };
         bytes.extend(rest.encode_to_vec());
         bytes.shrink_to_fit();
-        share.shrink_to(bytes.len());
-        Ok((bytes, share))
+        Ok(Some(bytes))
     }
 
     async fn listed(

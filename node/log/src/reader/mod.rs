@@ -43,6 +43,8 @@ const TAIL_BYTES: usize = LANE_BYTES / 2;
 
 /// The budget for pages of the list of subjects.
 const PAGES_BYTES: usize = 16 << 20;
+/// The budget for short pages while that is used up.
+const SHORT_PAGES_BYTES: usize = 4 << 20;
 
 /// A step ends after this many reads and searches, because others may wait for its share of the budget.
 const READS_MAX: usize = 64;
@@ -60,7 +62,7 @@ pub enum Lane {
 
 raftlog_metrics::declare! {
     struct Metrics {
-        /// Memory for the messages of watches, reads and lists of subjects, of a budget of 48 MiB
+        /// Memory for the messages of watches, reads and lists of subjects, of a budget of 52 MiB
         bytes: Gauge = "raftlog_replicator_watch_buffer_bytes",
         /// Messages that were read from the log and encoded for watches and reads; watches at the end of the log share them
         encoded: Counter = "raftlog_replicator_watch_messages_encoded",
@@ -80,6 +82,7 @@ pub struct OperationReader {
     lanes: [Arc<Budget>; 3],
     copies: Arc<Budget>,
     pages: Arc<Budget>,
+    short_pages: Arc<Budget>,
     live: Mutex<LiveTails>,
     metrics: Metrics,
 }
@@ -114,6 +117,7 @@ impl OperationReader {
             lanes: [budget(), budget(), budget()],
             copies: budget(),
             pages,
+            short_pages: Budget::new(SHORT_PAGES_BYTES, &metrics.bytes, &metrics.pages_aborted),
             live: Mutex::new(LiveTails::new(None)),
             metrics,
         })

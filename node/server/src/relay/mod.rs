@@ -17,12 +17,12 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use prost::Message;
 use raftlog_access::{Guard, Sight};
-use raftlog_net::budget::Budget;
+use raftlog_net::budget::{Budget, Client};
 use raftlog_net::streams::grpc::{PREFIX_BYTES, prefix};
 use raftlog_net::streams::{Full, Kind, Outlet, Slot, Slots};
 use raftlog_proto::v1::GetLogStatusResponse;
 use raftlog_proto::{error, reason};
-use replicate_log::relayed::{LIMITED, LIMITED_READ_ONE, MEMBER, UNCHECKED};
+use replicate_log::relayed::{CLIENT, LIMITED, LIMITED_READ_ONE, MEMBER, UNCHECKED};
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
@@ -100,8 +100,13 @@ impl Relay {
     }
 
     /// Takes a slot for a response on the connection from `address`.
-    pub(crate) fn slot(&self, kind: Kind, address: Option<SocketAddr>) -> Result<Arc<Slot>, Status> {
-        self.slots.take(kind, address).map_err(|full| {
+    pub(crate) fn slot(
+        &self,
+        kind: Kind,
+        address: Option<SocketAddr>,
+        client: Client,
+    ) -> Result<Arc<Slot>, Status> {
+        self.slots.take_for(kind, address, client).map_err(|full| {
             let here = match full {
                 Full::Common(_) => " through this node",
                 Full::Results | Full::Connections(_) => "",
@@ -116,7 +121,9 @@ impl Relay {
         sight: Sight,
         timeout: Option<&HeaderValue>,
     ) -> Result<GetLogStatusResponse, Status> {
-        let mut answer = self.call("GetLogStatus", sight, Lane::Wide, &(), timeout).await?;
+        let mut answer = self
+            .call("GetLogStatus", sight, Client::default(), Lane::Wide, &(), timeout)
+            .await?;
         // It is far smaller than the window, which is not reopened and so bounds it.
         let mut bytes = Vec::new();
         while let Some(data) = answer.data().await? {
@@ -142,7 +149,9 @@ impl Relay {
     ) -> Result<Body, Status> {
         let wide = Arc::clone(&self.wide).try_acquire_owned().ok();
         let lane = if wide.is_some() { Lane::Wide } else { Lane::Narrow };
-        let answer = self.call(method, sight, lane, request, timeout).await?;
+        let answer = self
+            .call(method, sight, slot.client(), lane, request, timeout)
+            .await?;
         let (outlet, body) = Outlet::open(Some(Arc::clone(slot)));
         let drain = self.lifecycle.drain.clone();
         slot.spawn(Pump::new(outlet, &self.budget, wide).run(answer, async move {
@@ -156,6 +165,7 @@ impl Relay {
         &self,
         method: &str,
         sight: Sight,
+        client: Client,
         lane: Lane,
         request: &impl Message,
         timeout: Option<&HeaderValue>,
@@ -167,6 +177,7 @@ impl Relay {
         };
         let mut metadata = HeaderMap::new();
         metadata.insert(MEMBER, self.core.published().member_id.get().into());
+        metadata.insert(CLIENT, client.0.into());
         if !self.guard.has_rules() {
             metadata.insert(UNCHECKED, HeaderValue::from_static("1"));
         }

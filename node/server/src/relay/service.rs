@@ -1,13 +1,13 @@
 //! The gRPC service `OperationLog` of a node.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use raftlog_access::Reader;
 use raftlog_net::listener::Caller;
-use raftlog_net::streams::Kind;
 use raftlog_net::streams::grpc::{Placeholder, connect, respond};
+use raftlog_net::streams::{Kind, Slot};
 use raftlog_proto::v1::operation_log_server::{OperationLog, OperationLogServer, SERVICE_NAME};
 use raftlog_proto::v1::{
     GetLogStatusRequest, GetLogStatusResponse, ListSubjectsRequest, ListSubjectsResponse, ReadRequest,
@@ -73,8 +73,11 @@ fn admit(request: &http::Request<Body>) -> Result<(), Status> {
     callers::check(request.extensions(), request.headers())
 }
 
-fn address<M>(request: &Request<M>) -> Option<SocketAddr> {
-    Caller::of(request.extensions()).and_then(Caller::address)
+impl Relay {
+    fn slot_of<M>(&self, kind: Kind, request: &Request<M>) -> Result<Arc<Slot>, Status> {
+        let address = Caller::of(request.extensions()).and_then(Caller::address);
+        self.slot(kind, address, Reader::of(request.extensions()).client(address))
+    }
 }
 
 fn timeout<M>(request: &Request<M>) -> Option<&http::HeaderValue> {
@@ -89,7 +92,7 @@ impl OperationLog for Relay {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let watch = request.get_ref();
         let sight = Reader::of(request.extensions()).check(&watch.subjects, &watch.subject_prefixes)?;
-        let slot = self.slot(Kind::of_watch(watch), address(&request))?;
+        let slot = self.slot_of(Kind::of_watch(watch), &request)?;
         let body = self
             .stream("Watch", sight, &slot, watch, timeout(&request))
             .await?;
@@ -99,7 +102,7 @@ impl OperationLog for Relay {
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let reader = Reader::of(request.extensions());
         let sight = reader.check_read(request.get_mut())?;
-        let slot = self.slot(Kind::of_read(request.get_ref()), address(&request))?;
+        let slot = self.slot_of(Kind::of_read(request.get_ref()), &request)?;
         let body = self
             .stream("Read", sight, &slot, request.get_ref(), timeout(&request))
             .await
@@ -112,7 +115,7 @@ impl OperationLog for Relay {
         request: Request<ListSubjectsRequest>,
     ) -> Result<Response<ListSubjectsResponse>, Status> {
         let sight = Reader::of(request.extensions()).check_list(request.get_ref())?;
-        let slot = self.slot(Kind::Finite, address(&request))?;
+        let slot = self.slot_of(Kind::Finite, &request)?;
         let body = self
             .stream("ListSubjects", sight, &slot, request.get_ref(), timeout(&request))
             .await?;

@@ -27,7 +27,12 @@ async fn page(
     let (reader, to) = (process.reader(), OperationIndex(request.to_index));
     loop {
         match reader
-            .list_subjects(request, to, crate::reader::Hashes::Shown)
+            .list_subjects(
+                request,
+                to,
+                crate::reader::Hashes::Shown,
+                raftlog_net::budget::Client::default(),
+            )
             .await
         {
             Err(ReadError::Busy(_)) => {}

@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use raftlog_access::{Reader, Sight};
 use raftlog_application::attributes::check_subject;
+use raftlog_net::budget::Client;
 use raftlog_net::listener::Caller;
 use raftlog_net::streams::grpc::{Placeholder, prefix, respond};
 use raftlog_net::streams::{Kind, Outlet, Slot};
@@ -230,8 +231,9 @@ impl OperationLog for OperationLogService {
         &self,
         mut request: Request<ListSubjectsRequest>,
     ) -> Result<Response<ListSubjectsResponse>, Status> {
-        let (_, sight) = check(&mut request, |client, it| client.check_list(it))?;
+        let (caller, sight) = check(&mut request, |client, it| client.check_list(it))?;
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
+        let client = relayed_client(&request).unwrap_or_else(|| caller.client(peer));
         let (request, Sender { reader, watchers, .. }) = (request.into_inner(), &*self.sender);
         for (name, text) in [("prefix", &request.prefix), ("after", &request.after)] {
             check_subject(text).map_err(|invalid| wire::invalid(&format!("{name} is invalid: {invalid}")))?;
@@ -244,7 +246,7 @@ impl OperationLog for OperationLogService {
         // Operations that are committed here never change, so later pages need no leader.
         let is_committed = to.0 != 0 && to <= *self.handle.commit().borrow();
         let (_, to) = range(from, to, self.readable(is_committed).await?)?;
-        let (page, share) = reader.list_subjects(&request, to, hashes(sight)).await?;
+        let (page, share) = reader.list_subjects(&request, to, hashes(sight), client).await?;
         let (mut outlet, body) = Outlet::open(Some(Arc::clone(&slot)));
         slot.spawn(async move {
             outlet.write(&prefix(page.len())).await;
@@ -284,6 +286,13 @@ fn check<M>(
         None => check(&client, request.get_mut())?,
     };
     Ok((client, sight))
+}
+
+/// The client for which the node relays a call. Other callers cannot name one.
+fn relayed_client<M>(request: &Request<M>) -> Option<Client> {
+    request.extensions().get::<Sight>()?;
+    let number = request.metadata().get(replicate_log::relayed::CLIENT)?;
+    number.to_str().ok()?.parse().ok().map(Client)
 }
 
 fn hashes(sight: Sight) -> Hashes {

@@ -7,6 +7,7 @@ use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
 use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason, v1};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::relayed::{OUTSIDE_PREFIXES, UNCHECKED};
 use tokio::time::Instant;
@@ -61,11 +62,15 @@ impl Consumers {
     async fn ask_replicator(
         &self,
         request: Request,
-        caller: v1::ConsumerCaller,
+        mut caller: v1::ConsumerCaller,
         origin: &Origin,
     ) -> Result<Response, Status> {
         let (guard, kind, node) = (&self.node.guard, Kind::of(&request), self.node.config.node);
         let commit = self.commit_index(kind).await?;
+        // After a rollback, version 0.3.0 would lock a client out of a consumer whose owner has several names.
+        if self.node.core.published().feature_level < Some(FeatureLevel::FINE_OWNERS) {
+            caller.names_in_rules.clear();
+        }
         let channel = self.upstream.for_consumers().await;
         let mut client = ReplicatorClient::new(channel.map_err(errors::no_replicator)?)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -83,8 +88,6 @@ impl Consumers {
             if let Some(outside) = status.metadata().get_bin(OUTSIDE_PREFIXES) {
                 let outside = outside.to_bytes().unwrap_or_default();
                 guard.outside_prefixes(identity(origin), String::from_utf8_lossy(&outside).lines())
-            } else if guard.has_rules() && error::reason_of(&status).as_deref() == Some(reason::FORBIDDEN) {
-                guard.with_consumer_rule(identity(origin), &status, kind == Kind::View)
             } else {
                 errors::of_replicator(&status, node)
             }

@@ -149,7 +149,7 @@ impl Consumers {
         }
         let reservation = self.limits.try_reserve(methods::elements(&request), bytes);
         let _reservation = reservation.ok_or_else(refusal::backpressure)?;
-        let mut share = self.answers.share();
+        let mut share = self.answers.share_for(identity(origin).as_client(origin.from));
         let mut response = if Kind::of(&request) == Kind::Pull {
             self.pull(request, origin).await?
         } else {
@@ -175,7 +175,10 @@ impl Consumers {
         let _slot = slot.map_err(errors::too_many_pulls)?;
         if self.answers.waiting() > 0 {
             // The leases would expire while their answer waits, so the pull waits instead.
-            self.answers.share().grow(1).await;
+            self.answers
+                .share_for(identity(origin).as_client(origin.from))
+                .grow(1)
+                .await;
         }
         let mut leader = self.leader.clone();
         leader.mark_unchanged();

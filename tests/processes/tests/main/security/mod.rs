@@ -9,6 +9,7 @@ mod one_address;
 mod parked;
 mod prefixes;
 mod submitters;
+mod tenants;
 mod tokens;
 mod tools;
 

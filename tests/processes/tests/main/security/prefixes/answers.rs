@@ -476,10 +476,9 @@ impl Caller {
             "{path}?{parameters}: {answer:?}"
         );
         if is_of_others {
-            let needed = if route.starts_with("GET") { "read" } else { "admin" };
-            let rule = format!("{{who: {{commonName: acme}}, may: [{needed}]}}");
+            // Every rule that would allow this also opens the operations of other tenants.
             assert!(
-                String::from_utf8_lossy(&answer.body).contains(&rule),
+                !String::from_utf8_lossy(&answer.body).contains("{who:"),
                 "{path}: {answer:?}"
             );
         }

@@ -1,0 +1,144 @@
+//! Tenants whose certificates have the same common name, and tenants that leave responses unread.
+
+use futures::future::join_all;
+use processes::certificates::Certificates;
+use processes::cluster::{Cluster, Options};
+use processes::released::{Released, Version};
+use processes::wait::eventually;
+use raftlog_proto::v1::{RaiseFeatureLevelRequest, cluster_client::ClusterClient};
+use serde_json::{Value, json};
+
+use crate::consumers::Consumer;
+use crate::http_api::client::{Http, metric};
+
+const RULES: &str = "
+peers: require
+clients: allow
+anonymous: []
+rules:
+  - {who: {dnsName: billing.example}, may: [submit, consume, read], prefixes: [orders/]}
+  - {who: {dnsName: mailer.example}, may: [submit, consume, read], prefixes: [orders/]}
+  - {who: {dnsName: ops.example}, may: [admin]}
+";
+
+fn options(certificates: &Certificates) -> Options {
+    certificates.write("access.yaml", RULES);
+    let mut options = Options::quick().of(1);
+    options.node_flags.extend(certificates.flags());
+    let access = certificates.path("access.yaml").display().to_string();
+    options.node_flags.extend(["--access".to_owned(), access]);
+    options
+}
+
+fn tenant(cluster: &Cluster, certificates: &Certificates, name: &str) -> Http {
+    let client = certificates.client_with_dns_name("workload", &format!("{name}.example"));
+    Http::at(cluster.address(1)).with_tls(&client)
+}
+
+fn orders() -> Value {
+    json!({"prefixes": ["orders/"], "start": "first"})
+}
+
+#[test_support::test]
+async fn rules_tell_owners_apart_from_level_5_on_and_earlier_consumers_keep_working() {
+    let release = Released::unpack(Version::V0_3);
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = Certificates::create(directory.path());
+    let mut cluster = release.start_upgraded(options(&certificates)).await;
+    let [billing, mailer, ops] =
+        ["billing", "mailer", "ops"].map(|name| tenant(&cluster, &certificates, name));
+    let early = Consumer::new(&billing, "early").create(orders()).await;
+    assert_eq!(early.status().await["owner"], "cn:workload");
+
+    let administrator = certificates.client_with_dns_name("workload", "ops.example");
+    let mut api = ClusterClient::new(super::channel(cluster.address(1), &administrator).await);
+    api.raise_feature_level(RaiseFeatureLevelRequest {})
+        .await
+        .unwrap();
+    let late = Consumer::new(&billing, "late").create(orders()).await;
+    assert_eq!(
+        late.status().await["owner"],
+        "certificate:cn:workload,dns:billing.example"
+    );
+    let index = billing.append("orders/1", "placed").await;
+    assert_eq!(early.consume(1).await, [index]);
+    Consumer::new(&ops, "early")
+        .ask("PUT", json!({"owner": "dns:billing.example"}))
+        .await
+        .json(200);
+
+    cluster.kill_all().await;
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    assert_eq!(late.consume(1).await, [index]);
+    early.ask("PUT", orders()).await.json(200);
+    for name in ["early", "late"] {
+        for (line, body) in [
+            ("PUT", orders()),
+            ("GET", Value::Null),
+            ("POST /pull?wait=0s", Value::Null),
+            ("DELETE", Value::Null),
+        ] {
+            let problem = Consumer::new(&mailer, name)
+                .ask(line, body)
+                .await
+                .problem(403, "FORBIDDEN");
+            assert!(!problem.to_string().contains("{who:"), "{problem}");
+        }
+    }
+    let problem = mailer
+        .get("/v1/operations?prefix=mail/")
+        .await
+        .problem(403, "FORBIDDEN");
+    assert!(
+        problem.to_string().contains("{who: {dnsName: mailer.example}"),
+        "{problem}"
+    );
+}
+
+/// The test counts the pages that were served before, so it does not depend on the speed of the host.
+#[test_support::test]
+async fn pages_of_subjects_do_not_wait_behind_all_unread_pages_of_another_client() {
+    const UNREAD: usize = 60;
+    const LONG: &str = "/v1/subjects?prefix=orders/long/&data=true";
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = Certificates::create(directory.path());
+    let cluster = Cluster::start(options(&certificates)).await;
+    let [billing, mailer] = ["billing", "mailer"].map(|name| tenant(&cluster, &certificates, name));
+    for number in 0..4 {
+        billing
+            .append(&format!("orders/long/{number}"), "x".repeat(1_000_000))
+            .await;
+    }
+    billing.append("orders/short/1", "x".repeat(20_000)).await;
+
+    // The window of HTTP/2 holds a page back, unlike the buffers of a socket.
+    let idle = billing.clone().with_http2().await;
+    let line = format!("GET {LONG}");
+    let begun = std::cell::Cell::new(0);
+    let unread = join_all((0..UNREAD).map(|_| async {
+        let response = idle.open(&line, &[], "").await;
+        begun.set(begun.get() + 1);
+        response
+    }));
+    let others = async {
+        eventually("all requests at the node", async || {
+            let arrived = metric(&cluster, 1, "raftlog_node_watchers").await + begun.get() as u64;
+            (arrived >= UNREAD as u64)
+                .then_some(())
+                .ok_or(arrived.to_string())
+        })
+        .await;
+        let short = billing
+            .get("/v1/subjects?prefix=orders/short/&data=true")
+            .await
+            .json(200);
+        assert_eq!(short["subjects"][0]["subject"], "orders/short/1");
+        let long = mailer.get(LONG).await.json(200);
+        assert_eq!(long["subjects"].as_array().unwrap().len(), 4);
+    };
+    tokio::select! {
+        _ = unread => panic!("the pages waited for all unread pages"),
+        () = others => assert!(begun.get() < UNREAD / 2, "{} pages came first", begun.get()),
+    }
+}
