@@ -1,27 +1,29 @@
-//! The tables of consumers in an archive, and the consumers that a restore gets.
+//! The tables of consumers in an archive, and their retention.
 //!
 //! A table is a format version, 1, followed by each consumer as [`Changes`] of an empty table. It has no errors of workers. It is stored
 //! in parts of [`PART_BYTES`], of which the last is shorter. The first part is written last, so it shows that the table is complete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_application::codec::DecodeError;
 use raftlog_application::table::{CHANGES_BYTES_MAX, Changes, GROUPS_MAX, Table};
 use raftlog_consumers::stored::{self, Stored};
-use raftlog_raft::ids::OperationIndex;
 
 use crate::{
     contents::Contents,
     error::{Error, unless_temporary},
-    names::{self, TableName},
+    names::{self, Named, Sighting, TableName},
     snapshot::PART_BYTES,
     store::Store,
 };
 
 const VERSION: u8 = 1;
 const PARTS_MAX: usize = GROUPS_MAX * (CHANGES_BYTES_MAX + 2) / PART_BYTES + 1;
+/// The content of each [`Sighting`].
+const SIGHTING_TEXT: &str = "The name of this object says when the cluster got a table of consumers.\n";
+const DAY_MILLISECONDS: i64 = 24 * 60 * 60 * 1000;
 
 /// Consumers by name.
 pub type Consumers = BTreeMap<Arc<str>, Stored>;
@@ -71,8 +73,13 @@ pub(crate) fn clear_errors(consumers: &mut Consumers) {
     }
 }
 
-/// Writes a table. Returns its length.
-pub(crate) async fn write(store: &Store, cluster: u64, mut table: Exported) -> Result<u64, Error> {
+/// Writes a table and its sighting. Returns their length.
+pub(crate) async fn write(
+    store: &Store,
+    cluster: u64,
+    mut table: Exported,
+    sighting: Sighting,
+) -> Result<u64, Error> {
     clear_errors(&mut table.consumers);
     let mut encoded = vec![VERSION];
     for changes in changes(&table.consumers) {
@@ -83,6 +90,9 @@ pub(crate) async fn write(store: &Store, cluster: u64, mut table: Exported) -> R
         revision: table.revision,
         crc: crc32fast::hash(&encoded),
     };
+    store
+        .create(&sighting.path(cluster, name), SIGHTING_TEXT.into())
+        .await?;
     let encoded = Bytes::from(encoded);
     for part in (0..=encoded.len() / PART_BYTES).rev() {
         let range = part * PART_BYTES..encoded.len().min((part + 1) * PART_BYTES);
@@ -90,7 +100,7 @@ pub(crate) async fn write(store: &Store, cluster: u64, mut table: Exported) -> R
             .create(&name.path(cluster, part), encoded.slice(range))
             .await?;
     }
-    Ok(encoded.len() as u64)
+    Ok((encoded.len() + SIGHTING_TEXT.len()) as u64)
 }
 
 /// Reads a table, and checks it.
@@ -115,77 +125,77 @@ pub(crate) async fn read(store: &Store, cluster: u64, name: TableName) -> Result
     decode(Bytes::from(encoded).slice(1..)).map_err(|why| store.corrupt(&path, &why.to_string()))
 }
 
-/// The consumers after the operation `target`; `None` if the archive shows none. They repeat some operations, and skip none: they are
-/// those of the newest table up to the target, and those that only the next table has.
-///
-/// `snapshot` is the table of a snapshot with its last operation. It counts if it is newer, as after an archiver of an earlier version. A
-/// table that cannot be read adds a line to `problems`, and its neighbour takes its place.
-pub(crate) async fn at(
+/// Reads the first intact one of these tables. Each table before it adds a line to `problems`.
+pub(crate) async fn first_intact(
+    store: &Store,
+    cluster: u64,
+    names: &mut (dyn Iterator<Item = &TableName> + Send),
+    problems: &mut Vec<String>,
+) -> Result<Option<(TableName, Consumers)>, Error> {
+    for &name in names {
+        match unless_temporary(read(store, cluster, name).await)? {
+            Ok(consumers) => return Ok(Some((name, consumers))),
+            Err(error) if error.is_newer() => return Err(error),
+            Err(error) => problems.push(error.to_string()),
+        }
+    }
+    Ok(None)
+}
+
+/// The tables that are known to be from before the operation `index`, or from before both the next operation and `time`; and the others.
+pub(crate) fn split(contents: &Contents, index: u64, time: Option<i64>) -> (&[TableName], &[TableName]) {
+    let is_earlier = |name: &TableName| {
+        let is_in_time = contents
+            .sightings
+            .get(name)
+            .is_some_and(|sighting| Some(sighting.time) <= time);
+        name.index < index || (name.index == index && is_in_time)
+    };
+    let last = contents.tables.iter().rposition(is_earlier);
+    contents.tables.split_at(last.map_or(0, |last| last + 1))
+}
+
+/// The first operation that a consumer needs, around the operation `base` and `time` or now, and that the archive still has.
+pub(crate) async fn first_needed(
     store: &Store,
     contents: &Contents,
-    target: u64,
-    snapshot: Option<(u64, Consumers)>,
-    problems: &mut Vec<String>,
-) -> Result<Option<Consumers>, Error> {
-    let mut first_intact = async |names: &mut (dyn Iterator<Item = &TableName> + Send)| {
-        for name in names {
-            match unless_temporary(read(store, contents.cluster, *name).await)? {
-                Ok(consumers) => return Ok(Some((name.index, consumers))),
-                Err(error) if error.is_newer() => return Err(error),
-                Err(error) => problems.push(error.to_string()),
-            }
-        }
-        Ok(None)
-    };
-    let (earlier, later) = contents
-        .tables
-        .split_at(contents.tables.partition_point(|name| name.index <= target));
-    let mut newest = first_intact(&mut earlier.iter().rev()).await?;
-    let mut next = first_intact(&mut later.iter()).await?;
-    match snapshot {
-        Some((index, _)) if index > target => next = next.or(snapshot),
-        Some((index, _)) if newest.as_ref().is_none_or(|(other, _)| *other < index) => newest = snapshot,
-        _ => {}
-    }
-    let Some(mut consumers) = [newest, next]
-        .into_iter()
+    base: u64,
+    time: i64,
+) -> Result<u64, Error> {
+    let kept = contents.log.first().map_or(0, |listed| listed.first);
+    let (earlier, later) = split(contents, base, Some(time));
+    // `verify` reports a corrupt table, which must not stop retention for ever.
+    let ignored = &mut Vec::new();
+    let tables = [
+        first_intact(store, contents.cluster, &mut earlier.iter().rev(), ignored).await?,
+        first_intact(store, contents.cluster, &mut later.iter(), ignored).await?,
+        first_intact(store, contents.cluster, &mut later.iter().rev(), ignored).await?,
+    ];
+    let consumers = tables
+        .iter()
         .flatten()
-        .map(|(_, consumers)| consumers)
-        .reduce(|mut all, later| {
-            for (name, consumer) in later {
-                if all.len() < GROUPS_MAX {
-                    all.entry(name).or_insert(consumer);
-                }
-            }
-            all
-        })
-    else {
-        return Ok(None);
+        .flat_map(|(_, consumers)| consumers.values());
+    let firsts = consumers.map(|consumer| consumer.first_needed().0);
+    Ok(firsts.filter(|first| *first >= kept).fold(u64::MAX, u64::min))
+}
+
+/// The objects of the tables that no restore from the operation `base` and `time` on needs. The first part of each comes first.
+///
+/// A whole history can be restored to any operation. So the first table of each day stays, and its consumers repeat about a day at most.
+pub(crate) fn outdated(all: &[(String, u64)], contents: &Contents, base: u64, time: i64) -> Vec<String> {
+    let (earlier, _) = split(contents, base, Some(time));
+    let day_of = |name| Some(contents.sightings.get(name)?.time / DAY_MILLISECONDS);
+    let mut days = BTreeSet::new();
+    let daily: BTreeSet<_> = earlier
+        .iter()
+        .filter(|name| contents.retains_all && days.insert(day_of(*name)))
+        .collect();
+    let is_outdated = |name: &&String| match names::parse(contents.cluster, name) {
+        Some(Named::Table(table, _) | Named::Sighting(table, _)) => {
+            Some(&table) < earlier.last() && !daily.contains(&table)
+        }
+        _ => false,
     };
-    for consumer in consumers.values_mut() {
-        consumer.truncate(OperationIndex(target));
-    }
-    Ok(Some(consumers))
-}
-
-/// The first operation that a consumer needs, at the operation `base` or now, and that the archive still has.
-pub(crate) async fn first_needed(store: &Store, contents: &Contents, base: u64) -> Result<u64, Error> {
-    let (kept, mut needed) = (contents.log.first().map_or(0, |listed| listed.first), u64::MAX);
-    for target in [base, u64::MAX - 1] {
-        // `verify` reports a corrupt table, which must not stop retention for ever.
-        let consumers = at(store, contents, target, None, &mut Vec::new())
-            .await?
-            .unwrap_or_default();
-        let firsts = consumers.values().map(|consumer| consumer.first_needed().0);
-        needed = firsts.filter(|first| *first >= kept).fold(needed, u64::min);
-    }
-    Ok(needed)
-}
-
-/// The objects of the tables before the newest one up to the operation `base`. The first part of each comes first.
-pub(crate) fn outdated(all: &[(String, u64)], contents: &Contents, base: u64) -> Vec<String> {
-    let newest = contents.tables.iter().rfind(|name| name.index <= base);
-    let is_outdated = |name: &&String| matches!(names::parse(contents.cluster, name), Some(names::Named::Table(table, _)) if Some(&table) < newest);
     let mut outdated: Vec<_> = all
         .iter()
         .map(|(name, _)| name)

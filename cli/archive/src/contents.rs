@@ -4,11 +4,13 @@
 //! objects, whatever attributes the operations have. Each operation is taken from a segment with attributes if there is such a segment, and
 //! otherwise from a plain object. So some objects count only in part, and others not at all.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::{
     delivery::Progress,
-    names::{self, LogName, Named, SnapshotName, TableName},
+    level::Reached,
+    names::{self, LogName, Named, Sighting, SnapshotName, TableName},
     object::Format,
 };
 
@@ -55,8 +57,12 @@ pub struct Contents {
     pub snapshots: Vec<SnapshotName>,
     /// The complete tables of consumers, the oldest first.
     pub tables: Vec<TableName>,
+    /// When the cluster got these tables, as far as the archiver has recorded it.
+    pub sightings: BTreeMap<TableName, Sighting>,
     /// The newest record of the executor `http` or `exec`.
     pub progress: Option<Progress>,
+    /// The records of feature levels.
+    pub levels: Vec<Reached>,
     /// The cluster has run with `--retain-all`.
     pub retains_all: bool,
     /// Length of all objects.
@@ -79,8 +85,10 @@ impl Contents {
                 },
                 // Earlier archivers saved snapshots of empty clusters, which cannot be read.
                 Some(Named::Manifest(name)) if name.index > 0 => contents.snapshots.push(name),
+                Some(Named::Level(reached)) => contents.levels.push(reached),
                 Some(Named::RetainAll) => contents.retains_all = true,
                 Some(Named::Table(name, 0)) => contents.tables.push(name),
+                Some(Named::Sighting(table, sighting)) => _ = contents.sightings.insert(table, sighting),
                 Some(Named::Progress(record)) => {
                     contents.progress = contents
                         .progress

@@ -5,10 +5,13 @@
 //! | name below the URL | content |
 //! | --- | --- |
 //! | `create-only` | shows that the store does not overwrite objects |
+//! | `restored-CLUSTER-to-TARGET` | by its name, the target of the restore that created a cluster on Kubernetes: see [`descendants`] |
 //! | `CLUSTER/log/FIRST` | a segment: consecutive operations from `FIRST` on; or a gap |
 //! | `CLUSTER/level3/log/FIRST` | the same, from the first operation of feature level 3 on, with the attributes of operations |
 //! | `CLUSTER/consumers/LAST-REVISION-CRC-PART` | the table of [`consumers`] when operation `LAST` was committed, in parts of 8 MiB |
+//! | `CLUSTER/consumer-times/LAST-REVISION-CRC-...` | by its name, when the cluster got that table: see [`names::Sighting`] |
 //! | `CLUSTER/executor/EXECUTED-PARKED-KIND` | by its name, the progress of the executor `http` or `exec`: see [`delivery`] |
+//! | `CLUSTER/feature-level/LAST-LEVEL` | by its name, the feature [`level`] when operation `LAST` was committed |
 //! | `CLUSTER/retain-all` | shows that the cluster has run with `--retain-all` |
 //! | `CLUSTER/snapshots/LAST-CRC/OFFSET` | data of a snapshot after operation `LAST`, in parts of 8 MiB |
 //! | `CLUSTER/snapshots/LAST-CRC/manifest` | describes the snapshot; written last |
@@ -17,7 +20,7 @@
 //! decimal digits. A recovered cluster has an ID, and so a prefix, of its own. The manifests of its snapshots record its parent and their last
 //! common operation.
 //!
-//! All objects but tables, progress and the data of snapshots have the same head ([`object`]): a version, the cluster, the first and the last operation, the
+//! All objects but tables, sightings, progress, levels and the data of snapshots have the same head ([`object`]): a version, the cluster, the first and the last operation, the
 //! hashes before and after them, lengths and checksums. So an object that is corrupt, truncated or exchanged is noticed, and an object
 //! that is missing, because its neighbours do not match. [`segment`] describes the encoding of operations, [`snapshot`] that of manifests.
 //!
@@ -63,9 +66,11 @@ mod cloud;
 pub mod consumers;
 pub mod contents;
 pub mod delivery;
+pub mod descendants;
 mod directory;
 mod error;
 pub mod inventory;
+pub mod level;
 mod location;
 pub mod names;
 pub mod object;

@@ -1,17 +1,22 @@
 //! The names of objects, below the URL of the archive.
 
+use raftlog_raft::feature::FeatureLevel;
+
 use crate::{
     delivery::{Executor, Progress},
+    level::Reached,
     object::Format,
 };
 
 /// The object that shows whether the store refuses to overwrite.
 pub const CHECK: &str = "create-only";
 const LOG: &str = "log";
-/// The prefix of the log in the format with attributes. Earlier binaries ignore it. Only tables and progress sort before it.
+/// The prefix of the log in the format with attributes. Earlier binaries ignore it. Only tables, their sightings, progress and levels sort before it.
 const LEVEL_3: &str = "level3";
 const CONSUMERS: &str = "consumers";
+const SIGHTINGS: &str = "consumer-times";
 const EXECUTOR: &str = "executor";
+const FEATURE_LEVEL: &str = "feature-level";
 const RETAIN_ALL: &str = "retain-all";
 const SNAPSHOTS: &str = "snapshots";
 const MANIFEST: &str = "manifest";
@@ -29,8 +34,12 @@ pub enum Named {
     RetainAll,
     /// The part with this number of a table of consumers.
     Table(TableName, usize),
+    /// See [`Sighting`].
+    Sighting(TableName, Sighting),
     /// See [`progress`].
     Progress(Progress),
+    /// See [`level`].
+    Level(Reached),
 }
 
 /// The name of a table of consumers. Later tables have higher names.
@@ -47,8 +56,68 @@ pub struct TableName {
 impl TableName {
     /// The whole name of a part.
     pub fn path(self, cluster: u64, part: usize) -> String {
+        format!("{cluster:016x}/{CONSUMERS}/{}-{part:02}", self.fields())
+    }
+
+    fn fields(self) -> String {
         let Self { index, revision, crc } = self;
-        format!("{cluster:016x}/{CONSUMERS}/{index:020}-{revision:020}-{crc:08x}-{part:02}")
+        format!("{index:020}-{revision:020}-{crc:08x}")
+    }
+
+    fn parse<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Option<Self> {
+        Some(Self {
+            index: fields.next()?.parse().ok()?,
+            revision: fields.next()?.parse().ok()?,
+            crc: u32::from_str_radix(fields.next()?, 16).ok()?,
+        })
+    }
+}
+
+/// The two moments between which a cluster got a table. Consumers change without operations, so the index of a table does not tell that.
+/// A sighting is only a name, which version 0.3.0 neither writes nor reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sighting {
+    /// When the archiver received the table, in milliseconds since 1970.
+    pub time: i64,
+    /// The last moment at which it saw an earlier table.
+    pub previous: Observed,
+}
+
+/// A moment at which a cluster still had a revision of its table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Observed {
+    /// That revision.
+    pub revision: u64,
+    /// The last committed operation.
+    pub index: u64,
+    /// When the archiver asked, in milliseconds since 1970; 0 if an earlier run has asked.
+    pub time: i64,
+}
+
+impl Sighting {
+    /// The whole name.
+    pub fn path(self, cluster: u64, table: TableName) -> String {
+        let Observed {
+            revision,
+            index,
+            time,
+        } = self.previous;
+        format!(
+            "{cluster:016x}/{SIGHTINGS}/{}-{}-{revision}-{index}-{time}",
+            table.fields(),
+            self.time
+        )
+    }
+
+    fn parse<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Option<Self> {
+        Some(Self {
+            time: fields.next()?.parse().ok()?,
+            previous: Observed {
+                revision: fields.next()?.parse().ok()?,
+                index: fields.next()?.parse().ok()?,
+                time: fields.next()?.parse().ok()?,
+            },
+        })
     }
 }
 
@@ -101,6 +170,11 @@ pub fn progress(cluster: u64, progress: Progress) -> String {
     format!("{cluster:016x}/{EXECUTOR}/{executed:020}-{parked:020}-{kind}")
 }
 
+/// The object that records a feature level.
+pub fn level(cluster: u64, Reached { index, level }: Reached) -> String {
+    format!("{cluster:016x}/{FEATURE_LEVEL}/{index:020}-{level}")
+}
+
 /// The plain segment, or gap, that begins with this operation.
 pub fn log(cluster: u64, first: u64) -> String {
     format!("{cluster:016x}/{LOG}/{first:020}")
@@ -131,12 +205,11 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
         (RETAIN_ALL, None, None) => Named::RetainAll,
         (CONSUMERS, Some(table), None) => {
             let mut fields = table.split('-');
-            let table = TableName {
-                index: fields.next()?.parse().ok()?,
-                revision: fields.next()?.parse().ok()?,
-                crc: u32::from_str_radix(fields.next()?, 16).ok()?,
-            };
-            Named::Table(table, fields.next()?.parse().ok()?)
+            Named::Table(TableName::parse(&mut fields)?, fields.next()?.parse().ok()?)
+        }
+        (SIGHTINGS, Some(sighting), None) => {
+            let mut fields = sighting.split('-');
+            Named::Sighting(TableName::parse(&mut fields)?, Sighting::parse(&mut fields)?)
         }
         (EXECUTOR, Some(record), None) => {
             let mut fields = record.split('-');
@@ -144,6 +217,13 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
                 executed: fields.next()?.parse().ok()?,
                 first_parked: fields.next()?.parse().ok()?,
                 executor: Executor::of(fields.next()?)?,
+            })
+        }
+        (FEATURE_LEVEL, Some(record), None) => {
+            let (index, level) = record.split_once('-')?;
+            Named::Level(Reached {
+                index: index.parse().ok()?,
+                level: FeatureLevel::new(level.parse().ok()?)?,
             })
         }
         (SNAPSHOTS, Some(snapshot), Some(part)) => {
@@ -166,7 +246,9 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
         Named::RetainAll => name == retain_all(cluster),
         Named::Manifest(snapshot) => name == manifest(cluster, snapshot),
         Named::Table(table, part) => name == table.path(cluster, part),
+        Named::Sighting(table, sighting) => name == sighting.path(cluster, table),
         Named::Progress(record) => name == progress(cluster, record),
+        Named::Level(reached) => name == level(cluster, reached),
         Named::Data(_) => parts.next().is_none(),
     };
     is_canonical.then_some(named)

@@ -6,7 +6,7 @@
 //!
 //! If a consumer needs an operation up to the base, an earlier snapshot becomes the base.
 //!
-//! Of a cluster that retains all operations, only snapshots are deleted. The first after each gap stays, as the history begins again there.
+//! Of a cluster that retains all operations, no operations are deleted. The first snapshot after each gap stays, as the history begins again there.
 
 use std::collections::BTreeSet;
 
@@ -29,9 +29,9 @@ pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error>
     let Some(newest) = base(store, &contents, time, u64::MAX).await? else {
         return Ok(0);
     };
-    let mut records = consumers::outdated(&names, &contents, newest.0.index);
+    let mut records = consumers::outdated(&names, &contents, newest.0.index, time);
     records.extend(delivery::outdated(&names, &contents));
-    let needed = consumers::first_needed(store, &contents, newest.0.index).await?;
+    let needed = consumers::first_needed(store, &contents, newest.0.index, time).await?;
     let base = if needed <= newest.0.index && !contents.retains_all {
         base(store, &contents, time, needed).await?
     } else {

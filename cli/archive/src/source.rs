@@ -5,7 +5,7 @@ use std::future::Future;
 use bytes::Bytes;
 use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
 
-use crate::{consumers::Exported, delivery::Progress, error::Error, object::ArchivePosition};
+use crate::{consumers::Exported, delivery::Progress, error::Error, level::Reached, object::ArchivePosition};
 
 /// A cluster to archive.
 pub trait Source: Sync {
@@ -26,7 +26,8 @@ pub trait Source: Sync {
     /// Reads the committed operations of this cluster from this index on. With `until_current`, up to those that are committed now.
     fn operations(&self, cluster: u64, from: u64, until_current: bool) -> Self::Operations;
 
-    /// The committed table of this cluster's consumers, if it has a revision above `known`.
+    /// The committed table of this cluster's consumers; `None` below their feature level. The consumers may be left out unless the
+    /// revision is above `known`.
     fn consumers(
         &self,
         cluster: u64,
@@ -35,6 +36,9 @@ pub trait Source: Sync {
 
     /// The progress of this cluster's executor, if that is `http` or `exec` and a node reports it.
     fn progress(&self, cluster: u64) -> impl Future<Output = Option<Progress>> + Send;
+
+    /// The committed feature level of this cluster, if a node reports it.
+    fn level(&self, cluster: u64) -> impl Future<Output = Option<Reached>> + Send;
 
     /// Has a node take a snapshot.
     fn snapshot(&self) -> impl Future<Output = Result<(Taken, Self::Data), Error>> + Send;

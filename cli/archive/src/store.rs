@@ -186,7 +186,9 @@ impl Store {
             Some(Named::Log(name)) => name.first > before,
             Some(Named::RetainAll) => true,
             Some(Named::Manifest(snapshot) | Named::Data(snapshot)) => snapshot.index >= before,
-            Some(Named::Table(..) | Named::Progress(_)) | None => false,
+            Some(Named::Table(..) | Named::Sighting(..) | Named::Progress(_) | Named::Level(_)) | None => {
+                false
+            }
         });
         Ok(found)
     }

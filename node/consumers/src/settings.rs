@@ -126,6 +126,11 @@ impl Settings {
         }
     }
 
+    /// The start of its creation, or of its last reset.
+    pub fn start(&self) -> Option<At> {
+        self.start
+    }
+
     /// All operations of the consumer.
     pub fn selection(&self) -> Selection {
         Selection::Filter(Arc::clone(&self.filter))

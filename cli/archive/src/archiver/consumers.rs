@@ -1,12 +1,18 @@
-//! Archives the table of consumers and the executor's progress, in each flush interval in which they have changed. They change without new
-//! operations too.
+//! Archives the table of consumers, the executor's progress and the feature level, in each flush interval in which they have changed. They
+//! change without new operations too.
 
 use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
 use super::{Event, Session};
-use crate::{consumers, delivery, error::Error, names, source::Source};
+use crate::{
+    consumers, delivery,
+    error::Error,
+    level,
+    names::{self, Observed, Sighting},
+    source::Source,
+};
 
 /// The table is not asked for more often, however short the flush interval is.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -29,31 +35,49 @@ impl<S: Source> Session<'_, S> {
     ///
     /// A cluster can be archived from its replicators alone. So it is no error that no node answers, unless it is known to have consumers.
     pub(super) async fn archive_consumers(&self) -> Result<(), Error> {
-        let archived = async {
-            // Consumers need a feature level at which operations have attributes.
-            if self.attributes_from.get() > 0
-                && let Some(table) = self
-                    .source
-                    .consumers(self.cluster, self.table_revision.get())
-                    .await?
-            {
-                let revision = table.revision;
-                let bytes = consumers::write(self.store, self.cluster, table).await?;
-                self.table_revision.set(revision);
-                self.set_size(self.bytes.get().saturating_add(bytes));
-            }
-            Ok(())
-        };
-        let (archived, progress): (Result<(), Error>, _) = tokio::join!(archived, self.archive_progress());
-        let archived = progress.and(archived);
+        let (archived, progress, level) = tokio::join!(
+            self.archive_table(),
+            self.archive_progress(),
+            self.archive_level()
+        );
+        let archived = progress.and(level).and(archived);
         // Only changes are reported, so that a lasting failure does not fill the output.
         if self.table_fails.replace(archived.is_err()) != archived.is_err() {
             (self.report)(Event::ConsumersProblem(archived.clone().err()));
         }
         match archived {
-            Err(error) if error.is_unavailable() && self.table_revision.get() == 0 => Ok(()),
+            Err(error) if error.is_unavailable() && self.table.get().revision == 0 => Ok(()),
             archived => archived,
         }
+    }
+
+    async fn archive_table(&self) -> Result<(), Error> {
+        // Consumers need a feature level at which operations have attributes.
+        if self.attributes_from.get() == 0 {
+            return Ok(());
+        }
+        let previous = self.table.get();
+        let asked = (self.wall)();
+        let table = self.source.consumers(self.cluster, previous.revision).await?;
+        // A node that lags has an earlier revision.
+        let Some(table) = table.filter(|table| table.revision >= previous.revision) else {
+            return Ok(());
+        };
+        let observed = Observed {
+            revision: table.revision,
+            index: table.index,
+            time: asked,
+        };
+        if table.revision > previous.revision {
+            let sighting = Sighting {
+                time: (self.wall)(),
+                previous,
+            };
+            let bytes = consumers::write(self.store, self.cluster, table, sighting).await?;
+            self.set_size(self.bytes.get().saturating_add(bytes));
+        }
+        self.table.set(observed);
+        Ok(())
     }
 
     /// While no node reports the progress, the previous record stays, which is safe.
@@ -65,6 +89,20 @@ impl<S: Source> Session<'_, S> {
                 .await?;
             self.progress.set(Some(now));
             self.set_size(self.bytes.get().saturating_add(delivery::TEXT.len() as u64));
+        }
+        Ok(())
+    }
+
+    async fn archive_level(&self) -> Result<(), Error> {
+        let reached = self.source.level(self.cluster).await;
+        // A cluster without operations gets no objects, as nothing could be restored from them.
+        if let Some(reached) = reached.filter(|reached| reached.level > self.level.get() && reached.index > 0)
+        {
+            self.store
+                .create(&names::level(self.cluster, reached), level::TEXT.into())
+                .await?;
+            self.level.set(reached.level);
+            self.set_size(self.bytes.get().saturating_add(level::TEXT.len() as u64));
         }
         Ok(())
     }

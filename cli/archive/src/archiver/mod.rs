@@ -18,6 +18,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::FusedFuture};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_time::Backoff;
 use tokio::{
     sync::{Notify, watch},
@@ -28,7 +29,8 @@ use crate::{
     chain::{Chain, Mismatch, Object},
     delivery::Progress,
     error::Error,
-    names,
+    level,
+    names::{self, Observed},
     object::{ArchivePosition, Head},
     objects::Created,
     source::{Found, Source},
@@ -130,11 +132,13 @@ struct Session<'a, S> {
     attributes_from: Cell<u64>,
     /// Length of all objects of the cluster.
     bytes: Cell<u64>,
-    /// The revision of the newest table of consumers in the archive; 0 if there is none.
-    table_revision: Cell<u64>,
+    /// The last moment at which the cluster had the newest table of consumers in the archive. Its revision is 0 if there is none.
+    table: Cell<Observed>,
     /// The executor's progress that was archived last.
     progress: Cell<Option<Progress>>,
-    /// The last attempt to archive one of these two has failed.
+    /// The highest feature level that needs no further record.
+    level: Cell<FeatureLevel>,
+    /// The last attempt to archive one of these three has failed.
     table_fails: Cell<bool>,
     /// Notified when operations arrive. A cluster without any has no snapshot.
     arrived: Notify,
@@ -283,8 +287,18 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             cluster,
             attributes_from: Cell::new(attributes_from),
             bytes: Cell::new(0),
-            table_revision: Cell::new(contents.tables.last().map_or(0, |table| table.revision)),
+            table: Cell::new(
+                contents
+                    .tables
+                    .last()
+                    .map_or_else(Observed::default, |table| Observed {
+                        revision: table.revision,
+                        index: table.index,
+                        time: 0,
+                    }),
+            ),
             progress: Cell::new(contents.progress),
+            level: Cell::new(level::recorded(&contents, u64::MAX)),
             table_fails: Cell::new(false),
             arrived: Notify::new(),
             archived: watch::Sender::new(end.index),

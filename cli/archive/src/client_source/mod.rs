@@ -23,6 +23,7 @@ use crate::{
     consumers::{self, Exported},
     delivery::{Executor, Progress},
     error::Error,
+    level::Reached,
     object::ArchivePosition,
     source::{Data, Dropped, Found, Source, Taken},
 };
@@ -68,6 +69,25 @@ impl ClusterSource {
 
     fn lock(&self) -> MutexGuard<'_, Replicators> {
         self.replicators.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The status of the member of this cluster that answers first.
+    async fn first_status(&self, cluster: u64) -> Result<raftlog_proto::v1::NodeStatus, Error> {
+        let endpoints = self.client.endpoints();
+        let statuses = endpoints.iter().map(|node| {
+            Box::pin(async move {
+                let status = self.client.status_of(node, STATUS_TIMEOUT).await;
+                let status = status.map_err(|error| Error::unavailable(error.to_string()))?;
+                let other = || {
+                    Error::unavailable(format!(
+                        "{node} is no member of cluster {cluster:016x}: see 'raftctl status'"
+                    ))
+                };
+                (status.cluster_id == cluster).then_some(status).ok_or_else(other)
+            })
+        });
+        let (status, _) = futures::future::select_ok(statuses).await?;
+        Ok(status)
     }
 }
 
@@ -116,20 +136,7 @@ impl Source for ClusterSource {
 
     async fn consumers(&self, cluster: u64, known: u64) -> Result<Option<Exported>, Error> {
         // Nodes of earlier versions do not have the call.
-        let endpoints = self.client.endpoints();
-        let statuses = endpoints.iter().map(|node| {
-            Box::pin(async move {
-                let status = self.client.status_of(node, STATUS_TIMEOUT).await;
-                let status = status.map_err(|error| Error::unavailable(error.to_string()))?;
-                let other = || {
-                    Error::unavailable(format!(
-                        "{node} is no member of cluster {cluster:016x}: see 'raftctl status'"
-                    ))
-                };
-                (status.cluster_id == cluster).then_some(status).ok_or_else(other)
-            })
-        });
-        let (status, _) = futures::future::select_ok(statuses).await?;
+        let status = self.first_status(cluster).await?;
         if status.feature_level < FeatureLevel::CONSUMERS.get().into() {
             return Ok(None);
         }
@@ -160,7 +167,11 @@ impl Source for ClusterSource {
                 ));
             }
             if page.revision <= known {
-                return Ok(None);
+                return Ok(Some(Exported {
+                    index: page.commit_index,
+                    revision: page.revision,
+                    consumers: consumers::Consumers::new(),
+                }));
             }
             // With the lowest revision, the next table has whatever has changed between the pages.
             (table.index, table.revision) = (
@@ -182,6 +193,14 @@ impl Source for ClusterSource {
         Err(Error::temporary(
             "the table of consumers does not end: check the version of the nodes",
         ))
+    }
+
+    async fn level(&self, cluster: u64) -> Option<Reached> {
+        let status = self.first_status(cluster).await.ok()?;
+        Some(Reached {
+            index: status.commit_index,
+            level: FeatureLevel::new(status.feature_level.try_into().ok()?)?,
+        })
     }
 
     async fn progress(&self, cluster: u64) -> Option<Progress> {

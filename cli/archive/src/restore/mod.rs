@@ -19,6 +19,7 @@ mod directory;
 mod entries;
 mod erasure;
 mod history;
+mod tables;
 mod target;
 
 use std::ops::RangeInclusive;
@@ -37,10 +38,11 @@ use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
 use raftlog_time::UnixMicros;
 
 use crate::{
-    consumers::{self, Consumers},
+    consumers::{self, Consumers, Exported},
     contents::Contents,
     delivery::{self, Delivery, Executor},
     error::{Error, unless_temporary},
+    level,
     names::{self, SnapshotName},
     object::{ArchivePosition, Format, Head},
     operations,
@@ -53,6 +55,8 @@ use buffered::Buffered;
 use directory::Directory;
 use entries::Entries;
 pub use erasure::{Erased, Erasure};
+pub use tables::Doubts;
+use tables::Search;
 use target::Choice;
 pub use target::Target;
 
@@ -81,7 +85,9 @@ pub struct Restore<'a> {
     pub problems: Vec<String>,
     /// The consumers of the new cluster; `None` if the archive does not show that the cluster had reached their feature level.
     pub consumers: Option<Consumers>,
-    /// The first operation that they need.
+    /// The limits of what the archive shows of them.
+    pub doubts: Doubts,
+    /// The first operation that consumers need.
     needed: u64,
     /// The executor `http` or `exec`, and its delivery state; `None` for other executors.
     pub delivery: Option<(Executor, Delivery)>,
@@ -98,6 +104,8 @@ pub struct Restore<'a> {
     oldest: Option<Archived>,
     /// The cluster retains all operations, and gets all that the archive has.
     retains_all: bool,
+    /// The feature level at the target, unless operations and consumers imply it.
+    level: Option<FeatureLevel>,
     /// The first operation with attributes, if the archive shows it.
     attributes_from: Option<u64>,
     /// The operations in plain segments that had attributes, or may have had them if `attributes_from` is not known.
@@ -168,12 +176,15 @@ impl<'a> Restore<'a> {
         let nearest = nearest.ok_or_else(no_snapshot)?;
         let mut problems = survey.flaws.iter().map(Flaw::describe).collect();
         let in_snapshot = nearest.consumers(store, cluster)?;
-        let consumers = consumers::at(store, contents, index, in_snapshot, &mut problems).await?;
-        let needed = consumers
-            .iter()
-            .flatten()
-            .map(|(_, consumer)| consumer.first_needed().0);
-        let needed = needed.min().unwrap_or(u64::MAX);
+        let search = Search {
+            store,
+            contents,
+            choice: &choice,
+            target,
+            index,
+        };
+        let mut chosen = search.run(in_snapshot, &mut problems).await?;
+        let needed = chosen.first_needed();
         let is_too_late = needed <= nearest.metadata.position.index;
         let mut oldest = None;
         if is_too_late && !contents.retains_all && nearest.is_of_state_machine() {
@@ -216,18 +227,20 @@ impl<'a> Restore<'a> {
         let below_level_3 = manifests.rfind(|(head, _)| head.format == Format::Plain);
         let doubtful_from =
             attributes_from.unwrap_or(below_level_3.map_or(0, |(head, _)| head.after.index) + 1);
-        Ok(Self {
+        let mut restore = Self {
             store,
             is_after_end: asked == last
                 && matches!(target, Target::Time(at) if target::moment(time, received.unwrap_or(i64::MIN)) < at),
             problems,
-            consumers,
+            consumers: None,
+            doubts: Doubts::default(),
             needed,
             delivery: delivery::at(contents, index, (nearest.name.index, &nearest.manifest.executor)),
             erased: None,
             has_history: true,
             plain: survey.plain_from(doubtful_from).collect(),
             retains_all: contents.retains_all,
+            level: level::at(contents, index, nearest.state.feature_level)?,
             contents: survey.contents,
             cluster,
             target: position,
@@ -240,7 +253,10 @@ impl<'a> Restore<'a> {
             nearest,
             oldest,
             attributes_from,
-        })
+        };
+        restore.doubts = chosen.fit(restore.history_after(), index);
+        restore.consumers = chosen.consumers;
+        Ok(restore)
     }
 
     /// Restores no operations that only clients would read.
@@ -344,7 +360,10 @@ impl<'a> Restore<'a> {
         self.copy_operations(&mut directory, &mut entries, after, seen)
             .await?;
         if self.had_level_3() {
-            entries.raise_level(Term(self.term))?;
+            entries.raise_level(Term(self.term), FeatureLevel::ATTRIBUTES)?;
+        }
+        if let Some(level) = self.level {
+            entries.raise_level(Term(self.term), level)?;
         }
         if let Some(all) = &self.consumers {
             entries.set_table(&consumers::table(all))?;
@@ -594,8 +613,8 @@ impl<'a> Restore<'a> {
 }
 
 impl Archived {
-    /// Its last operation and its consumers, if it has their feature level.
-    fn consumers(&self, store: &Store, cluster: u64) -> Result<Option<(u64, Consumers)>, Error> {
+    /// Its table of consumers, if it has their feature level.
+    fn consumers(&self, store: &Store, cluster: u64) -> Result<Option<Exported>, Error> {
         let corrupt = |why| {
             store.corrupt(
                 &names::manifest(cluster, self.name),
@@ -603,7 +622,13 @@ impl Archived {
             )
         };
         let consumers = stored::decode(&self.state.table).map_err(corrupt)?;
-        Ok((self.state.feature_level >= FeatureLevel::CONSUMERS).then_some((self.name.index, consumers)))
+        Ok(
+            (self.state.feature_level >= FeatureLevel::CONSUMERS).then_some(Exported {
+                index: self.name.index,
+                revision: self.state.table_revision,
+                consumers,
+            }),
+        )
     }
 
     fn is_of_state_machine(&self) -> bool {

@@ -3,7 +3,7 @@
 use raftlog_time::UnixMicros;
 
 use crate::{
-    error::Error,
+    error::{Error, unless_temporary},
     object::{Format, Head, Kind},
     operations,
     segment::Operation,
@@ -95,6 +95,12 @@ impl<'a> Choice<'a> {
             }
             end => Ok(end),
         }
+    }
+
+    /// The last operation before this time, in microseconds since 1970; 0 if the archive does not show it.
+    pub(super) async fn last_before(&self, time: u64) -> Result<u64, Error> {
+        let before = i64::try_from(time).unwrap_or(i64::MAX) - 1;
+        Ok(unless_temporary(self.index_at(before).await)?.unwrap_or(0))
     }
 
     async fn operations_of(&self, head: &Head) -> Result<Vec<Operation>, Error> {

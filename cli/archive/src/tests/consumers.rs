@@ -2,22 +2,40 @@
 
 use std::collections::BTreeMap;
 
+use prost::Message as _;
 use raftlog_application::table::{Change, Changes, Table};
 use raftlog_consumers::stored::{self, Row, Stored};
+use raftlog_proto::v1::{ConsumerSettings, ConsumerStart, consumer_start::At};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::attributes::{cluster, prepare, replay};
+use super::faults::HOUR;
 use super::{CLUSTER, Memory, archive, store, verified};
-use crate::consumers::{Consumers, Exported};
+use crate::consumers::{self, Consumers, Exported};
+use crate::names::{Observed, Sighting};
 use crate::{Store, restore::Target, retention};
+
+const FIRST: At = At::First(true);
+const NEW: At = At::New(true);
 
 /// Name, position, and the next index of a parked queue.
 type Brief<'a> = (&'a str, u64, Option<u64>);
 
 fn consumer(position: u64, parked: Option<u64>) -> Stored {
-    let values = [("s", Vec::new()), ("p", position.to_le_bytes().to_vec())];
+    started(FIRST, position, parked)
+}
+
+fn started(at: At, position: u64, parked: Option<u64>) -> Stored {
+    let settings = ConsumerSettings {
+        start: Some(ConsumerStart { at: Some(at) }),
+        ..Default::default()
+    };
+    let values = [
+        ("s", settings.encode_to_vec()),
+        ("p", position.to_le_bytes().to_vec()),
+    ];
     let mut table = Table::default();
     table.apply(&Changes(vec![Change {
         name: "c".into(),
@@ -78,8 +96,8 @@ async fn restored_consumers_skip_nothing_and_have_their_history() {
         for (target, expected, needed) in [
             (
                 15,
-                &[("deleted", 12, None), ("new", 15, None), ("old", 10, None)][..],
-                11,
+                &[("deleted", 12, None), ("new", 0, None), ("old", 10, None)][..],
+                1,
             ),
             (22, tables[1], 14),
             (30, tables[2], 14),
@@ -134,4 +152,147 @@ async fn retention_spares_what_consumers_need_and_deletes_older_tables() {
         );
         assert!(after < parked.unwrap_or(31));
     }
+}
+
+/// A table with one consumer: its operation, the hour of its sighting, and the consumer's start and position.
+type Step = (u64, i64, At, u64);
+
+/// A whole history of 30 operations, all from before hour 1. The archiver looks at the table once an hour.
+async fn history(steps: &[Step]) -> Store {
+    let (_, store) = store();
+    let cluster = cluster(30, 1, "log");
+    *cluster.retains_all.lock().unwrap() = Some(true);
+    archive(&cluster, &store).await;
+    let mut previous = Observed::default();
+    for (revision, &(index, hour, start, position)) in (1..).zip(steps) {
+        let consumers = [("c".into(), started(start, position, None))].into();
+        previous.time = (hour - 1) * HOUR;
+        let sighting = Sighting {
+            time: hour * HOUR,
+            previous,
+        };
+        consumers::write(
+            &store,
+            CLUSTER,
+            Exported {
+                index,
+                revision,
+                consumers,
+            },
+            sighting,
+        )
+        .await
+        .unwrap();
+        previous.revision = revision;
+        previous.index = index;
+    }
+    store
+}
+
+/// Leaves the archive as version 0.3.0 writes it.
+async fn delete_sightings(store: &Store) {
+    for (table, sighting) in store.contents(CLUSTER).await.unwrap().sightings {
+        store.delete(&sighting.path(CLUSTER, table)).await.unwrap();
+    }
+}
+
+async fn position_at(store: &Store, target: Target) -> u64 {
+    prepare(store, target).await.consumers.unwrap()["c"].position.0
+}
+
+#[tokio::test]
+async fn changes_after_the_target_skip_nothing_with_or_without_sightings() {
+    let hour_5 = Target::Time(5 * HOUR * 1000);
+    let operation_20 = Target::Index(20);
+    let created = (10, 1, FIRST, 7);
+    let worked = (30, 2, FIRST, 25);
+    let time_of_8 = At::TimeMicros(1_000_008);
+    let cases: [(&str, &[Step], Target, [u64; 2]); 10] = [
+        ("only a later table", &[(30, 9, NEW, 30)], operation_20, [0, 0]),
+        (
+            "a later reset",
+            &[created, (30, 9, NEW, 30)],
+            operation_20,
+            [7, 7],
+        ),
+        (
+            "a reset right after the operation",
+            &[created, (20, 9, NEW, 20)],
+            operation_20,
+            [7, 7],
+        ),
+        (
+            "a reset to an index at any time",
+            &[created, (30, 9, At::Index(3), 30)],
+            operation_20,
+            [2, 2],
+        ),
+        (
+            "a reset to a time",
+            &[(10, 1, FIRST, 10), (30, 9, time_of_8, 30)],
+            operation_20,
+            [7, 7],
+        ),
+        (
+            "a reset after the time",
+            &[created, worked, (30, 9, NEW, 30)],
+            hour_5,
+            [25, 7],
+        ),
+        (
+            "a reset before the time",
+            &[created, (30, 2, NEW, 30)],
+            hour_5,
+            [30, 7],
+        ),
+        (
+            "a replay after the time",
+            &[created, worked, (30, 9, FIRST, 2)],
+            hour_5,
+            [25, 0],
+        ),
+        (
+            "a replay around the time",
+            &[created, worked, (30, 6, FIRST, 2)],
+            hour_5,
+            [0, 0],
+        ),
+        (
+            "a reset before the end",
+            &[created, (30, 9, NEW, 30)],
+            Target::Last,
+            [30, 30],
+        ),
+    ];
+    for (case, steps, target, [with_sightings, without]) in cases {
+        let store = history(steps).await;
+        assert_eq!(position_at(&store, target).await, with_sightings, "{case}");
+        delete_sightings(&store).await;
+        assert_eq!(
+            position_at(&store, target).await,
+            without,
+            "{case}, without sightings"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_whole_history_keeps_a_table_of_each_day_and_all_within_the_retention_period() {
+    let store = history(&[
+        (6, 1, FIRST, 6),
+        (8, 2, FIRST, 8),
+        (16, 25, FIRST, 16),
+        (18, 26, FIRST, 18),
+        (30, 27, FIRST, 25),
+        (30, 40, NEW, 30),
+    ])
+    .await;
+    retention::apply(&store, CLUSTER, 30 * HOUR).await.unwrap();
+    let contents = store.contents(CLUSTER).await.unwrap();
+    let revisions: Vec<_> = contents.tables.iter().map(|table| table.revision).collect();
+    assert_eq!(revisions, [1, 3, 5, 6]);
+    assert!(contents.sightings.keys().eq(&contents.tables));
+    assert_eq!(position_at(&store, Target::Time(35 * HOUR * 1000)).await, 25);
+    assert_eq!(position_at(&store, Target::Index(20)).await, 16);
+    assert!(prepare(&store, Target::Index(20)).await.doubts.lacks_tables);
 }

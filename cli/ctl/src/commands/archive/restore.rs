@@ -215,14 +215,29 @@ fn warnings(restore: &Restore<'_>) -> Vec<String> {
              OUT_OF_RANGE until you drop operations or reset it: see 'raftctl consumer show {name}'"
         )
     });
+    let rewound = consumers(restore)
+        .into_iter()
+        .filter(|consumer| restore.doubts.rewound.iter().any(|name| **name == consumer.name));
+    let rewound = rewound.map(|ConsumerView { name, first_needed, .. }| {
+        format!(
+            "the archive does not show how far consumer {name} had got at the target, so it gets all operations from {first_needed} on: \
+             if you know a later start, run 'raftctl consumer reset {name} --start INDEX' before its workers start"
+        )
+    });
+    let tables = restore.doubts.lacks_tables.then(|| {
+        "tables of consumers from around the target were deleted or are corrupt, so a consumer or a reset from that time may be missing: \
+         check 'raftctl consumer list' before workers start"
+            .to_owned()
+    });
     let undelivered = delivery::undelivered(restore).map(|undelivered| undelivered.message);
     let unmatched = restore.erased.iter().flat_map(|erased| &erased.unmatched).map(|subject| {
         format!("no operation that can be restored has the subject {subject:?}, though earlier ones may have had it: check its spelling")
     });
-    [rounded, plain, history, undelivered]
+    [rounded, plain, history, undelivered, tables]
         .into_iter()
         .flatten()
         .chain(behind)
+        .chain(rewound)
         .chain(unmatched)
         .collect()
 }
