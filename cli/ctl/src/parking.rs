@@ -229,15 +229,30 @@ impl Targets {
         };
         let mut others = self.members.clone();
         others.retain(|node| *node != lacking.node);
-        let limit = ANSWER_TIMEOUT.min(self.client.options().timeout);
-        let ask = |client, node| tokio::time::timeout(limit, pages(client, node, selection.clone()));
-        let answers = self.each(&others, ask).await.into_iter();
-        let answers = answers.filter_map(|(_, answer)| answer.ok()?.ok());
+        let answers = self.copies_at(&others, selection).await.into_iter();
         for other in answers.flat_map(|listing| listing.parked) {
             if let Ok(at) = parked.binary_search_by_key(&other.index, |parked| parked.index) {
                 parked[at].take_later_error(other);
             }
         }
+    }
+
+    /// The outcomes that any member knows. They stand in for those of a leader's replicator that is catching up.
+    async fn outcomes_at_members(&self, selection: &ParkedSelection) -> Listing {
+        let copies = self.copies_at(&self.members, selection).await;
+        Listing {
+            parked: Vec::new(),
+            outcomes: copies.into_iter().flat_map(|listing| listing.outcomes).collect(),
+            on_leader: true,
+        }
+    }
+
+    /// The lists of the replicators of these nodes, as far as they answer in time.
+    async fn copies_at(&self, nodes: &[u32], selection: &ParkedSelection) -> Vec<Listing> {
+        let limit = ANSWER_TIMEOUT.min(self.client.options().timeout);
+        let ask = |client, node| tokio::time::timeout(limit, pages(client, node, selection.clone()));
+        let answers = self.each(nodes, ask).await.into_iter();
+        answers.filter_map(|(_, answer)| answer.ok()?.ok()).collect()
     }
 
     /// Sends a command to all replicators, and prints what it did. `describe` makes a sentence for a number of operations.
@@ -339,7 +354,11 @@ pub(crate) async fn find(
         indexes,
         ..ParkedSelection::default()
     };
-    Targets::executing(client, situation).list(&selection).await.0
+    let targets = Targets::executing(client, situation);
+    match targets.list(&selection).await {
+        (_, Err(_)) if is_on_leader(situation) => targets.outcomes_at_members(&selection).await,
+        (listing, _) => listing,
+    }
 }
 
 /// Whether the members say that only the leader's replicator executes.

@@ -142,6 +142,13 @@ impl Parking {
             && matches!(self.cause(index), Some(Cause::Parked | Cause::Unknown))
     }
 
+    /// Whether the node has yet to send the committed set that covers an operation. While a replicator is refilled, a snapshot moves its
+    /// executed index before that set arrives.
+    pub fn awaits_set_for(&self, index: OperationIndex) -> bool {
+        let announced = self.node.as_ref().map(|node| node.leading.execute_after);
+        self.config.is_on_leader() && !self.node_leads() && announced < Some(index.max(self.through))
+    }
+
     /// Why an operation that the executor is done with, or that the executed index has passed, does not count as executed.
     pub fn cause(&self, index: OperationIndex) -> Option<Cause> {
         let is_known = match &self.epoch {

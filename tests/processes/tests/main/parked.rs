@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use processes::address::Address;
 use processes::browser::Browser;
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
@@ -13,6 +14,7 @@ use raftlog_proto::{error, reason};
 use tonic::Status;
 
 use crate::console;
+use crate::http_api::client::metric;
 
 /// Options for a command that rejects the operation `bad`, fails for a while if the file `down-SELF` exists, and otherwise adds the index
 /// to the file `executed-SELF`.
@@ -33,7 +35,11 @@ pub(crate) fn options(nodes: u32, directory: &Path, execute_on: &str) -> Options
 }
 
 /// Appends an operation once, and returns why it is not executed, if it is not.
-async fn cause(cluster: &Cluster, node: u32, (subject, data): (&str, &'static str)) -> Option<String> {
+async fn cause(cluster: &Cluster, node: u32, operation: (&str, &'static str)) -> Option<String> {
+    cause_at(cluster.address(node), operation).await
+}
+
+async fn cause_at(address: Address, (subject, data): (&str, &'static str)) -> Option<String> {
     let request = v1::AppendRequest {
         submissions: vec![v1::AppendSubmission {
             operations: vec![v1::NewOperation {
@@ -48,7 +54,7 @@ async fn cause(cluster: &Cluster, node: u32, (subject, data): (&str, &'static st
         ..Default::default()
     };
     eventually("a final answer", async || {
-        let response = api::call(api::operations(cluster.address(node)).append(request.clone())).await;
+        let response = api::call(api::operations(address).append(request.clone())).await;
         let outcome = response.map_err(|status| status.to_string())?.outcomes.remove(0);
         match (outcome.error_reason.as_str(), outcome.error_metadata.get("cause")) {
             ("", _) => Ok(None),
@@ -359,4 +365,35 @@ async fn the_live_page_shows_a_parked_operation_and_its_error() {
     let details =
         "explanation.textContent.includes('exit code 65') && facts.textContent.includes('Parked by')";
     console::wait_until(&mut browser, "its details", details).await;
+}
+
+#[test_support::test]
+async fn an_executed_operation_is_not_unknown_while_the_replicator_is_refilled() {
+    let directory = tempfile::tempdir().unwrap();
+    let options =
+        options(1, directory.path(), "leader").with_node_flags(&["--snapshot-every-operations", "2"]);
+    let mut cluster = Cluster::start(options).await;
+    assert_eq!(cause(&cluster, 1, ("a", "good")).await, None);
+    eventually("the node to compact the operation", async || {
+        cluster
+            .submit(1, "good")
+            .await
+            .map_err(|status| status.to_string())?;
+        let first = cluster.status(1).await.unwrap().first_index;
+        (first > 1).then_some(()).ok_or(format!("it begins at {first}"))
+    })
+    .await;
+    cluster.replicator(1).kill().await;
+    cluster.replicator(1).delete_directory();
+    let address = cluster.address(1);
+    let refill = async {
+        eventually("the client to wait", async || {
+            let waiting = metric(&cluster, 1, "raftlog_node_results_waiting").await;
+            (waiting > 0).then_some(()).ok_or("none waits".to_owned())
+        })
+        .await;
+        cluster.replicator(1).start();
+    };
+    let (repeated, ()) = tokio::join!(cause_at(address, ("a", "good")), refill);
+    assert_eq!(repeated, None);
 }

@@ -8,7 +8,7 @@ use replicate_log::{Cause, OperationResult};
 
 use super::{Core, Executor};
 use crate::effect::ExecutorEvent;
-use crate::parking::Obstacle;
+use crate::parking::{Obstacle, Parking};
 use crate::runtime::results::Wanted;
 use crate::scheduler::{Change, Report, Takeover};
 
@@ -127,11 +127,11 @@ impl Executor {
                 .results
                 .answers(wanted, core.executed(), self.outcomes.known())
             {
-                let undecided = results.extract_if(.., |result| core.parking().is_undecided(result.index));
-                wanted.put_back(undecided.map(|result| result.index));
                 for result in &mut results {
                     self.add_cause(result, core);
                 }
+                let premature = results.extract_if(.., |result| is_premature(result, core.parking()));
+                wanted.put_back(premature.map(|result| result.index));
                 messages.extend((!results.is_empty()).then_some((node, results)));
             }
             waiting += wanted.len();
@@ -159,4 +159,10 @@ impl Executor {
             Some(Cause::Unknown) | None => {}
         }
     }
+}
+
+/// Whether the outcome in a result is about to be decided or corrected.
+fn is_premature(result: &OperationResult, parking: &Parking) -> bool {
+    let is_open = matches!(result.not_executed, Some(Cause::Unknown | Cause::Parked));
+    parking.is_undecided(result.index) || (is_open && parking.awaits_set_for(result.index))
 }
