@@ -92,13 +92,13 @@ pub enum Refusal {
     Busy(&'static str),
     /// No member has the operations from `from` on.
     #[error(
-        "the operations from {from} on are needed, and the members keep only those from {first} on: reset the consumer to 'first' to go \
-         on without them; --retain-all keeps all future operations"
+        "the operations from {from} on are needed, and the members keep only those from {first} on: to go on without them, give the \
+         consumer the start {first}, as in 'raftctl consumer reset NAME --start {first}'; --retain-all keeps all future operations"
     )]
     OutOfRange {
         /// The first operation that is needed.
         from: OperationIndex,
-        /// The first operation that is kept.
+        /// The first later operation that is kept. A member that lags may keep earlier ones, so the start `first` can lead back to the gap.
         first: OperationIndex,
     },
     /// This replicator does not serve consumers now.

@@ -182,6 +182,14 @@ impl Consumers {
         }
     }
 
+    /// The replicator has taken a snapshot at this operation. Members drop only operations that a snapshot covers, so positions are stored
+    /// beyond it now, while another leader could still search them.
+    pub fn snapshot_taken(&mut self, index: OperationIndex) {
+        if let Some(epoch) = &mut self.epoch {
+            epoch.store_positions_through(index);
+        }
+    }
+
     /// Does everything that is due. `commit` is the replicator's commit index.
     pub fn poll(&mut self, now: Time, commit: OperationIndex) -> Vec<Effect> {
         if let Some(epoch) = &mut self.epoch {

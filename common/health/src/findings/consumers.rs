@@ -61,8 +61,8 @@ fn stalled(observed: &ObservedConsumer) -> Option<Finding> {
             format!("Consumer {name} needs operations that no member has any more"),
             "It skips nothing by itself, so the affected queues wait, or the whole consumer",
             format!(
-                "start members that are down, which may have them; to go on without them, run `raftctl consumer drop {name} INDEX` for \
-                 the queues that `raftctl consumer queues {name}` marks, or else `raftctl consumer reset {name} --start first`"
+                "start members that are down, which may have them; to go on without them, {}",
+                way_past_gap(observed)
             ),
         ),
         ConsumerStall::TooManyQueues => notice(
@@ -77,6 +77,20 @@ fn stalled(observed: &ObservedConsumer) -> Option<Finding> {
             ),
         ),
     })
+}
+
+/// The start `first` would lead back to the gap if a member that lags keeps earlier operations.
+fn way_past_gap(observed: &ObservedConsumer) -> String {
+    let name = &observed.consumer.name;
+    match observed.status().next_kept_index {
+        0 => format!(
+            "run `raftctl consumer drop {name} INDEX` for the queues that `raftctl consumer queues {name}` marks, or else \
+             `raftctl consumer reset {name} --start INDEX` with the first kept operation that the workers' error names"
+        ),
+        index => format!(
+            "run `raftctl consumer reset {name} --start {index}`, which also gives up its open queues"
+        ),
+    }
 }
 
 fn near_retention(observed: &ObservedConsumer) -> Option<Finding> {

@@ -161,7 +161,16 @@ fn each_problem_of_a_consumer_is_a_notice_with_a_next_step() {
             "operations are gone",
             late(|it| (it.retention_used, it.stalled) = (1.0, ConsumerStall::OutOfRange.into())),
             "out-of-range",
-            "reset mailer --start first",
+            "drop mailer INDEX",
+        ),
+        (
+            "the position is before a gap",
+            late(|it| {
+                it.set_stalled(ConsumerStall::OutOfRange);
+                it.next_kept_index = 83;
+            }),
+            "out-of-range",
+            "reset mailer --start 83",
         ),
         (
             "the table is full",

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use raftlog_application::table::Change;
 use raftlog_planted::Bug;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
 use super::Consumer;
@@ -14,24 +14,30 @@ use super::queue::State;
 use crate::Context;
 use crate::stored::{Row, Stored};
 
-/// A position that has passed only operations that do not match is stored at this interval.
-const POSITION_INTERVAL: Duration = Duration::from_mins(1);
 /// This many parked queues are stored with their attempts, and with this many bytes of their error.
 const EXPLAINED_MAX: usize = 256;
 const ERROR_BYTES_MAX: usize = 200;
 
 impl Consumer {
     /// Whether the next checkpoint has to look at it.
-    pub(crate) fn may_have_changed(&self, now: Time) -> bool {
-        self.has_command || self.queues.is_edited || self.is_position_due(now)
+    pub(crate) fn may_have_changed(&self) -> bool {
+        self.has_command || self.queues.is_edited || self.is_position_due()
     }
 
-    fn is_position_due(&self, now: Time) -> bool {
-        let has_moved = self
-            .stored
-            .as_ref()
-            .is_some_and(|stored| stored.position != self.ahead.position());
-        has_moved && (self.has_passed_match || now >= self.stored_at + POSITION_INTERVAL)
+    /// Has the position pass the operations up to the committed `index` that do not match, and has it stored.
+    pub(crate) fn store_position_through(&mut self, index: OperationIndex) {
+        if index > self.store_through {
+            self.store_through = index;
+            self.reads.reach = self.reads.reach.max(index);
+            self.deadline = Time(0);
+        }
+    }
+
+    fn is_position_due(&self) -> bool {
+        self.stored.as_ref().is_some_and(|stored| {
+            let has_moved = stored.position != self.ahead.position();
+            has_moved && (self.has_passed_match || stored.position < self.store_through)
+        })
     }
 
     /// Its change for a checkpoint with this many bytes left, which then counts as stored. If it does not fit, it waits for the next.
@@ -51,8 +57,7 @@ impl Consumer {
         }
         let differs = |stored: &Stored| stored.rows != current.rows || stored.settings != current.settings;
         // A command waits for a checkpoint, even if it has changed nothing that is stored.
-        let is_due =
-            self.has_command || self.is_position_due(now) || self.stored.as_ref().is_none_or(differs);
+        let is_due = self.has_command || self.is_position_due() || self.stored.as_ref().is_none_or(differs);
         let change = is_due.then(|| current.change(&self.name, self.stored.as_ref()));
         if change.as_ref().is_some_and(|change| change.bytes() > bytes_left) {
             return None;

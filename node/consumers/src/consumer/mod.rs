@@ -61,6 +61,8 @@ pub(crate) struct Consumer {
     pub(crate) has_command: bool,
     /// The position has passed a match since the last checkpoint.
     has_passed_match: bool,
+    /// While the stored position is before this operation, each move of the position is stored.
+    store_through: OperationIndex,
     /// The state that the checkpoints have, unless the next one replaces everything.
     stored: Option<Stored>,
     pub(crate) stored_at: Time,
@@ -98,6 +100,7 @@ impl Consumer {
             held_by: None,
             has_command: false,
             has_passed_match: false,
+            store_through: OperationIndex(0),
             stored: None,
             stored_at: now,
             served_since: now,
@@ -173,7 +176,7 @@ impl Consumer {
     }
 
     /// Does everything that is due. If the consumer is active, it may cache operations with a weight of `budget`.
-    pub(crate) fn poll(&mut self, now: Time, commit: OperationIndex, budget: usize, context: &mut Context) {
+    pub(crate) fn poll(&mut self, now: Time, budget: usize, context: &mut Context) {
         if self.has_pulls() {
             self.activate(now);
         } else if self.active_until.take_if(|until| *until <= now).is_some() {
@@ -189,7 +192,7 @@ impl Consumer {
         self.expire(now, context);
         self.pass_open_queues(budget, false);
         self.serve_pulls(now, budget, context);
-        self.read(now, commit, budget, context);
+        self.read(now, budget, context);
         self.count(context);
         let timers = [List::LeasedFirst, List::LeasedRetry, List::Waiting].into_iter();
         let timers = timers.filter_map(|list| Some(Time(self.queues.list(list).first()?.0)));

@@ -27,8 +27,7 @@ use crate::api::Effect;
 use crate::read::{Found, Purpose, Read, weight};
 use crate::settings::Order;
 
-/// The position passes what does not match at this interval. A consumer without workers scans for its open queues no more often, and
-/// operations that are gone are looked for again after this time.
+/// A consumer without workers scans for its open queues at this interval, and operations that are gone are looked for again.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The wait after a read has failed.
 const FAILURE_WAIT: Duration = Duration::from_millis(100);
@@ -45,7 +44,6 @@ pub(super) struct Reads {
     scan: Option<Read>,
     /// Somebody wants to know of the matches up to this committed operation. Beyond it, a scan waits for a match.
     pub(super) reach: OperationIndex,
-    next_reach: Time,
     /// Unless it is active, the consumer does not scan before this.
     pub(super) idle_until: Time,
     /// Nothing is read before this.
@@ -61,7 +59,7 @@ pub(super) struct Reads {
 
 impl Reads {
     pub(super) fn times(&self) -> impl Iterator<Item = Time> {
-        [self.next_reach, self.idle_until, self.failed_until]
+        [self.idle_until, self.failed_until]
             .into_iter()
             .chain(self.gone.map(|(_, again)| again))
     }
@@ -143,11 +141,8 @@ impl Consumer {
     }
 
     /// Begins the reads that are needed.
-    pub(super) fn read(&mut self, now: Time, commit: OperationIndex, budget: usize, context: &mut Context) {
+    pub(super) fn read(&mut self, now: Time, budget: usize, context: &mut Context) {
         self.reads.budget = budget;
-        if now >= self.reads.next_reach {
-            (self.reads.reach, self.reads.next_reach) = (self.reads.reach.max(commit), now + IDLE_INTERVAL);
-        }
         if now < self.reads.failed_until {
             return;
         }

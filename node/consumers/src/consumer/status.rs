@@ -159,6 +159,9 @@ impl Consumer {
                 QueueState::Ready | QueueState::Unspecified => &mut status.ready,
             } += 1;
         }
+        if let Some(Refusal::OutOfRange { first, .. }) = self.out_of_range() {
+            status.next_kept_index = first.0;
+        }
         let is_out_of_range = self.out_of_range().is_some();
         let in_queues = queues()
             .filter(|queue| queue.next <= queue.last)

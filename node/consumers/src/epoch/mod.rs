@@ -8,6 +8,7 @@ mod views;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftlog_application::codec::DecodeError;
 use raftlog_application::table::{CHANGES_BYTES_MAX, Change, Changes, Group, Table};
@@ -24,6 +25,8 @@ use views::Viewer;
 
 /// This many consumers get a whole [`Limits::cache_bytes`](crate::Limits::cache_bytes) each.
 const FULL_CACHES: usize = 8;
+/// Positions pass the operations that do not match at this interval, all at once, so that they share their checkpoints.
+const POSITION_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -60,6 +63,10 @@ pub(crate) struct Epoch {
     next_checkpoint: Time,
     /// Something has changed since the last checkpoint.
     wants_checkpoint: bool,
+    /// Positions have to be stored up to this committed operation, unless a match holds them back.
+    store_through: OperationIndex,
+    /// When `store_through` next follows the commit index.
+    next_positions: Time,
     is_full: bool,
     viewers: Vec<Viewer>,
     /// In ascending order of their commands.
@@ -87,6 +94,8 @@ impl Epoch {
             in_flight: None,
             next_checkpoint: now,
             wants_checkpoint: false,
+            store_through: OperationIndex(0),
+            next_positions: now,
             is_full: false,
             viewers: Vec::new(),
             answers: VecDeque::new(),
@@ -132,6 +141,10 @@ impl Epoch {
         }
     }
 
+    pub(crate) fn store_positions_through(&mut self, index: OperationIndex) {
+        self.store_through = self.store_through.max(index);
+    }
+
     pub(crate) fn is_serving(&self) -> bool {
         self.phase == Phase::Serving
     }
@@ -161,6 +174,10 @@ impl Epoch {
     }
 
     pub(crate) fn poll(&mut self, now: Time, commit: OperationIndex, context: &mut Context) {
+        if now >= self.next_positions || self.phase == Phase::HandingOver {
+            self.store_positions_through(commit);
+            self.next_positions = now + POSITION_INTERVAL;
+        }
         let active = self
             .consumers
             .values()
@@ -171,9 +188,10 @@ impl Epoch {
             if self.phase != Phase::Serving {
                 consumer.refuse_pulls(&Refusal::NotLeading, context);
             }
+            consumer.store_position_through(self.store_through);
             if now >= consumer.deadline {
-                consumer.poll(now, commit, budget, context);
-                self.wants_checkpoint |= consumer.may_have_changed(now);
+                consumer.poll(now, budget, context);
+                self.wants_checkpoint |= consumer.may_have_changed();
             }
         }
         self.answer_viewers(now, context);
@@ -192,8 +210,10 @@ impl Epoch {
     pub(crate) fn deadline(&self) -> Time {
         let consumers = self.consumers.values().map(|consumer| consumer.deadline);
         let viewers = self.viewers.iter().map(|viewer| viewer.until);
+        let positions = (!self.consumers.is_empty()).then_some(self.next_positions);
         consumers
             .chain(viewers)
+            .chain(positions)
             .fold(self.checkpoint_deadline(), Ord::min)
     }
 
@@ -220,21 +240,18 @@ impl Epoch {
         let mut changed: Vec<_> = self
             .consumers
             .values_mut()
-            .filter(|consumer| consumer.may_have_changed(now))
+            .filter(|consumer| consumer.may_have_changed())
             .collect();
         changed.sort_by_key(|consumer| (!consumer.has_command, consumer.stored_at));
         for consumer in changed {
             let change = consumer.checkpoint(now, CHANGES_BYTES_MAX.saturating_sub(bytes), context);
-            if consumer.may_have_changed(now) {
+            if consumer.may_have_changed() {
                 break;
             }
             bytes += change.as_ref().map_or(0, Change::bytes);
             changes.0.extend(change);
         }
-        self.wants_checkpoint = self
-            .consumers
-            .values()
-            .any(|consumer| consumer.may_have_changed(now));
+        self.wants_checkpoint = self.consumers.values().any(Consumer::may_have_changed);
         self.next_checkpoint = now + CHECKPOINT_INTERVAL;
         let is_last = self.phase == Phase::HandingOver;
         if changes.0.is_empty() && !is_last {

@@ -6,6 +6,7 @@ use raftlog_application::table::CHANGES_BYTES_MAX;
 use raftlog_consumers::Limits;
 use raftlog_proto::v1::Acknowledgement;
 use raftlog_proto::v1::LeaseAction::{Ack, Nack, Park};
+use raftlog_raft::ids::OperationIndex;
 use replicate_log::ConsumersControl;
 
 use crate::rig::{Rig, SECOND, ack, defaults, filtered, outcome, shown};
@@ -40,7 +41,7 @@ fn checkpoints_are_100_ms_apart_and_one_is_uncommitted_at_a_time() {
 }
 
 #[test]
-fn an_idle_consumer_writes_nothing_and_other_operations_move_it_once_a_minute() {
+fn an_idle_consumer_writes_nothing_and_other_operations_move_it_every_five_seconds() {
     let mut rig = Rig::with("a", filtered(&["a"], &[]));
     rig.lease(1, "a:1");
     rig.wait(SECOND);
@@ -55,8 +56,8 @@ fn an_idle_consumer_writes_nothing_and_other_operations_move_it_once_a_minute() 
         rig.append("x");
         rig.wait(SECOND);
     }
-    assert_eq!(rig.checkpoints.len(), before + 3);
-    rig.wait(65 * SECOND);
+    assert_eq!(rig.checkpoints.len(), before + 170 / 5);
+    rig.wait(5 * SECOND);
     assert_eq!(rig.stored().unwrap().position.0, 171);
 }
 
@@ -127,4 +128,26 @@ fn a_handover_stores_the_last_acknowledgements_and_ends_all_calls() {
     );
     rig.fail_over();
     assert_eq!(rig.progress(), (1, 0));
+}
+
+#[test]
+fn a_snapshot_or_a_handover_stores_a_position_that_has_passed_no_match() {
+    let snapshot: fn(&mut Rig) = |rig| {
+        rig.core.snapshot_taken(OperationIndex(3));
+        rig.settle();
+    };
+    let handover: fn(&mut Rig) = |rig| {
+        assert_eq!(rig.progress(), (3, 0));
+        rig.control(ConsumersControl::Handover);
+    };
+    for event in [snapshot, handover] {
+        let mut rig = Rig::with("", filtered(&["a"], &[]));
+        rig.wait(SECOND);
+        rig.append("x x x");
+        event(&mut rig);
+        rig.first = 4;
+        rig.fail_over();
+        rig.append("a");
+        rig.lease(1, "a:4");
+    }
 }

@@ -130,6 +130,13 @@ impl Cluster {
         }
     }
 
+    /// Tells the core of a snapshot of its replicator. The core is not polled.
+    pub(super) fn show_snapshot_to_consumers(&mut self, number: NodeNumber, index: OperationIndex) {
+        if let Some((server, _)) = self.server(number) {
+            server.snapshot_taken(index);
+        }
+    }
+
     /// Counts why an epoch takes over consumers.
     fn count_epoch(&mut self, number: NodeNumber) -> Option<()> {
         let (pod, consuming) = (&self.pods[&number], self.consuming.as_mut()?);

@@ -187,6 +187,7 @@ impl Cluster {
             Effect::Fatal(why) | Effect::Quarantine { why, .. } => self.replicator_stops(number, &why),
             Effect::Snapshot(stream, snapshot) => {
                 self.judge_snapshot(snapshot.position);
+                self.show_snapshot_to_consumers(number, snapshot.position.index);
                 if self.options.state_machine {
                     self.say_copy(number, stream, &snapshot);
                 } else {

@@ -210,6 +210,7 @@ impl Run {
             3 => self.control(ConsumersControl::Full(true)),
             // Operations that were gone may appear again, with a member that has them.
             4..7 if self.drops_history => {
+                self.server.snapshot_taken(self.commit);
                 self.first = OperationIndex(self.world.clients.random.random_range(1..=self.commit.0 + 1));
                 Ok(())
             }

@@ -45,18 +45,13 @@ struct Team {
     is_neglected: bool,
     /// The repair that the owner makes after the last answer.
     repair: Option<Repair>,
-    /// The missing operation for which the owner last reset the consumer.
-    reset_for: Option<OperationIndex>,
 }
 
 #[derive(Debug)]
 enum Repair {
     Declare,
-    /// The operations from `from` up to `first` are gone.
-    Reset {
-        from: OperationIndex,
-        first: OperationIndex,
-    },
+    /// To the index that the refusal advises.
+    Reset(OperationIndex),
     Drop(Vec<u64>),
 }
 
@@ -87,7 +82,6 @@ impl Clients {
             away_until: Time(0),
             is_neglected: random.random_bool(0.4),
             repair: Some(Repair::Declare),
-            reset_for: None,
         });
         Self {
             fails_of: [2, 4, 20][random.random_range(0..3)],
@@ -241,10 +235,9 @@ impl Clients {
                     update: true,
                 })
             }
-            (Some(Repair::Reset { from, first }), _) => {
-                // As the runbook says: a member that lags may keep operations before a gap, and then `first` leads to that gap again.
-                let is_gap = self.is_calm && self.teams[at].reset_for.replace(from) == Some(from);
-                let start = start(if is_gap {
+            (Some(Repair::Reset(first)), _) => {
+                // During faults, the call may reach a deposed leader, to which that index is in the future.
+                let start = start(if self.is_calm {
                     At::Index(first.0)
                 } else {
                     At::First(true)
@@ -297,8 +290,8 @@ impl Clients {
     pub(super) fn answered(&mut self, name: &str, answer: &Result<Response, Refusal>) {
         let repair = match answer {
             Err(Refusal::NoSuchConsumer(_)) => Repair::Declare,
-            &Err(Refusal::OutOfRange { from, first }) if self.is_calm || self.goes_wrong(10) => {
-                Repair::Reset { from, first }
+            &Err(Refusal::OutOfRange { first, .. }) if self.is_calm || self.goes_wrong(10) => {
+                Repair::Reset(first)
             }
             Ok(Response::Queues(listed)) => {
                 let dropped = listed

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use raftlog_application::table::Table;
 use raftlog_consumers::stored::Stored;
 use raftlog_consumers::{
-    Call, CallId, Consumers, Effect, Found, Limits, Purpose, Read, Refusal, Request, Response, start_of,
-    weight,
+    CHECKPOINT_INTERVAL, Call, CallId, Consumers, Effect, Found, Limits, Purpose, Read, Refusal, Request,
+    Response, start_of, weight,
 };
 use raftlog_planted::Planted;
 use raftlog_proto::v1::consumer_start::At;
@@ -45,6 +45,11 @@ struct Epoch {
     is_full: bool,
     /// The highest first index that a read has reported.
     first_kept: OperationIndex,
+    /// The last operation of the latest snapshot.
+    snapshot: OperationIndex,
+    /// The position of each consumer in `table`.
+    positions: BTreeMap<Arc<str>, OperationIndex>,
+    awaits_commit: bool,
 }
 
 #[derive(Debug)]
@@ -100,12 +105,14 @@ impl Server {
                 } else {
                     Seen::EpochBegun
                 });
+                let positions = positions_of(&consumers);
                 let models = consumers
                     .into_iter()
                     .map(|(name, stored)| (name, Model::of(&stored, &world.log)));
                 self.epoch = Epoch {
                     table,
                     models: models.collect(),
+                    positions,
                     ..Epoch::default()
                 };
             }
@@ -116,7 +123,8 @@ impl Server {
                 }
                 self.epoch.is_full = *is_full;
             }
-            ConsumersControl::Committed | ConsumersControl::Handover => {}
+            ConsumersControl::Committed => self.epoch.awaits_commit = false,
+            ConsumersControl::Handover => {}
         }
         let result = self.core.control(now, control);
         demand(result.is_ok(), "the table of consumers is valid", || {
@@ -231,6 +239,35 @@ impl Server {
         }
     }
 
+    pub(crate) fn snapshot_taken(&mut self, index: OperationIndex) {
+        self.epoch.snapshot = index;
+        self.core.snapshot_taken(index);
+    }
+
+    /// Checks that the next leader will not have to search operations that this one has passed, and that members may drop.
+    fn check_position(
+        &self,
+        now: Time,
+        name: &str,
+        position: OperationIndex,
+        sent: Option<&Checkpoint>,
+    ) -> Verdict {
+        let Some(&stored) = self.epoch.positions.get(name) else {
+            return Ok(());
+        };
+        let describe = || format!("{name} is at {position}, and stored at {stored}");
+        if sent.is_some_and(|checkpoint| checkpoint.is_last) {
+            return demand(stored == position, "a handover stores every position", describe);
+        }
+        let can_store = self.core.is_serving() && !self.epoch.is_full && !self.epoch.awaits_commit;
+        let is_due = can_store && stored < position.min(self.epoch.snapshot);
+        demand(
+            !is_due || self.core.deadline() <= now + CHECKPOINT_INTERVAL,
+            "a position that a snapshot covers is stored without delay",
+            describe,
+        )
+    }
+
     /// The reads that a replicator with this commit index can begin.
     pub(crate) fn take_reads(&mut self, commit: OperationIndex, world: &World) -> Vec<Read> {
         self.reads
@@ -289,7 +326,11 @@ impl Server {
             }
         }
         for name in world.clients.names() {
-            self.check(name, self.core.uncommitted(name).as_ref(), world)?;
+            let current = self.core.uncommitted(name);
+            self.check(name, current.as_ref(), world)?;
+            if let Some(current) = current {
+                self.check_position(now, name, current.position, sent.as_ref())?;
+            }
         }
         let deadline = self.core.deadline();
         demand(deadline > now, "a poll does all that is due", || {
@@ -310,6 +351,8 @@ impl Server {
         let number = world.send(self.epoch.table.clone(), Arc::clone(&checkpoint.changes));
         self.epoch.table.apply(&checkpoint.changes);
         let consumers = decode(&self.epoch.table)?;
+        self.epoch.positions = positions_of(&consumers);
+        self.epoch.awaits_commit = true;
         if checkpoint.is_last {
             world.coverage.count(Seen::LastCheckpoint);
         }
@@ -380,7 +423,10 @@ impl Server {
             (Ok(Response::Drop(v1::DropOperationsResponse { queues: 1.. })), ..) => {
                 world.coverage.count(Seen::OperationDropped);
             }
-            (Err(Refusal::OutOfRange { from, .. }), ..) => {
+            (Err(Refusal::OutOfRange { from, first }), ..) => {
+                demand(first > from, "the advised start is after the gap", || {
+                    describe(answer)
+                })?;
                 demand(
                     *from < self.epoch.first_kept,
                     "only what is gone is out of range",
@@ -398,6 +444,13 @@ impl Server {
         }
         Ok(())
     }
+}
+
+fn positions_of(consumers: &BTreeMap<Arc<str>, Stored>) -> BTreeMap<Arc<str>, OperationIndex> {
+    consumers
+        .iter()
+        .map(|(name, stored)| (Arc::clone(name), stored.position))
+        .collect()
 }
 
 /// A status shows one moment between its call and its answer.

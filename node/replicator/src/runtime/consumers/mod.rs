@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use prometheus_client::registry::Registry;
 use raftlog_proto::v1::ReplicateLogResponse;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator_log::reader::OperationReader;
 use replicate_log::{Checkpoint, ConsumersControl, Progress, StreamId};
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -52,6 +52,8 @@ pub(super) struct Link {
     events: mpsc::UnboundedSender<Event>,
     controls: Arc<Semaphore>,
     stream: Option<StreamId>,
+    /// The last operation of the latest snapshot.
+    snapshot: watch::Sender<OperationIndex>,
 }
 
 /// The parts of the node's stream that consumers need.
@@ -70,10 +72,12 @@ impl Consumers {
         reader: Arc<OperationReader>,
     ) -> (Arc<Self>, Link, impl Future<Output = ()>) {
         let ((events, queue), metrics) = (mpsc::unbounded_channel(), Metrics::default());
+        let (snapshot, snapshots) = watch::channel(OperationIndex(0));
         let link = Link {
             events: events.clone(),
             controls: Arc::new(Semaphore::new(CONTROLS_MAX)),
             stream: None,
+            snapshot,
         };
         let consumers = Arc::new(Self {
             handle,
@@ -86,7 +90,7 @@ impl Consumers {
             metrics,
         });
         let task = Task::new(node, Arc::clone(&consumers));
-        (consumers, link, task.run(queue))
+        (consumers, link, task.run(queue, snapshots))
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
@@ -116,6 +120,10 @@ impl Link {
             // The process ends with the task.
             let _ = self.events.send(Event::Stream(node));
         }
+    }
+
+    pub(super) fn snapshot_taken(&self, index: OperationIndex) {
+        self.snapshot.send_replace(index);
     }
 
     /// Passes on a message, unless it is of another stream. Returns false if too many wait; the stream has to end then.

@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering;
 use raftlog_consumers::{Call, CallId, Effect, Found, Generation, Limits, Purpose, Read, Response};
 use raftlog_planted::Planted;
 use raftlog_process::clock;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_time::Time;
 use replicate_log::{ConsumersControl, Progress};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
@@ -72,11 +72,16 @@ impl Task {
         }
     }
 
-    pub(super) async fn run(mut self, mut events: mpsc::UnboundedReceiver<Event>) {
+    pub(super) async fn run(
+        mut self,
+        mut events: mpsc::UnboundedReceiver<Event>,
+        mut snapshots: watch::Receiver<OperationIndex>,
+    ) {
         let commit = self.shared.history.commits();
         let (mut timer, mut deadline) = (pin!(sleep_until(Instant::now())), Time::NEVER);
         loop {
             tokio::select! {
+                Ok(()) = snapshots.changed() => self.core.snapshot_taken(*snapshots.borrow()),
                 Some(event) = events.recv() => self.take(event),
                 Some(result) = self.reading.join_next() => self.take_result(result),
                 () = &mut timer, if deadline != Time::NEVER => deadline = Time::NEVER,

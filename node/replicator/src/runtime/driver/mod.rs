@@ -364,6 +364,7 @@ impl Driver {
                 self.send_progress();
             }
             Effect::Snapshot(stream, snapshot) => {
+                self.consumers.snapshot_taken(snapshot.position.index);
                 if let Some(to_node) = self.streams.get(&stream) {
                     // Only the latest snapshot matters.
                     self.sending.take().inspect(AbortHandle::abort);

@@ -1,5 +1,7 @@
 //! Consumers whose operations the leader's replicator lacks.
 
+use std::time::Duration;
+
 use processes::api;
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
@@ -130,6 +132,46 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
             .ok_or(format!("{reason:?}"))
     })
     .await;
+}
+
+#[test_support::test]
+async fn a_consumer_that_is_caught_up_survives_a_crash_that_loses_the_history() {
+    let options = Options::quick()
+        .of(1)
+        .with_node_flags(&["--snapshot-every-operations", "10"]);
+    let mut cluster = Cluster::start(options).await;
+    let quiet = Consumer::at(&cluster, 1, "quiet")
+        .create(json!({"start": "new", "subjects": ["mail"]}))
+        .await;
+    let mut node = ClusterClient::new(api::channel(cluster.address(1)));
+    let mut revision = async || {
+        node.export_consumers(ExportConsumersRequest::default())
+            .await
+            .unwrap()
+            .into_inner()
+            .revision
+    };
+    for _ in 0..3 {
+        let before = revision().await;
+        append_all(&quiet.http, ["other"; 10]).await;
+        let stored = eventually("the position to be stored", async || {
+            (revision().await > before)
+                .then_some(())
+                .ok_or(format!("revision {before}"))
+        });
+        tokio::time::timeout(Duration::from_secs(30), stored)
+            .await
+            .expect("a snapshot has the position stored");
+    }
+    lose_history(&mut cluster, 1).await;
+    cluster.wait_until_ready().await;
+    let index = quiet.http.append("mail", "x").await;
+    assert_eq!(quiet.consume(1).await, [index]);
+    quiet
+        .http
+        .get("/v1/operations/1")
+        .await
+        .problem(410, "OUT_OF_RANGE");
 }
 
 /// The replicator continues from a snapshot of its node.
