@@ -14,8 +14,8 @@ use crate::{
 };
 
 /// The remedy for a corrupt object that the archiver has to continue.
-pub(crate) const REWRITE: &str =
-    "put back a copy of it, or move it out of the archive, so that its operations are archived again";
+pub(crate) const REWRITE: &str = "put back a copy of it, or, if you can lose those of its operations that the cluster has dropped, move it out of the archive, so that \
+     the others are archived again";
 
 /// An archive: the objects of any number of clusters under one URL.
 #[derive(Debug, Clone)]

@@ -43,7 +43,8 @@ impl Guard {
         let groups: BTreeSet<&str> = groups.collect();
         forbidden(&format!(
             "the consumer has subjects that {identity} may not consume and read: declare a filter within the client's prefixes, or have an \
-             administrator narrow or delete a consumer that exists; the access rule {} would allow it",
+             administrator give up the pending work of other subjects, and narrow or delete a consumer that exists; the access rule {} \
+             would allow it",
             self.granted(identity).rule_with(&TO_CONSUME, groups.into_iter())
         ))
     }

@@ -13,19 +13,20 @@ mod options;
 mod refusal;
 mod s3;
 
-use std::sync::Arc;
+use std::{ffi::OsString, sync::Arc};
 
 use crate::{BucketLocation, Error, Provider, Store};
 pub use options::BucketOptions;
 
-/// Opens the archive in a bucket, with the flags in `options` and the environment variables. Nothing is sent yet. `warn` gets a line for
+/// Opens the archive in a bucket, with the flags in `options` and the variables of `environment`. Nothing is sent yet. `warn` gets a line for
 /// each setting that is ignored.
 pub fn open_bucket(
     location: &BucketLocation,
     options: &BucketOptions,
+    environment: fn(&str) -> Option<OsString>,
     warn: &mut dyn FnMut(&str),
 ) -> Result<Store, Error> {
-    let variable = |name: &str| options::trimmed(&std::env::var_os(name)?.to_string_lossy());
+    let variable = |name: &str| options::trimmed(&environment(name)?.to_string_lossy());
     Ok(Store::new(match (location.provider, options.s3_flag()) {
         (Provider::S3, _) => Arc::new(s3::open(location, options, &variable, warn)?),
         (_, Some(flag)) => {

@@ -98,7 +98,8 @@ fn restored_before(directory: &Path, owner: &str) -> Option<Report> {
         .filter(|_| receipt.get("for") == Some(&json!(owner)))
 }
 
-fn report(result: &Value) {
+/// Writes the termination message.
+pub(super) fn report(result: &Value) {
     // The file exists only in a pod.
     let file = fs::OpenOptions::new().write(true).open(TERMINATION_LOG);
     let _ = file.and_then(|mut file| write!(file, "{result}"));

@@ -8,6 +8,7 @@ mod list;
 mod monitor;
 mod read;
 mod restore;
+mod rewind;
 mod run;
 mod service;
 mod source;
@@ -59,10 +60,17 @@ fn open(location: Option<Location>, create: bool, options: &BucketOptions) -> Re
     })?;
     match location {
         Location::Directory(path) => Ok(open_directory(&path, create)?),
-        Location::Bucket(location) => Ok(open_bucket(&location, options, &mut |warning| {
-            eprintln!("raftctl: warning: {warning}");
-        })?),
+        Location::Bucket(location) => Ok(open_bucket(
+            &location,
+            options,
+            |name| std::env::var_os(name),
+            &mut print_warning,
+        )?),
     }
+}
+
+fn print_warning(warning: &str) {
+    eprintln!("raftctl: warning: {warning}");
 }
 
 /// The given cluster, or else the only cluster in the archive.

@@ -16,7 +16,7 @@ use super::{
     args::RestoreArgs,
     cluster,
     delivery::{self, Undelivered},
-    first_start, utc, warn,
+    first_start, print_warning, rewind, utc, warn,
 };
 use crate::{
     attributes,
@@ -90,6 +90,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     let cluster = cluster(store, arguments.cluster).await?;
     let target = arguments.at.unwrap_or(Target::Last);
     let mut restore = Restore::prepare(store, cluster, target).await?;
+    rewind::check(store, &restore, target).await?;
     if arguments.without_history {
         restore.omit_history();
     }
@@ -105,9 +106,10 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     let node = directory.member(id, restore.members(), "the archive")?;
     directory.check_empty()?;
     warn(&restore.problems);
-    let warnings = warnings(&restore);
+    let mut warnings = warnings(&restore);
+    warnings.extend(rewind::warning(store, &restore).await);
     for warning in &warnings {
-        eprintln!("raftctl: warning: {warning}");
+        print_warning(warning);
     }
     let plan = plan(arguments, store, &restore, &node);
     let mut output = Output::stdout();
@@ -153,6 +155,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         };
         first_start::report_restored(&arguments.data_dir, &report);
     }
+    rewind::note_target(restored.cluster, target).await;
     let view = RestoredView {
         data_dir: arguments.data_dir.display().to_string(),
         node: arguments.id,
@@ -300,7 +303,8 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     let erasure = restore.erased.as_ref().map(|erased| {
         format!(
             "Erased: the data and headers of {}. Later resume tokens are refused. This archive and the old data directories still have the \
-             data: start every replicator with an empty directory, and delete the old ones and this archive yourself.\n",
+             data, and the only copy of all that is left out. Start every replicator with an empty directory; once the new cluster and its \
+             archive work, delete the old ones and this archive yourself.\n",
             text::count(erased.operations, "operation")
         )
     });
