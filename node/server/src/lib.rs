@@ -5,6 +5,7 @@
 //!
 //! - `flags` and `config` read and check the command line. `recover` is the subcommand of that name.
 //! - `run` starts all parts of a node and stops them gracefully, in the stages of `lifecycle`.
+//! - `copy` keeps a copy of a member's data from running.
 //! - `driver` has the task that owns the core and the thread that owns the disk.
 //! - `handle` is the bounded queue through which all other parts send commands to the core.
 //! - `grpc` serves clients and other members, `peers` sends to the other members, and `replicator` feeds this node's replicator.
@@ -15,6 +16,7 @@
 
 mod config;
 pub mod confirm;
+mod copy;
 mod driver;
 mod flags;
 #[cfg(feature = "fuzzing")]

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use raftlog_net::home::Home;
 use raftlog_net::names::Connection;
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
 use raftlog_raft::ids::ClusterId;
@@ -92,13 +93,9 @@ pub(crate) async fn verify(
     announced: &Announced,
     timeout: Duration,
 ) -> anyhow::Result<()> {
-    let status_at = async |address: &str| {
-        let channel = dialer.connect(address, timeout).await?;
-        status_within(channel, timeout).await
-    };
     let (before, now) = tokio::join!(
-        status_at(&member.peer_address),
-        status_at(&announced.peer_address)
+        status_at(dialer, &member.peer_address, timeout),
+        status_at(dialer, &announced.peer_address, timeout)
     );
     let now = now.map_err(|why| anyhow!("it cannot be reached at {}: {why}", announced.peer_address))?;
     judge(before.ok().as_ref(), &now, &core.published(), member, announced)
@@ -114,6 +111,13 @@ fn judge(
     announced: &Announced,
 ) -> anyhow::Result<()> {
     let address = &announced.peer_address;
+    // A copy that runs an earlier version does not stop by itself.
+    let itself = own.configuration.member(own.member_id);
+    if let Some(home) = itself.and_then(|itself| Home::of_address(&itself.peer_address))
+        && let Some(other) = Home::of_address(address).filter(|other| *other != home)
+    {
+        bail!("RaftCluster {other} is a copy of {home}: follow docs/operating/copies.md");
+    }
     check(now, own, member, address).map_err(|why| anyhow!("it is not at {address}: {why}"))?;
     let advertises = |status: &v1::NodeStatus| {
         status.peer_address == announced.peer_address && status.client_address == announced.client_address
@@ -158,6 +162,16 @@ fn has_old_data(found: &v1::NodeStatus, configuration: &Configuration, member: &
         theirs.version < configuration.version.0
             && itself.is_some_and(|listed| listed.peer_address != member.peer_address)
     })
+}
+
+/// The status of the node at an address.
+pub(crate) async fn status_at(
+    dialer: &Dialer,
+    address: &str,
+    timeout: Duration,
+) -> anyhow::Result<v1::NodeStatus> {
+    let channel = dialer.connect(address, timeout).await?;
+    status_within(channel, timeout).await
 }
 
 async fn status_within(channel: Channel, timeout: Duration) -> anyhow::Result<v1::NodeStatus> {
@@ -235,6 +249,35 @@ mod tests {
         ] {
             let judged = judge(before, now, &own, &member("old:1"), &announced);
             assert_eq!(judged.is_ok(), accepted, "{case}: {judged:?}");
+        }
+    }
+
+    #[test]
+    fn a_member_cannot_move_to_another_raft_cluster() {
+        let mut own = follower();
+        let itself = Member {
+            id: own.member_id,
+            ..member("demo-0.demo-peers.shop.svc:5002")
+        };
+        own.configuration = Arc::new(Configuration::new(LogIndex(7), vec![itself]));
+        for (address, accepted) in [
+            ("demo-1.demo-peers.drill.svc:5002", false),
+            ("twin-1.twin-peers.shop.svc:5002", false),
+            ("demo-1.demo-peers.shop.svc:5003", true),
+            ("host:5002", true),
+        ] {
+            let announced = Announced {
+                peer_address: address.to_owned(),
+                client_address: String::new(),
+            };
+            let now = v1::NodeStatus {
+                member_id: 2,
+                peer_address: address.to_owned(),
+                ..v1::NodeStatus::default()
+            };
+            let listed = member("demo-1.demo-peers.shop.svc:5002");
+            let judged = judge(None, &now, &own, &listed, &announced);
+            assert_eq!(judged.is_ok(), accepted, "{address}: {judged:?}");
         }
     }
 

@@ -6,6 +6,7 @@ use processes::process;
 use processes::wait::eventually;
 use std::fs;
 use std::net::Ipv4Addr;
+use std::path::Path;
 use test_support::requirements;
 
 /// Waits until these nodes list each other at their current ports, and clients find them there, too.
@@ -61,10 +62,7 @@ async fn nodes_keep_their_data_when_their_addresses_change() {
 
     cluster.kill_all().await;
     let directory = cluster.node(1).directory().display().to_string();
-    let flags = ["recover", "--data-dir", &directory, "--as-single-voter", "--yes"];
-    process::run(binaries::path("raft-node"), &flags, b"")
-        .await
-        .expect(0, &[]);
+    recover(&directory).await;
     cluster.move_to_new_ports();
     cluster.replicator(1).start();
     cluster.node(1).start();
@@ -72,6 +70,78 @@ async fn nodes_keep_their_data_when_their_addresses_change() {
     wait_until_listed(&cluster, &[1]).await;
     let committed = cluster.submit(1, "alone").await.expect("a majority of one");
     assert_eq!(committed.index, 3);
+}
+
+async fn recover(directory: &str) {
+    let flags = ["recover", "--data-dir", directory, "--as-single-voter", "--yes"];
+    process::run(binaries::path("raft-node"), &flags, b"")
+        .await
+        .expect(0, &[]);
+}
+
+async fn expect_refusal(cluster: &mut Cluster, why: &str) {
+    cluster.node(1).start();
+    let process = cluster.node(1).process();
+    assert_eq!(process.wait().await.code(), Some(1));
+    let error = process.stderr().concat();
+    assert!(error.contains(why), "{error}");
+}
+
+#[test_support::test]
+async fn a_copy_that_has_met_its_original_runs_only_under_a_new_id() {
+    let mut original = Cluster::start(Options::quick().of(1)).await;
+    original.submit(1, "before").await.expect("a leader");
+    let id = original.status(1).await.expect("a status").cluster_id;
+    original.node(1).kill().await;
+    let mut copy = Cluster::prepare(Options::quick().of(1)).await;
+    let from = original.node(1).directory().display().to_string();
+    let to = copy.node(1).directory().display().to_string();
+    process::run(Path::new("cp"), &["-rT", &from, &to], b"")
+        .await
+        .expect(0, &[]);
+    original.node(1).start();
+    original.wait_until_ready().await;
+
+    expect_refusal(&mut copy, "is a copy").await;
+    original.kill_all().await;
+    expect_refusal(&mut copy, "is a copy").await;
+
+    recover(&to).await;
+    copy.start_all();
+    copy.wait_until_ready().await;
+    assert_ne!(copy.status(1).await.expect("a status").cluster_id, id);
+    assert_eq!(copy.submit(1, "after").await.expect("a leader").index, 2);
+}
+
+#[test_support::test]
+async fn data_of_a_pod_run_in_another_namespace_only_after_a_recovery() {
+    let advertise = ["--advertise", "demo-0.demo-peers.shop.svc:5001"];
+    let mut cluster = Cluster::start(Options::quick().of(1).with_node_flags(&advertise)).await;
+    cluster.submit(1, "before").await.expect("a leader");
+    cluster.node(1).kill().await;
+    cluster
+        .node(1)
+        .change_arguments(|flag| flag.replace(".shop.", ".drill."));
+    expect_refusal(&mut cluster, "a copy of RaftCluster shop/demo").await;
+
+    recover(&cluster.node(1).directory().display().to_string()).await;
+    cluster.node(1).start();
+    eventually("the new home in the configuration", async || {
+        let status = cluster.status(1).await.map_err(|error| error.to_string())?;
+        let members = status.configuration.unwrap_or_default().members;
+        let has_moved = members
+            .iter()
+            .any(|member| member.client_address.contains(".drill."));
+        has_moved.then_some(()).ok_or(format!("{members:?}"))
+    })
+    .await;
+    cluster.wait_until_ready().await;
+    assert_eq!(cluster.submit(1, "after").await.expect("a leader").index, 2);
+    cluster.node(1).kill().await;
+    cluster
+        .node(1)
+        .change_arguments(|flag| flag.replace(".drill.", ".third."));
+    expect_refusal(&mut cluster, "a copy of RaftCluster drill/demo").await;
 }
 
 /// The nodes know each other by name. Their addresses stay the same, but the leader dies while no name can be resolved.

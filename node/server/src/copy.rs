@@ -1,0 +1,183 @@
+//! Keeps a copy of a member's data from running. A copy has the IDs and keys of its original, so the other members cannot tell them
+//! apart: it has to stop before it sends them anything. `raft-node recover` gives it new IDs, and then it may run.
+//!
+//! On Kubernetes, data are a copy if the configuration lists their member in another [`Home`]. On hosts, members may move, so data are a
+//! copy once their member was seen running at its listed address.
+
+use std::fs;
+use std::io::Write as _;
+
+use anyhow::{anyhow, bail};
+use raftlog_core::Status;
+use raftlog_net::home::Home;
+use raftlog_raft::membership::Member;
+use raftlog_storage::identity::Identity;
+use raftlog_storage::{Disk as _, DiskErrorKind, FileDisk, FileName, Op, Outcome};
+
+use crate::config::Config;
+use crate::peers::connect::Dialer;
+use crate::peers::reach;
+
+/// The file in which the kubelet writes the full name of a pod.
+const HOSTS: &str = "/etc/hosts";
+/// The beginning of that file in a pod.
+const BY_KUBELET: &str = "# Kubernetes-managed hosts file";
+/// Kubernetes puts the content of this file into the status of the pod, where the operator reads it.
+const TERMINATION_LOG: &str = "/dev/termination-log";
+
+/// Fails if the node must not run. `opened` is its status before it has handled any input.
+pub(crate) async fn refuse(
+    config: &Config,
+    opened: &Status,
+    disk: &mut FileDisk,
+    dialer: &Dialer,
+) -> anyhow::Result<()> {
+    let listed = opened.configuration.member(opened.member_id);
+    if let Some(advertised) = Home::of_address(&config.client_address) {
+        let hosts = fs::read_to_string(HOSTS).unwrap_or_default();
+        let actual = actual_home(&advertised, &hosts);
+        if let Some(listed) = listed {
+            refuse_outside_home(&actual, listed, opened, disk)?;
+        }
+        if actual != advertised {
+            bail!(
+                "this pod of RaftCluster {actual} is a copy with the address of a pod of {advertised}: let the operator manage \
+                 namespace {}, so that it replaces the pod",
+                actual.namespace
+            );
+        }
+    }
+    match listed.filter(|listed| config.has_moved_from(listed)) {
+        Some(listed) => refuse_beside_original(config, listed, disk, dialer).await,
+        None => Ok(()),
+    }
+}
+
+/// The home of this pod. A copied pod still advertises the address of its original, but its kubelet knows better.
+fn actual_home(advertised: &Home, hosts: &str) -> Home {
+    let own_entries = hosts.strip_prefix(BY_KUBELET).unwrap_or_default();
+    // Aliases from the spec of the pod follow after a comment.
+    let own_entries = own_entries.split('#').next().unwrap_or_default();
+    let home = own_entries.split_whitespace().find_map(|name| {
+        let [_, service, namespace, "svc", ..] = name.split('.').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        Some(Home::new(namespace, service.strip_suffix("-peers")?))
+    });
+    home.unwrap_or_else(|| advertised.clone())
+}
+
+fn refuse_outside_home(
+    here: &Home,
+    listed: &Member,
+    opened: &Status,
+    disk: &mut FileDisk,
+) -> anyhow::Result<()> {
+    let Some(original) = Home::of_address(&listed.client_address).filter(|home| home != here) else {
+        return Ok(());
+    };
+    // A recovered member is at home where it first starts. It may crash before the configuration says so.
+    let new_home = Note {
+        file: FileName::named("home"),
+        text: format!("{} {here}\n", listed.id),
+    };
+    if new_home.is_stored(disk)? {
+        return Ok(());
+    }
+    let recovered = Identity::load(disk)?.and_then(|identity| identity.recovered);
+    if recovered.is_some_and(|from| opened.last_log_index <= from.after + 1) {
+        return new_home.store(disk);
+    }
+    let error = anyhow!(
+        "the data of this pod are a copy of RaftCluster {original}, and would disturb it: to make {here} a cluster of its own, follow \
+         docs/operating/copies.md"
+    );
+    let report = serde_json::json!({Home::COPY_OF: original.to_string(), "error": error.to_string()});
+    // The file exists only in a pod.
+    let file = fs::OpenOptions::new().write(true).open(TERMINATION_LOG);
+    let _ = file.and_then(|mut file| write!(file, "{report}"));
+    Err(error)
+}
+
+async fn refuse_beside_original(
+    config: &Config,
+    listed: &Member,
+    disk: &mut FileDisk,
+    dialer: &Dialer,
+) -> anyhow::Result<()> {
+    // Without the note, a later start would take over while the original restarts.
+    let is_copy = Note {
+        file: FileName::named("copy"),
+        text: format!("{}\n", listed.id),
+    };
+    if !is_copy.is_stored(disk)? {
+        // This process does not listen yet, so an answer comes from another.
+        let found = reach::status_at(dialer, &listed.peer_address, config.election_timeout_min).await;
+        if !found.is_ok_and(|status| status.member_id == listed.id.get()) {
+            return Ok(());
+        }
+        is_copy.store(disk)?;
+    }
+    bail!(
+        "data directory {directory} is a copy, because another process runs as the same member at {address}, or did at an earlier start: \
+         to move node {node}, stop that process and copy its directory into an empty one; to make the copy a cluster of its own, run \
+         raft-node recover --data-dir {directory} --as-single-voter",
+        directory = config.data_dir.display(),
+        address = listed.peer_address,
+        node = config.node,
+    )
+}
+
+/// A fact in a file of the data directory, which earlier versions ignore. Its text has the member ID, so a recovery ends it.
+struct Note {
+    file: FileName,
+    text: String,
+}
+
+impl Note {
+    fn is_stored(&self, disk: &mut FileDisk) -> anyhow::Result<bool> {
+        let read = Op::Read {
+            file: self.file,
+            offset: 0,
+            length: self.text.len(),
+        };
+        match disk.execute(&read) {
+            Ok(outcome) => Ok(matches!(outcome, Outcome::Data(data) if data == self.text)),
+            Err(error) if error.kind == DiskErrorKind::Missing => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn store(self, disk: &mut FileDisk) -> anyhow::Result<()> {
+        disk.execute(&Op::Replace {
+            file: self.file,
+            data: self.text.into(),
+        })?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_kubelets_own_entry_overrules_the_advertised_home() {
+        let entry = "10.0.0.7\tdemo-0.demo-peers.drill.svc.cluster.local\tdemo-0\n";
+        for (hosts, expected) in [
+            (
+                format!("{BY_KUBELET}.\n127.0.0.1\tlocalhost\n{entry}"),
+                "drill/demo",
+            ),
+            (
+                format!("{BY_KUBELET}.\n# Entries added by HostAliases.\n{entry}"),
+                "shop/demo",
+            ),
+            (entry.to_owned(), "shop/demo"),
+            (String::new(), "shop/demo"),
+        ] {
+            let actual = actual_home(&Home::new("shop", "demo"), &hosts);
+            assert_eq!(actual.to_string(), expected, "{hosts}");
+        }
+    }
+}
