@@ -1,7 +1,11 @@
 //! The directory with the data of `demo` or `dev`.
 
-use std::path::{Path, PathBuf};
+use std::{
+    io::Write as _,
+    path::{Path, PathBuf},
+};
 
+use raftlog_storage::{FileDisk, identity::Identity};
 use tempfile::TempDir;
 
 use crate::failure::Failure;
@@ -38,6 +42,52 @@ impl Data {
         }
     }
 
+    /// Keeps a log in another place than the subdirectory `node` from being overlooked, as after a restore into the directory itself.
+    pub(super) fn check_layout(&self, node: &str) -> Result<(), Failure> {
+        let root = self.path();
+        let own = root.join(node);
+        let unused = match (has_server_data(root), has_server_data(&own)) {
+            (true, false) => {
+                return Err(Failure::failed(format!(
+                    "{} is the data directory of a single server, such as a restored node, and this command would start an empty log \
+                     next to it: move a node's files to {}, or choose another --data-dir",
+                    root.display(),
+                    own.display()
+                )));
+            }
+            (true, true) => Some(root.to_owned()),
+            (false, false) => {
+                let entries = root.read_dir().into_iter().flatten().flatten();
+                entries
+                    .map(|entry| entry.path())
+                    .filter(|path| has_server_data(path))
+                    .min()
+            }
+            (false, true) => None,
+        };
+        if let Some(unused) = unused {
+            // A closed stderr does not matter.
+            let _ = writeln!(
+                std::io::stderr(),
+                "warning: the node uses the log in {}, not the data in {}; to serve a restored log, restore it into DIRECTORY/{node} \
+                 and give --data-dir DIRECTORY",
+                own.display(),
+                unused.display()
+            );
+        }
+        Ok(())
+    }
+
+    /// The number of the node that owns a subdirectory. If that cannot be read, the node says why when it starts.
+    pub(super) fn node_in(&self, subdirectory: &str) -> Option<u32> {
+        let directory = self.path().join(subdirectory);
+        if !has_server_data(&directory) {
+            return None;
+        }
+        let mut disk = FileDisk::open(&directory).ok()?;
+        Some(Identity::load(&mut disk).ok()??.node)
+    }
+
     pub(super) fn remove(self) -> Result<(), Failure> {
         let Self::Temporary(directory) = self else {
             return Ok(());
@@ -50,4 +100,9 @@ impl Data {
             ))
         })
     }
+}
+
+/// Whether it is the data directory of a node or a replicator. Opening it to find out would write to it.
+fn has_server_data(directory: &Path) -> bool {
+    directory.join("identity").is_file()
 }

@@ -17,7 +17,6 @@ use clap::Args;
 use raftlog_client::{Client, Endpoint, Options};
 use raftlog_net::address;
 use raftlog_process::signals::Signals;
-use raftlog_server::WebOrigin;
 use raftlog_telemetry::{
     http,
     logging::{self, Logging},
@@ -29,7 +28,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::data::Data;
+use super::{data::Data, http_access::HttpAccess};
 use crate::{
     cluster_status,
     failure::Failure,
@@ -45,6 +44,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const START_WARNING: Duration = Duration::from_secs(5);
 /// Time for the state machine to end before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The node's directory within `--data-dir`.
+const NODE_DIRECTORY: &str = "node";
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DevArgs {
@@ -54,9 +55,8 @@ pub(crate) struct DevArgs {
     /// Directory that keeps the data [default: a temporary directory, removed at the end]
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
-    /// Origin of web pages that may use the HTTP API, such as `http://localhost:3000`; may be repeated
-    #[arg(long = "cors-origin", value_name = "ORIGIN", value_delimiter = ',')]
-    cors_origins: Vec<WebOrigin>,
+    #[command(flatten)]
+    http_access: HttpAccess,
     /// Stop when standard input is closed, so that the member ends with the test that started it
     #[arg(long)]
     stop_on_stdin_close: bool,
@@ -81,13 +81,15 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), Failure> {
         own.set_ip(address::loopback());
     }
     let data = Data::prepare(arguments.data_dir.as_deref(), "raftctl-dev-")?;
+    data.check_layout(NODE_DIRECTORY)?;
     let _lock = lock(data.path())?;
     let sockets = user_process::private_directory()?;
     let member = Member {
+        node: data.node_in(NODE_DIRECTORY).unwrap_or(1),
         address: own,
         data: data.path(),
         socket: sockets.path().join("replicator.sock"),
-        cors_origins: &arguments.cors_origins,
+        http_access: &arguments.http_access,
         state_machine: arguments.state_machine.then(|| Launch {
             command: arguments.command.clone(),
             socket: sockets.path().join("state-machine.sock"),
@@ -121,12 +123,14 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), Failure> {
 }
 
 struct Member<'a> {
+    /// A restored directory may belong to another node than the first.
+    node: u32,
     /// The address at which clients on this host reach the node.
     address: SocketAddr,
     data: &'a Path,
     /// The socket on which the replicator serves the node.
     socket: PathBuf,
-    cors_origins: &'a [WebOrigin],
+    http_access: &'a HttpAccess,
     state_machine: Option<Launch>,
 }
 
@@ -170,13 +174,11 @@ impl Member<'_> {
     }
 
     fn node_flags(&self) -> Vec<OsString> {
-        let mut flags = self.flags_of("node");
+        let mut flags = self.flags_of(NODE_DIRECTORY);
         flags.push(format!("--listen={}", self.address).into());
-        flags.push(format!("--peer=1={}", self.address).into());
+        flags.push(format!("--peer={}={}", self.node, self.address).into());
         flags.push(format!("--replicator=unix://{}", self.socket.display()).into());
-        for origin in self.cors_origins {
-            flags.push(format!("--cors-origin={origin}").into());
-        }
+        flags.extend(self.http_access.node_flags());
         flags
     }
 
@@ -198,7 +200,8 @@ impl Member<'_> {
         let mut directory = OsString::from("--data-dir=");
         directory.push(self.data.join(part));
         let http = format!("--http-listen={}", any_port());
-        vec!["--id=1".into(), "--retain-all".into(), http.into(), directory]
+        let id = format!("--id={}", self.node);
+        vec![id.into(), "--retain-all".into(), http.into(), directory]
     }
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod explain;
 pub(crate) mod feature_level;
 pub(crate) mod get;
 pub(crate) mod health;
+mod http_access;
 pub(crate) mod leader;
 pub(crate) mod member;
 mod new_directory;

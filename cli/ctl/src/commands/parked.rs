@@ -1,12 +1,15 @@
 //! `parked`: lists, retries and drops parked operations.
 
-use std::io::Write as _;
+use std::{io::Write as _, time::Duration};
 
 use clap::{ArgGroup, Args, Subcommand};
+use raftlog_client::Options;
 use raftlog_proto::v1::{ParkedSelection, control_execution_request::Command};
 
 use crate::{
+    cluster_status,
     common::Common,
+    consumers,
     failure::Failure,
     output::{Format, Output, Records},
     parking::{Listing, Parked, TargetArgs, Targets},
@@ -15,6 +18,8 @@ use crate::{
 
 /// Longer subjects do not widen their column.
 const SUBJECT_WIDTH_MAX: usize = 40;
+/// Time limit for each answer that only the notes about consumers need.
+const NOTES_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ParkedArgs {
@@ -73,20 +78,49 @@ impl Selection {
 pub(crate) async fn run(common: &Common, arguments: &ParkedArgs) -> Result<(), Failure> {
     let targets = Targets::find(common, &arguments.target).await?;
     let (verb, command) = match &arguments.command {
-        ParkedCommand::List(selection) => {
-            let (Listing { parked, .. }, verdict) = targets.list(&selection.message()).await;
-            if parked.is_empty() && verdict.is_ok() && common.output == Format::Table {
-                let which = if selection.message().all { "" } else { " such" };
-                // A closed stderr does not matter.
-                let _ = writeln!(std::io::stderr(), "No{which} operation is parked");
-            }
-            return print(common.output, &parked).and(verdict);
-        }
+        ParkedCommand::List(selection) => return list(common, &targets, &selection.message()).await,
         ParkedCommand::Retry(selection) => ("Retrying", Command::Retry(selection.message())),
         ParkedCommand::Drop(selection) => ("Dropped", Command::Drop(selection.message())),
     };
     let describe = |operations| format!("{verb} {}", count(operations, "parked operation"));
     targets.control(common, command, describe).await
+}
+
+async fn list(common: &Common, targets: &Targets, selection: &ParkedSelection) -> Result<(), Failure> {
+    let ((Listing { parked, .. }, verdict), notes) =
+        tokio::join!(targets.list(selection), consumer_notes(common));
+    print(common.output, &parked)?;
+    verdict?;
+    let mut notes = notes?;
+    if parked.is_empty() && common.output == Format::Table {
+        let which = if selection.all { "" } else { " such" };
+        notes.push(if notes.is_empty() {
+            format!("No{which} operation is parked")
+        } else {
+            format!("The executor has parked no{which} operation")
+        });
+    }
+    for note in notes {
+        // A closed stderr does not matter.
+        let _ = writeln!(std::io::stderr(), "{note}");
+    }
+    Ok(())
+}
+
+/// A line for each consumer with parked queues. These are not part of the list, whose indexes scripts pass to `retry` and `drop`.
+async fn consumer_notes(common: &Common) -> Result<Vec<String>, Failure> {
+    let client = common.client(Options::default())?;
+    let nodes = cluster_status::fetch_distinct(&client, NOTES_TIMEOUT, common.origin).await;
+    let consumers = consumers::check(common, &nodes, NOTES_TIMEOUT).await;
+    let checked = consumers.checked().unwrap_or_default().iter();
+    let notes = checked
+        .filter(|observed| observed.status().parked > 0)
+        .map(|observed| {
+            let name = &observed.consumer.name;
+            let queues = count(observed.status().parked.into(), "parked queue");
+            format!("Consumer {name} has {queues}: see `raftctl consumer queues {name} --state parked`")
+        });
+    Ok(notes.chain(consumers.note()).collect())
 }
 
 fn print(format: Format, all: &[Parked]) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! `raftctl dev`, and the test helper of the Rust SDK. The helpers of the other SDKs are tested in their languages.
 
+use std::net::SocketAddr;
 use std::process::Stdio;
 
 use processes::binaries;
@@ -8,7 +9,9 @@ use processes::wait::eventually;
 use raftlog_client::testing::DevServer;
 use raftlog_client::{Append, NewOperation};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use crate::http_api::client::Http;
 
 async fn raftctl(arguments: &[&str]) -> Finished {
     process::run(binaries::path("raftctl"), arguments, b"").await
@@ -31,6 +34,113 @@ async fn a_data_directory_keeps_the_log_for_a_start_on_another_port() {
             .expect(1, &["in use by another raftctl dev"]);
     }
     assert!(DevServer::start_binary(binaries::path("raftctl"), &["--nonsense"]).is_err());
+}
+
+fn http(server: &DevServer) -> Http {
+    Http::at(server.address().parse::<SocketAddr>().unwrap().port().into())
+}
+
+#[test_support::test]
+async fn containers_and_listed_host_names_are_accepted() {
+    let server =
+        DevServer::start_binary(binaries::path("raftctl"), &["--http-api-host=log.example"]).unwrap();
+    for (host, status) in [
+        ("host.docker.internal:5001", 200),
+        ("host.containers.internal", 200),
+        ("log.example", 200),
+        ("other.example", 403),
+    ] {
+        let answer = http(&server)
+            .ask("POST /v1/operations", &[("host", host)], "placed")
+            .await;
+        assert_eq!(answer.status, status, "{host}");
+    }
+}
+
+#[test_support::test]
+async fn a_restored_directory_is_refused_with_advice_that_serves_its_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let original = DevServer::start_binary(binaries::path("raftctl"), &[]).unwrap();
+    http(&original).append("orders/1", "placed").await;
+    let url = format!("--to=file://{}/archive", directory.path().display());
+    raftctl(&["--endpoints", original.address(), "archive", &url, "--once"])
+        .await
+        .expect(0, &[]);
+    let restored = directory.path().join("restored");
+    let flag = format!("--data-dir={}", restored.display());
+    raftctl(&[
+        "archive",
+        &url,
+        "restore",
+        &flag,
+        "--id=2",
+        "--peer-address",
+        original.address(),
+        "--client-address",
+        original.address(),
+        "--yes",
+    ])
+    .await
+    .expect(0, &[]);
+    drop(original);
+
+    let node = restored.join("node");
+    let dev =
+        async |flag: &str| raftctl(&["dev", "--listen=127.0.0.1:0", "--stop-on-stdin-close", flag]).await;
+    dev(&flag).await.expect(1, &["empty log", node.to_str().unwrap()]);
+    let parent = format!("--data-dir={}", directory.path().display());
+    dev(&parent)
+        .await
+        .expect(0, &["warning", restored.to_str().unwrap()]);
+
+    let files: Vec<_> = restored.read_dir().unwrap().map(Result::unwrap).collect();
+    std::fs::create_dir(&node).unwrap();
+    for file in files {
+        std::fs::rename(file.path(), node.join(file.file_name())).unwrap();
+    }
+    let server = DevServer::start_binary(binaries::path("raftctl"), &[&flag]).unwrap();
+    assert_eq!(http(&server).append("orders/1", "paid").await, 2);
+    raftctl(&["--endpoints", server.address(), "get", "1"])
+        .await
+        .expect(0, &["placed"]);
+}
+
+#[test_support::test]
+async fn parked_list_names_the_consumers_with_parked_queues() {
+    let server = DevServer::start_binary(binaries::path("raftctl"), &[]).unwrap();
+    let api = http(&server);
+    let json = [("content-type", "application/json")];
+    api.append("orders/1", "placed").await;
+    raftctl(&[
+        "--endpoints",
+        server.address(),
+        "consumer",
+        "add",
+        "mailer",
+        "--start=first",
+    ])
+    .await
+    .expect(0, &[]);
+    let list = ["--endpoints", server.address(), "parked", "list"];
+    raftctl(&list).await.expect(0, &["No operation is parked"]);
+
+    let pulled = api
+        .ask("POST /v1/consumers/mailer/pull?wait=20s", &[], "")
+        .await
+        .json(200);
+    let park = json!({"acks": [{"token": pulled["leases"][0]["token"], "action": "park"}]});
+    api.ask("POST /v1/consumers/mailer/ack", &json, park.to_string())
+        .await
+        .json(200);
+    let listed = raftctl(&list).await;
+    assert_eq!(listed.text(), "");
+    assert_eq!(
+        listed.stderr,
+        [
+            "Consumer mailer has 1 parked queue: see `raftctl consumer queues mailer --state parked`",
+            "The executor has parked no operation"
+        ]
+    );
 }
 
 #[test_support::test]

@@ -22,7 +22,6 @@ use std::{
 use anstream::{AutoStream, ColorChoice};
 use clap::Args;
 use raftlog_net::address;
-use raftlog_server::WebOrigin;
 use raftlog_telemetry::lines::{Lines, Problem};
 use raftlog_version::DEBUG_NOTICE;
 use tokio::{
@@ -40,7 +39,7 @@ use self::{
     progress::Progress,
     restart::Cause,
 };
-use super::data::Data;
+use super::{data::Data, http_access::HttpAccess};
 use crate::{failure::Failure, flags::duration, text, user_process};
 
 /// Maximum number of lines that wait to be printed.
@@ -79,9 +78,8 @@ pub(crate) struct DemoArgs {
     /// Executor of the replicators: log prints each operation, and none prints nothing
     #[arg(long, value_name = "EXECUTOR", value_parser = ["log", "none"], conflicts_with = "state_machine")]
     executor: Option<String>,
-    /// Origin of web pages that may use the HTTP API, such as `http://localhost:3000`; may be repeated
-    #[arg(long = "cors-origin", value_name = "ORIGIN", value_delimiter = ',')]
-    cors_origins: Vec<WebOrigin>,
+    #[command(flatten)]
+    http_access: HttpAccess,
     /// Require TLS and certificates on all connections
     #[arg(long)]
     tls: bool,
@@ -98,6 +96,7 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
     let mut signals =
         Signals::listen().map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")))?;
     let data = Data::prepare(arguments.data_dir.as_deref(), "raftctl-demo-")?;
+    data.check_layout(&plan::node_name(1))?;
     let host = address::loopback();
     let certificates = if arguments.tls {
         let certificates = Certificates::prepare(data.path().join("tls"), arguments.nodes);
@@ -122,7 +121,7 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
         operations: arguments.operations,
         retain_all: arguments.retain_all,
         executor: arguments.executor.as_deref(),
-        cors_origins: &arguments.cors_origins,
+        http_flags: &arguments.http_access.node_flags(),
         certificates: certificates.as_ref(),
     };
     let processes = plan::processes(&options);

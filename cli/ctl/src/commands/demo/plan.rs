@@ -7,8 +7,6 @@ use std::{
     time::Duration,
 };
 
-use raftlog_server::WebOrigin;
-
 use super::certificates::Certificates;
 use crate::{binary::Binary, user_process::Launch};
 
@@ -86,7 +84,7 @@ pub(super) struct Options<'a> {
     pub(super) retain_all: Option<bool>,
     /// The value of `--executor` for replicators without a state machine.
     pub(super) executor: Option<&'a str>,
-    pub(super) cors_origins: &'a [WebOrigin],
+    pub(super) http_flags: &'a [OsString],
     /// `None` without TLS.
     pub(super) certificates: Option<&'a Certificates>,
 }
@@ -177,8 +175,13 @@ fn replicator(options: &Options<'_>, number: u16) -> Process {
     }
 }
 
+/// The name of a node's process, and of its data directory.
+pub(super) fn node_name(number: u16) -> String {
+    format!("node{number}")
+}
+
 fn node(options: &Options<'_>, number: u16) -> Process {
-    let name = format!("node{number}");
+    let name = node_name(number);
     let (listen, http) = (port(options, number, 0), port(options, number, NODE_HTTP_OFFSET));
     let peers: Vec<String> = (1..=options.nodes)
         .map(|peer| format!("{peer}={}", address(options, port(options, peer, 0))))
@@ -206,9 +209,7 @@ fn node(options: &Options<'_>, number: u16) -> Process {
         options.data.join(&name).into(),
     ];
     arguments.extend(member_flags(options, number));
-    for origin in options.cors_origins {
-        arguments.extend(["--cors-origin".into(), origin.to_string().into()]);
-    }
+    arguments.extend_from_slice(options.http_flags);
     Process {
         name,
         role: Role::Node,
@@ -281,7 +282,7 @@ mod tests {
             operations: Some(3),
             retain_all: None,
             executor: None,
-            cors_origins: &[],
+            http_flags: &[],
             certificates: None,
         }
     }
