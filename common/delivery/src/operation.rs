@@ -98,9 +98,9 @@ impl Serialize for Base64<'_> {
 /// An upper bound for the size of an operation as an event of a batch, or as a line. `field_bytes` counts its subject, submitter and
 /// headers.
 pub fn batch_bytes(data_bytes: usize, field_bytes: usize) -> usize {
-    /// Names, numbers, the key, the time and the default content type.
-    const FIXED: usize = 1 << 10;
-    /// A quote in the header `content-type` or `type` is escaped once as an attribute, and twice among the headers.
+    /// Names, numbers, the key, the time, the default content type, and the punctuation of headers.
+    const FIXED: usize = 1_536;
+    /// A quote in a header may be escaped once as an attribute, and is escaped twice among the headers.
     const ESCAPED: usize = 6;
     FIXED + data_bytes.div_ceil(3) * 4 + field_bytes * ESCAPED
 }

@@ -5,13 +5,14 @@ use std::borrow::Cow;
 use anyhow::anyhow;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde::{Serialize, Serializer};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::appended_event::AppendedEvent;
 use super::media_type;
 use crate::endpoint::{Call, Caller};
-use crate::operation::{Base64, Fields, Operation};
+use crate::operation::{Base64, Fields, Headers, Operation};
 
 const BATCH_TYPE: &str = "application/cloudevents-batch+json";
 /// A longer `--http-content-type` is left out of batches, whose size has to be known beforehand. RFC 6838 allows no longer name.
@@ -48,6 +49,8 @@ struct Event<'a> {
     raftlogterm: u64,
     raftlogsubmitter: &'a str,
     raftlogheaders: String,
+    #[serde(flatten)]
+    attributes: Headers<'a>,
     data_base64: Base64<'a>,
 }
 
@@ -79,8 +82,14 @@ impl Message {
             (name("ce-type"), encoded(event_type(call, fields))?),
             (name("ce-raftlogindex"), operation.index.into()),
             (name("ce-raftlogterm"), operation.term.into()),
-            (CONTENT_TYPE, own_type(fields).unwrap_or(default_type).try_into()?),
         ]);
+        let event = AppendedEvent::of(call.caller, operation);
+        if let Some(content_type) = own_type(fields).or((!event.is_empty).then_some(default_type)) {
+            headers.insert(CONTENT_TYPE, content_type.try_into()?);
+        }
+        for (attribute, text) in event.attributes.0 {
+            headers.insert(HeaderName::try_from(format!("ce-{attribute}"))?, encoded(text)?);
+        }
         if let Some(term) = call.leader_term {
             headers.insert(name("raftlog-leader-term"), term.into());
             headers.insert(name("ce-raftlogleaderterm"), term.into());
@@ -98,7 +107,13 @@ impl Message {
             let header = HeaderName::try_from(format!("raftlog-header-{header}"))?;
             headers.insert(header, encoded(text)?);
         }
-        let body = operation.data.clone();
+        let body = if event.is_empty {
+            // The client would leave this header out, and some servers require it in a POST.
+            headers.insert(CONTENT_LENGTH, 0.into());
+            Bytes::new()
+        } else {
+            operation.data.clone()
+        };
         Ok(Self { key, headers, body })
     }
 
@@ -108,19 +123,21 @@ impl Message {
         let source = source(call);
         let events = call.operations.iter().map(|operation| {
             let fields = operation.fields_or_empty();
+            let event = AppendedEvent::of(call.caller, operation);
             Event {
                 specversion: SPEC_VERSION,
                 id: &operation.key,
                 source: &source,
                 r#type: event_type(call, fields),
                 subject: fields.subject,
-                datacontenttype: own_type(fields).or(default_type),
+                datacontenttype: own_type(fields).or(default_type.filter(|_| !event.is_empty)),
                 raftlogindex: operation.index,
                 raftlogterm: operation.term,
                 raftlogsubmitter: fields.submitter,
                 raftlogheaders: fields.headers.to_json(),
                 time: fields.time.as_deref(),
-                data_base64: Base64(&operation.data),
+                attributes: event.attributes,
+                data_base64: Base64(if event.is_empty { &[] } else { &operation.data }),
             }
         });
         let mut body = Vec::new();
@@ -165,6 +182,17 @@ fn batch_key(call: &Call<'_>) -> String {
     indexes().for_each(|index| hash.update(&index.to_le_bytes()));
     let [first, last] = [indexes().next(), indexes().next_back()].map(Option::unwrap_or_default);
     format!("{cluster}/{first}-{last}-{:032x}", hash.digest128())
+}
+
+/// Whether the request is a consumer's, and has its content type from `--http-content-type`.
+pub(super) fn uses_default_type(call: &Call<'_>) -> bool {
+    match (call.caller, call.operations) {
+        (Caller::Consumer(_), [operation]) if !call.is_batch => {
+            own_type(operation.fields_or_empty()).is_none()
+                && !AppendedEvent::of(call.caller, operation).is_empty
+        }
+        _ => false,
+    }
 }
 
 /// The operation's header `content-type`, if it may be used.
@@ -284,7 +312,10 @@ mod tests {
     #[test]
     fn no_event_is_larger_than_its_bound() {
         let quotes = format!("a/b;c=\"{}\"", "\\\"".repeat(2000));
-        let names: Vec<String> = ('a'..='p').map(String::from).collect();
+        let names = ('a'..='z').chain('0'..='1').map(String::from);
+        let names: Vec<String> = names
+            .chain(["id", "source", "specversion", "type"].map(String::from))
+            .collect();
         let many: Vec<_> = names.iter().map(|name| (name.as_str(), "")).collect();
         for headers in [&[("content-type", quotes.as_str())][..], &many, &[]] {
             for default_type in ["\"".repeat(DEFAULT_TYPE_BYTES_MAX), "x".repeat(9999)] {
@@ -294,13 +325,30 @@ mod tests {
                     .fold(subject.len(), |sum, (name, value)| sum + name.len() + value.len());
                 let mut operations = [operation(u64::MAX, &subject, headers)];
                 operations[0].term = u64::MAX;
-                let body = Message::of(&call(&operations), &default_type).unwrap().body;
-                assert!(
-                    body.len() <= batch_bytes(operations[0].data.len(), field_bytes),
-                    "{}",
-                    body.len()
-                );
+                let mut call = call(&operations);
+                let name = "n".repeat(128);
+                for caller in [call.caller, Caller::Consumer(&name)] {
+                    call.caller = caller;
+                    let body = Message::of(&call, &default_type).unwrap().body;
+                    assert!(
+                        body.len() <= batch_bytes(operations[0].data.len(), field_bytes),
+                        "{}",
+                        body.len()
+                    );
+                }
             }
         }
+    }
+
+    #[test]
+    fn an_executor_sends_an_appended_event_as_it_is_stored() {
+        let headers = ["id", "source", "specversion", "tenant", "type"].map(|name| (name, "1.0"));
+        let mut operations = [operation(7, "a", &headers)];
+        operations[0].data = "null".into();
+        let mut call = call(&operations);
+        call.is_batch = false;
+        let message = Message::of(&call, "a/b").unwrap();
+        assert_eq!(message.body, "null");
+        assert!(!message.headers.contains_key("ce-tenant"));
     }
 }

@@ -1,6 +1,7 @@
 //! Posts operations to a URL, with a key by which the endpoint recognizes a repeat.
 
 mod answer;
+mod appended_event;
 mod connection;
 mod event;
 mod file;
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_tls::{secrets, web};
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Request, Response};
+use reqwest::{Request, Response, StatusCode};
 use rustls::ClientConfig;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -257,7 +258,13 @@ impl Http {
             return Err(Failed::new(kind, format!("{status}: {message}")));
         }
         let reason = self.reason(call.caller, response, &settings, until).await;
-        let failed = Failed::new(kind, status.to_string()).about_endpoint(is_about_endpoint(status.as_u16()));
+        let why = match status {
+            StatusCode::UNSUPPORTED_MEDIA_TYPE if event::uses_default_type(call) => format!(
+                "{status} (the operation has no content type: set --http-content-type, or http.contentType of a RaftConsumer)"
+            ),
+            _ => status.to_string(),
+        };
+        let failed = Failed::new(kind, why).about_endpoint(is_about_endpoint(status.as_u16()));
         Err(failed.quoting(&reason))
     }
 }

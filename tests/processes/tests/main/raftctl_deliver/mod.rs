@@ -3,6 +3,7 @@
 
 mod answers;
 mod commands;
+mod contents;
 mod outages;
 
 use std::collections::BTreeMap;
