@@ -143,18 +143,22 @@ http_libraries() {
   npm install --silent --no-audit --no-fund --ignore-scripts --prefix $directory eventsource@4.1.1 event-source-polyfill@1.0.31
 }
 
-# The generator of clients, and the libraries that the project file of its Java client asks for.
+# The generator of clients, and the libraries that the project files of its Java clients ask for.
 openapi_generator() {
-  local directory=$PWD/target/ci/http-libraries plugin=org.apache.maven.plugins:maven-dependency-plugin:3.8.1
+  local directory=$PWD/target/ci/http-libraries plugin=org.apache.maven.plugins:maven-dependency-plugin:3.8.1 library
+  local -A jars=([okhttp-gson]=jars [restclient]=spring-jars)
   if ! type javac mvn &>/dev/null; then
     apt-get -qq update
     DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends default-jdk-headless maven >/dev/null
   fi
-  if [ -d "$directory/jars" ]; then return; fi
+  if [ -d "$directory/jars" ] && [ -d "$directory/spring-jars" ]; then return; fi
   mvn --quiet --batch-mode $plugin:copy -Dartifact=org.openapitools:openapi-generator-cli:7.27.0 -Dmdep.stripVersion -DoutputDirectory="$directory"
-  java -jar "$directory/openapi-generator-cli.jar" generate -i node/http-api/src/openapi.json -g java -o "$directory/project" \
-    --global-property supportingFiles=pom.xml >/dev/null
-  mvn --quiet --batch-mode --file "$directory/project" $plugin:copy-dependencies -DincludeScope=compile -DoutputDirectory="$directory/jars"
+  for library in "${!jars[@]}"; do
+    java -jar "$directory/openapi-generator-cli.jar" generate -i node/http-api/src/openapi.json -g java --library "$library" \
+      -o "$directory/$library" --global-property supportingFiles=pom.xml >/dev/null
+    mvn --quiet --batch-mode --file "$directory/$library" $plugin:copy-dependencies -DincludeScope=compile \
+      -DoutputDirectory="$directory/${jars[$library]}"
+  done
 }
 
 prometheus_tools() {

@@ -274,6 +274,8 @@ mod tests {
             let names = listed
                 .filter(|it| it["in"] == "query")
                 .map(|it| it["name"].as_str().unwrap());
+            let mut known = known.to_vec();
+            known.retain(|name| *name != submit::KEEP_CONTENT_TYPE);
             assert_eq!(names.collect::<Vec<_>>(), known, "{method} {path}");
         }
     }

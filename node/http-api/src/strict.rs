@@ -1,5 +1,5 @@
 //! Bodies in JSON, which are understood completely or refused. Lists end at their limits, so that a short document cannot become a large
-//! value.
+//! value. An optional field is an `Option`, because many clients write a field that is not set as null.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,15 +27,8 @@ pub(crate) fn parse<T: DeserializeOwned>(mut body: Bytes, expected: &str) -> Res
     }
 }
 
-/// For a field that may be absent, and must not be null.
-pub(crate) fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    deserializer: D,
-) -> Result<Option<T>, D::Error> {
-    T::deserialize(deserializer).map(Some)
-}
-
 /// A struct, which serde would also take from an array of its fields.
-struct Object<T>(T);
+pub(crate) struct Object<T>(pub(crate) T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -55,70 +48,70 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-/// An array of at most `MAX` objects.
-pub(crate) fn objects<'de, D, T, const MAX: usize>(deserializer: D) -> Result<Vec<T>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de>,
-{
-    let objects = list::<D, Object<T>, MAX>(deserializer)?;
-    Ok(objects.into_iter().map(|Object(value)| value).collect())
+/// An array of at most `MAX` values.
+pub(crate) struct List<T, const MAX: usize>(pub(crate) Vec<T>);
+
+impl<T, const MAX: usize> Default for List<T, MAX> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
 }
 
-/// An array of at most `MAX` values.
-pub(crate) fn list<'de, D, T, const MAX: usize>(deserializer: D) -> Result<Vec<T>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de>,
-{
-    struct List<T>(usize, PhantomData<T>);
-    impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
-        type Value = Vec<T>;
-
-        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write!(formatter, "an array of at most {} elements", self.0)
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
-            let mut all = Vec::new();
-            while let Some(item) = items.next_element()? {
-                if all.len() == self.0 {
-                    return Err(Error::invalid_length(all.len() + 1, &self));
-                }
-                all.push(item);
-            }
-            Ok(all)
-        }
+impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for List<T, MAX> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self::default())
     }
-    deserializer.deserialize_seq(List(MAX, PhantomData))
+}
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "an array of at most {MAX} elements")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Self, A::Error> {
+        while let Some(item) = items.next_element()? {
+            if self.0.len() == MAX {
+                return Err(Error::invalid_length(MAX + 1, &self));
+            }
+            self.0.push(item);
+        }
+        Ok(self)
+    }
 }
 
 /// An object of at most `MAX` members with any names, each of which occurs once.
-pub(crate) fn members<'de, D, T, const MAX: usize>(deserializer: D) -> Result<BTreeMap<String, T>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de>,
-{
-    struct Members<T>(usize, PhantomData<T>);
-    impl<'de, T: Deserialize<'de>> Visitor<'de> for Members<T> {
-        type Value = BTreeMap<String, T>;
+pub(crate) struct Members<T, const MAX: usize>(pub(crate) BTreeMap<String, T>);
 
-        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write!(formatter, "an object with at most {} members", self.0)
-        }
-
-        fn visit_map<A: MapAccess<'de>>(self, mut pairs: A) -> Result<Self::Value, A::Error> {
-            let mut all = BTreeMap::new();
-            while let Some((name, value)) = pairs.next_entry()? {
-                if all.insert(name, value).is_some() {
-                    return Err(Error::custom("duplicate name"));
-                }
-                if all.len() > self.0 {
-                    return Err(Error::invalid_length(all.len(), &self));
-                }
-            }
-            Ok(all)
-        }
+impl<T, const MAX: usize> Default for Members<T, MAX> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
     }
-    deserializer.deserialize_map(Members(MAX, PhantomData))
+}
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for Members<T, MAX> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for Members<T, MAX> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "an object with at most {MAX} members")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut pairs: A) -> Result<Self, A::Error> {
+        while let Some((name, value)) = pairs.next_entry()? {
+            if self.0.insert(name, value).is_some() {
+                return Err(Error::custom("duplicate name"));
+            }
+            if self.0.len() > MAX {
+                return Err(Error::invalid_length(self.0.len(), &self));
+            }
+        }
+        Ok(self)
+    }
 }

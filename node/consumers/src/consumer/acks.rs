@@ -66,7 +66,9 @@ impl Consumer {
             return false;
         };
         let Some(subject) = self.queues.of_lease(number) else {
-            return action == LeaseAction::Ack && self.tokens.is_acknowledged(number);
+            let acknowledges =
+                action == LeaseAction::Ack || (action == LeaseAction::Release && ack.done_through > 0);
+            return acknowledges && self.tokens.is_acknowledged(number);
         };
         let through = if action == LeaseAction::Ack {
             self.tokens.acknowledge(number);
@@ -80,6 +82,10 @@ impl Consumer {
         let done = self.queues.edit(&subject, |queue| {
             let done = queue.finish(through);
             let has_operations = queue.has_leased_operations();
+            // The HTTP API makes a release of `done_through` without an action. If that covers the lease, it can be repeated like an `ack`.
+            if action == LeaseAction::Release && done > 0 && !has_operations {
+                self.tokens.acknowledge(number);
+            }
             let has_failed = match action {
                 LeaseAction::Extend => {
                     queue.state = State::Leased {

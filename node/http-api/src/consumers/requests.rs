@@ -1,14 +1,15 @@
 //! Makes a call from the name, the parameters and the body of a request. The service checks what the values mean.
 
 use bytes::Bytes;
+use raftlog_proto::v1;
 use raftlog_proto::v1::consumer_call::Request as Call;
-use raftlog_proto::{FILTERS_MAX, v1};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 
+use super::filter::{self, FilterList};
 use super::values::{DURATION, Millis, Start};
 use crate::parameters::{Parameters, wrong};
 use crate::problem::Problem;
-use crate::strict::{self, list, not_null, objects};
+use crate::strict::{self, List, Object};
 
 const ACKS_MAX: usize = 4_096;
 /// Maximum number of subjects or indexes in a command.
@@ -21,32 +22,19 @@ type Parsed = Result<Call, Problem>;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Settings {
-    #[serde(default, deserialize_with = "not_null")]
     name: Option<String>,
-    #[serde(default, deserialize_with = "filter")]
-    subjects: Option<Vec<String>>,
-    #[serde(default, deserialize_with = "filter")]
-    prefixes: Option<Vec<String>>,
-    #[serde(default, deserialize_with = "not_null")]
-    order: Option<String>,
-    #[serde(default, deserialize_with = "not_null")]
-    start: Option<Start>,
-    #[serde(default, deserialize_with = "not_null")]
-    lease_timeout: Option<Millis>,
-    #[serde(default, deserialize_with = "not_null")]
-    backoff_min: Option<Millis>,
-    #[serde(default, deserialize_with = "not_null")]
-    backoff_max: Option<Millis>,
-    #[serde(default, deserialize_with = "not_null")]
-    max_attempts: Option<u32>,
-    #[serde(default, deserialize_with = "not_null")]
-    owner: Option<String>,
     #[serde(default)]
-    update: bool,
-}
-
-fn filter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
-    list::<_, _, FILTERS_MAX>(deserializer).map(Some)
+    subjects: FilterList,
+    #[serde(default)]
+    prefixes: FilterList,
+    order: Option<String>,
+    start: Option<Start>,
+    lease_timeout: Option<Millis>,
+    backoff_min: Option<Millis>,
+    backoff_max: Option<Millis>,
+    max_attempts: Option<u32>,
+    owner: Option<String>,
+    update: Option<bool>,
 }
 
 pub(super) fn declare(name: String, parameters: &Parameters<'_>, body: Bytes) -> Parsed {
@@ -65,12 +53,8 @@ pub(super) fn declare(name: String, parameters: &Parameters<'_>, body: Bytes) ->
         Some("log") => v1::ConsumerOrder::Log,
         Some(_) => return Err(Problem::invalid("order is subject or log")),
     };
-    let has_filter = given.subjects.is_some() || given.prefixes.is_some();
     let settings = v1::ConsumerSettings {
-        filter: has_filter.then(|| v1::ConsumerFilter {
-            subjects: given.subjects.unwrap_or_default(),
-            prefixes: given.prefixes.unwrap_or_default(),
-        }),
+        filter: filter::of(given.subjects, given.prefixes)?,
         order: order.into(),
         start: given.start.map(Start::to_wire),
         lease_timeout_milliseconds: given.lease_timeout.map(|it| it.0),
@@ -82,7 +66,7 @@ pub(super) fn declare(name: String, parameters: &Parameters<'_>, body: Bytes) ->
     Ok(Call::Declare(v1::DeclareConsumerRequest {
         name,
         settings: Some(settings),
-        update: parameters.flag("update")? || given.update,
+        update: parameters.flag("update")? || given.update == Some(true),
     }))
 }
 
@@ -115,27 +99,24 @@ fn count(parameters: &Parameters<'_>, name: &str) -> Result<u32, Problem> {
 #[serde(deny_unknown_fields)]
 struct Ack {
     token: String,
-    #[serde(default, deserialize_with = "not_null")]
     action: Option<String>,
-    #[serde(default)]
-    done_through: u64,
-    #[serde(default, deserialize_with = "not_null")]
+    done_through: Option<u64>,
     delay: Option<Millis>,
-    #[serde(default)]
-    error: String,
+    error: Option<String>,
 }
 
 pub(super) fn acknowledge(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Acks {
-        #[serde(deserialize_with = "objects::<_, _, ACKS_MAX>")]
-        acks: Vec<Ack>,
+        acks: List<Object<Ack>, ACKS_MAX>,
     }
 
-    let Acks { acks } = strict::parse(body, r#"a list such as {"acks": [{"token": "..."}]}"#)?;
-    let acks = acks.into_iter().map(|ack| {
+    let Acks { acks: List(acks) } = strict::parse(body, r#"a list such as {"acks": [{"token": "..."}]}"#)?;
+    let acks = acks.into_iter().map(|Object(ack)| {
         let action = match ack.action.as_deref() {
+            // An `ack` would also count the operations after `done_through` as done.
+            None if ack.done_through.is_some() => v1::LeaseAction::Release,
             None | Some("ack") => v1::LeaseAction::Ack,
             Some("nack") => v1::LeaseAction::Nack,
             Some("park") => v1::LeaseAction::Park,
@@ -146,9 +127,9 @@ pub(super) fn acknowledge(name: String, _: &Parameters<'_>, body: Bytes) -> Pars
         Ok(v1::Acknowledgement {
             token: ack.token,
             action: action.into(),
-            done_through: ack.done_through,
+            done_through: ack.done_through.unwrap_or_default(),
             delay_milliseconds: ack.delay.map(|it| it.0),
-            error: ack.error,
+            error: ack.error.unwrap_or_default(),
         })
     });
     let acks = acks.collect::<Result<_, _>>()?;
@@ -176,25 +157,28 @@ pub(super) fn retry(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Retry {
-        #[serde(default, deserialize_with = "list::<_, _, SELECTED_MAX>")]
-        subjects: Vec<String>,
-        #[serde(default)]
-        all: bool,
+        subjects: Option<List<String, SELECTED_MAX>>,
+        all: Option<bool>,
     }
 
     let Retry { subjects, all } = strict::parse(body, r#"{"subjects": [...]} or {"all": true}"#)?;
-    Ok(Call::Retry(v1::RetryQueuesRequest { name, subjects, all }))
+    Ok(Call::Retry(v1::RetryQueuesRequest {
+        name,
+        subjects: subjects.unwrap_or_default().0,
+        all: all.unwrap_or_default(),
+    }))
 }
 
 pub(super) fn drop_operations(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Dropped {
-        #[serde(deserialize_with = "list::<_, _, SELECTED_MAX>")]
-        indexes: Vec<u64>,
+        indexes: List<u64, SELECTED_MAX>,
     }
 
-    let Dropped { indexes } = strict::parse(body, r#"a list such as {"indexes": [7]}"#)?;
+    let Dropped {
+        indexes: List(indexes),
+    } = strict::parse(body, r#"a list such as {"indexes": [7]}"#)?;
     Ok(Call::Drop(v1::DropOperationsRequest { name, indexes }))
 }
 

@@ -1,7 +1,10 @@
 //! Durations and starts, which look the same in requests and in responses.
 
+use std::fmt;
+
 use raftlog_proto::v1::{ConsumerStart, consumer_start::At};
-use serde::de::Error;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::json::{GivenTime, Time};
@@ -45,7 +48,7 @@ impl<'de> Deserialize<'de> for Millis {
 }
 
 /// `"first"`, `"new"`, `{"index": N}` or `{"time": T}`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Start {
     First,
@@ -72,6 +75,46 @@ impl Start {
             Self::Time(Micros(micros)) => At::TimeMicros(micros),
         };
         ConsumerStart { at: Some(at) }
+    }
+}
+
+impl<'de> Deserialize<'de> for Start {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(StartVisitor)
+    }
+}
+
+struct StartVisitor;
+
+impl<'de> Visitor<'de> for StartVisitor {
+    type Value = Start;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(r#""first", "new", {"index": N} or {"time": T}"#)
+    }
+
+    fn visit_str<E: Error>(self, name: &str) -> Result<Start, E> {
+        match name {
+            "first" => Ok(Start::First),
+            "new" => Ok(Start::New),
+            _ => Err(E::invalid_value(Unexpected::Str(name), &self)),
+        }
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<Start, A::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Fields {
+            index: Option<u64>,
+            time: Option<Micros>,
+        }
+
+        let Fields { index, time } = Fields::deserialize(MapAccessDeserializer::new(fields))?;
+        match (index, time) {
+            (Some(index), None) => Ok(Start::Index(index)),
+            (None, Some(time)) => Ok(Start::Time(time)),
+            _ => Err(Error::custom("start needs either index or time")),
+        }
     }
 }
 
@@ -136,6 +179,7 @@ mod tests {
         for (given, shown) in [
             (json!("first"), json!("first")),
             (json!("new"), json!("new")),
+            (json!({"index": 7, "time": null}), json!({"index": 7})),
             (json!({"index": 7}), json!({"index": 7})),
             (
                 time("2026-01-31T13:00:00.0000001+01:00"),
@@ -153,6 +197,7 @@ mod tests {
             json!("last"),
             json!(7),
             json!({}),
+            json!({"index": null, "time": null}),
             json!({"index": -1}),
             time("2026-01-31"),
             both,

@@ -10,12 +10,11 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use raftlog_proto::{reason, v1};
 use ring::digest::{Context, SHA256};
-use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::parameters::percent_decoded;
 use crate::problem::{Problem, quoted};
-use crate::strict;
+use crate::strict::{self, Members};
 
 /// The media types of structured mode and of batches begin with this.
 const EVENT_TYPES: &str = "application/cloudevents";
@@ -34,6 +33,12 @@ const TEXTS: [&str; 8] = [
 ];
 /// They differ between the attempts of a sender, and a repeated key needs the same headers.
 const TRACING: [&str; 2] = ["traceparent", "tracestate"];
+/// A broker of Knative sets this attribute anew each time that a sender repeats an event.
+const ARRIVAL_TIME: &str = "knativearrivaltime";
+/// The data of an operation whose event has none, because an operation cannot be empty.
+const NO_DATA: &str = "null";
+/// This header tells `raftctl deliver` that an event really has those bytes as its data. No attribute has a hyphen in its name.
+const LITERAL_NULL: &str = "literal-null";
 /// More than can become the subject, the headers and the data of an operation.
 const MEMBERS_MAX: usize = 64;
 
@@ -41,13 +46,7 @@ type Attributes = BTreeMap<String, String>;
 
 /// The operation for an event, and its idempotency key.
 pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperation, String), Problem> {
-    let mut types = headers.get_all(CONTENT_TYPE).iter();
-    let content_type = types
-        .next()
-        .map_or(Ok(""), |value| str::from_utf8(value.as_bytes()));
-    let content_type = content_type.ok().filter(|_| types.next().is_none());
-    let content_type =
-        content_type.ok_or_else(|| Problem::invalid("Content-Type has to be given once, as UTF-8"))?;
+    let content_type = super::headers::content_type(headers)?;
     let (mut attributes, data) = match media_type(content_type) {
         media_type if media_type == STRUCTURED => structured(body)?,
         media_type if media_type.starts_with(EVENT_TYPES) => {
@@ -68,12 +67,29 @@ pub(super) fn parse(headers: &HeaderMap, body: Bytes) -> Result<(v1::NewOperatio
     if let Some(content_type) = attributes.remove(DATA_TYPE) {
         attributes.insert(CONTENT_TYPE.to_string(), content_type);
     }
+    if expects_reply(headers) {
+        attributes.remove(ARRIVAL_TIME);
+    }
+    if data == NO_DATA {
+        attributes.insert(LITERAL_NULL.to_owned(), true.to_string());
+    }
     let operation = v1::NewOperation {
-        data: if data.is_empty() { "null".into() } else { data },
+        data: if data.is_empty() { NO_DATA.into() } else { data },
         subject,
         headers: attributes,
     };
     Ok((operation, key))
+}
+
+/// Whether the request has `Prefer: reply`, as those of Knative have. Its sender takes the body of the response for another event, and
+/// counts the delivery as failed if the body is anything else.
+pub(super) fn expects_reply(headers: &HeaderMap) -> bool {
+    let lines = headers
+        .get_all("prefer")
+        .iter()
+        .filter_map(|line| line.to_str().ok());
+    let mut preferences = lines.flat_map(|line| line.split(','));
+    preferences.any(|preference| preference.trim().eq_ignore_ascii_case("reply"))
 }
 
 /// Checks the attributes. The key has a cryptographic hash, so that no sender can take the key of another source.
@@ -138,13 +154,29 @@ fn binary(headers: &HeaderMap, content_type: &str) -> Result<Attributes, Problem
 /// The binding asks for percent-encoding, but the senders for Go and JavaScript do not encode: they send a `%` as it is, and other
 /// characters in UTF-8 and in Latin-1.
 fn header_text(bytes: &[u8]) -> String {
+    let content = quoted_content(bytes);
+    let bytes = content.as_deref().unwrap_or(bytes);
     let plain = || str::from_utf8(bytes).ok().map(str::to_owned);
     let text = percent_decoded(bytes).map(String::from).or_else(plain);
     text.unwrap_or_else(|| bytes.iter().copied().map(char::from).collect())
 }
 
+/// The content of a value that is exactly one quoted string of RFC 9110.
+fn quoted_content(value: &[u8]) -> Option<Vec<u8>> {
+    let mut rest = value.strip_prefix(b"\"")?.iter().copied();
+    let mut content = Vec::new();
+    loop {
+        content.push(match rest.next()? {
+            b'"' => return rest.next().is_none().then_some(content),
+            b'\\' => rest.next()?,
+            other => other,
+        });
+    }
+}
+
 fn structured(body: Bytes) -> Result<(Attributes, Bytes), Problem> {
-    let Members(mut members) = strict::parse(body, "a CloudEvent in JSON")?;
+    // The values stay text, so that the data keep their bytes.
+    let Members::<Box<RawValue>, MEMBERS_MAX>(mut members) = strict::parse(body, "a CloudEvent in JSON")?;
     members.retain(|_, value| value.get() != "null");
     let text = |value: &RawValue| serde_json::from_str::<String>(value.get()).ok();
     let given = ["data", "data_base64"].map(|name| members.remove(name));
@@ -179,16 +211,6 @@ fn structured(body: Bytes) -> Result<(Attributes, Bytes), Problem> {
         [Some(_), Some(_)] => return Err(Problem::invalid("the event has data and data_base64: give one")),
     };
     Ok((attributes, data.into()))
-}
-
-/// The members of an event in JSON. Their values stay text, so that the data keep their bytes.
-struct Members(BTreeMap<String, Box<RawValue>>);
-
-impl<'de> Deserialize<'de> for Members {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let members = strict::members::<_, _, MEMBERS_MAX>(deserializer);
-        members.map(Self)
-    }
 }
 
 #[cfg(test)]
@@ -283,5 +305,20 @@ mod tests {
             send("content-type:application/cloudevents-batch+json", "[]"),
             Err(415)
         );
+    }
+
+    #[test]
+    fn quotes_are_removed_before_percent_decoding() {
+        for (value, text) in [
+            (r#""a b""#, "a b"),
+            (r#""a\"\\\b%21""#, r#"a"\b!"#),
+            ("%22a%22", r#""a""#),
+            (r#""""#, ""),
+        ] {
+            assert_eq!(header_text(value.as_bytes()), text);
+        }
+        for value in [r#"""#, r#""a"#, r#""a" or "b""#, r#"["a"]"#, r#""a\""#] {
+            assert_eq!(header_text(value.as_bytes()), value);
+        }
     }
 }

@@ -1,7 +1,5 @@
 //! A submission in JSON.
 
-use std::collections::BTreeMap;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -9,32 +7,26 @@ use raftlog_proto::v1;
 use serde::Deserialize;
 
 use crate::problem::Problem;
-use crate::strict::{self, members, not_null, objects};
+use crate::strict::{self, List, Members, Object};
 
 const OPERATIONS_MAX: usize = 1_024;
 const CONDITIONS_MAX: usize = 64;
-const HEADERS_MAX: usize = 16;
+const HEADERS_MAX: usize = 32;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Submission {
-    #[serde(deserialize_with = "objects::<_, _, OPERATIONS_MAX>")]
-    operations: Vec<Operation>,
-    #[serde(default, deserialize_with = "objects::<_, _, CONDITIONS_MAX>")]
-    conditions: Vec<Condition>,
+    operations: List<Object<Operation>, OPERATIONS_MAX>,
+    conditions: Option<List<Object<Condition>, CONDITIONS_MAX>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Operation {
-    #[serde(default, deserialize_with = "not_null")]
     data: Option<String>,
-    #[serde(default, deserialize_with = "not_null")]
     data_base64: Option<String>,
-    #[serde(default)]
-    subject: String,
-    #[serde(default, deserialize_with = "members::<_, _, HEADERS_MAX>")]
-    headers: BTreeMap<String, String>,
+    subject: Option<String>,
+    headers: Option<Members<String, HEADERS_MAX>>,
 }
 
 #[derive(Deserialize)]
@@ -48,11 +40,11 @@ struct Condition {
 pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::Condition>), Problem> {
     let example = r#"a submission such as {"operations": [{"data": "hello"}]}"#;
     let submission: Submission = strict::parse(document, example)?;
-    let operations = submission
-        .operations
+    let List(operations) = submission.operations;
+    let operations = operations
         .into_iter()
         .zip(1..)
-        .map(|(operation, number)| {
+        .map(|(Object(operation), number)| {
             let data = match (operation.data, operation.data_base64) {
                 (Some(text), None) => Ok(text.into_bytes()),
                 (None, Some(encoded)) => STANDARD
@@ -65,11 +57,12 @@ pub(super) fn parse(document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::C
             })?;
             Ok(v1::NewOperation {
                 data: data.into(),
-                subject: operation.subject,
-                headers: operation.headers,
+                subject: operation.subject.unwrap_or_default(),
+                headers: operation.headers.unwrap_or_default().0,
             })
         });
-    let conditions = submission.conditions.into_iter().map(|condition| v1::Condition {
+    let List(conditions) = submission.conditions.unwrap_or_default();
+    let conditions = conditions.into_iter().map(|Object(condition)| v1::Condition {
         subject: condition.subject,
         unchanged_since: condition.unchanged_since,
     });
@@ -102,11 +95,13 @@ mod tests {
             (r#","unchanged_since":7"#, ""),
             ("7", "null"),
             ("7", "-7"),
+            (r#"{"subject":"s","unchanged_since":7}"#, "null"),
+            (r#""s","unchanged_since""#, r#"null,"unchanged_since""#),
             (r#"{"subject":"s","unchanged_since":7}"#, r#"["s",7]"#),
             ("7}]", r#"7}],"conditions":[]"#),
             (r#""data":"a""#, r#""data":"a","data":"a""#),
             (r#""data":"a""#, r#""data":"a","data_base64":"YQ==""#),
-            (r#""data":"a""#, r#""data":null,"data_base64":"YQ==""#),
+            (r#""data":"a""#, r#""data":null,"data_base64":null"#),
             (r#""data":"a","#, ""),
             (r#""a""#, r#""\ud800""#),
             ("/w==", "/w"),
@@ -117,5 +112,12 @@ mod tests {
         ] {
             assert!(parse(valid.replacen(from, to, 1).into()).is_err(), "{to}");
         }
+    }
+
+    #[test]
+    fn optional_null_is_unset() {
+        let with_nulls = r#"{"operations":[{"data":"a","data_base64":null,"subject":null,"headers":null}],"conditions":null}"#;
+        let without = r#"{"operations":[{"data":"a"}]}"#;
+        assert_eq!(parse(with_nulls.into()).unwrap(), parse(without.into()).unwrap());
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName};
 
 use crate::parameters::percent_decoded;
@@ -34,6 +35,30 @@ fn unquoted(text: &str) -> Option<String> {
             other => other,
         });
     }
+}
+
+/// The `Content-Type` of the request; empty without the header.
+pub(super) fn content_type(headers: &HeaderMap) -> Result<&str, Problem> {
+    let mut values = headers.get_all(CONTENT_TYPE).iter();
+    let text = values
+        .next()
+        .map_or(Ok(""), |value| str::from_utf8(value.as_bytes()));
+    let text = text.ok().filter(|_| values.next().is_none());
+    text.ok_or_else(|| Problem::invalid("Content-Type has to be given once, as UTF-8"))
+}
+
+/// Gives the operation the `Content-Type` of the request, unless `Raftlog-Header-Content-Type` has given it another.
+pub(super) fn keep_content_type(
+    headers: &HeaderMap,
+    of_operation: &mut BTreeMap<String, String>,
+) -> Result<(), Problem> {
+    let content_type = content_type(headers)?;
+    if !content_type.is_empty() {
+        of_operation
+            .entry(CONTENT_TYPE.to_string())
+            .or_insert_with(|| content_type.to_owned());
+    }
+    Ok(())
 }
 
 /// The headers of the operation, from `Raftlog-Header-NAME`.

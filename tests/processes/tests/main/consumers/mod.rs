@@ -4,6 +4,7 @@ mod contract;
 mod failover;
 mod limits;
 mod retention;
+mod unset_fields;
 
 use processes::cluster::Cluster;
 use processes::wait::eventually;

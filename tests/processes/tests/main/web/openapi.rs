@@ -3,6 +3,7 @@
 use super::{NODE, example, installed, log, run_in};
 use processes::cluster::{Cluster, Options};
 use processes::{http, seed};
+use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 use test_support::requirements;
@@ -51,14 +52,15 @@ async fn a_generated_go_client_submits_and_reads() {
     assert_eq!(run_in(directory, &go, &["run", ".", &url]).await.text(), PRINTED);
 }
 
-#[test_support::test]
-async fn a_generated_java_client_submits_and_reads() {
+/// Runs a class with the Java client of a library of the generator, and returns what it prints. `jars` has the client's dependencies.
+async fn run_java(library: &str, jars: &str, class: &str, source: &str) -> String {
     let [javac, java] = ["javac", "java"].map(requirements::binary);
-    let classes = format!("{}/*:classes", installed("jars").display());
+    let classes = format!("{}/*:classes", installed(jars).display());
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path();
-    let (_cluster, url) = generate(directory, "java", &[]).await;
-    fs::write(directory.join("Generated.java"), include_str!("Generated.java")).unwrap();
+    let (_cluster, url) = generate(directory, "java", &["--library", library]).await;
+    let file = format!("{class}.java");
+    fs::write(directory.join(&file), source).unwrap();
     let quick_start = format!("-J{QUICK_START}");
     let flags = [
         &*quick_start,
@@ -69,15 +71,54 @@ async fn a_generated_java_client_submits_and_reads() {
         "-cp",
         &classes,
     ];
-    let sources = ["-sourcepath", "client/src/main/java", "Generated.java"];
+    let sources = ["-sourcepath", "client/src/main/java", &file];
     run_in(directory, &javac, &[&flags[..], &sources].concat()).await;
-    let printed = run_in(
-        directory,
-        &java,
-        &[QUICK_START, "-cp", &classes, "Generated", &url],
-    )
-    .await;
-    assert_eq!(printed.text(), PRINTED);
+    let printed = run_in(directory, &java, &[QUICK_START, "-cp", &classes, class, &url]).await;
+    printed.text()
+}
+
+#[test_support::test]
+async fn a_generated_java_client_submits_and_reads() {
+    let printed = run_java("okhttp-gson", "jars", "Generated", include_str!("Generated.java")).await;
+    assert_eq!(printed, PRINTED);
+}
+
+#[test_support::test]
+async fn a_generated_spring_client_appends_declares_and_consumes() {
+    let printed = run_java("restclient", "spring-jars", "Spring", include_str!("Spring.java")).await;
+    let expected = [
+        "appended 1 2",
+        "refused 412",
+        "event 3",
+        "read 3",
+        "declared first [a/]",
+        "updated 3 [a/]",
+        "leased 1",
+        "leased 2",
+        "retried 0",
+        "reset new",
+        "reset {index=2}",
+        "reset {time=2020-01-01T00:00:00.000000Z}",
+    ];
+    assert_eq!(printed.lines().collect::<Vec<_>>(), expected);
+}
+
+/// Puts into the schemas two rules that the document keeps from generators of clients: the type of a start, and that an optional field
+/// of a request may be null. A nullable field would get a wrapper type in Go.
+fn spell_out(document: &mut Value) {
+    let schemas = document["components"]["schemas"].as_object_mut().unwrap();
+    schemas["AnyStart"] = schemas["AnyStart"]["then"].clone();
+    let requests = schemas
+        .values_mut()
+        .filter(|it| it["additionalProperties"] == false);
+    for request in requests {
+        let required = request["required"].as_array().cloned().unwrap_or_default();
+        for (name, field) in request["properties"].as_object_mut().unwrap() {
+            if !required.contains(&json!(name)) {
+                *field = json!({"anyOf": [field, {"type": "null"}]});
+            }
+        }
+    }
 }
 
 #[test_support::test]
@@ -91,10 +132,16 @@ async fn schemathesis_finds_no_departure_from_the_document() {
         include_str!("schemathesis.toml"),
     )
     .unwrap();
-    let document = format!("http://{}/openapi.json", cluster.address(1));
+    let served = http::get(cluster.port(1), "/openapi.json").await.unwrap();
+    let mut document = serde_json::from_str(&served.body).unwrap();
+    spell_out(&mut document);
+    fs::write(directory.path().join("openapi.json"), document.to_string()).unwrap();
+    let url = format!("http://{}", cluster.address(1));
     let arguments = [
         "run",
-        &document,
+        "openapi.json",
+        "--url",
+        &url,
         "--seed",
         &seed.to_string(),
         "--max-examples",

@@ -121,3 +121,22 @@ async fn events_of_the_official_senders_are_appended_once_in_both_modes() {
         assert_eq!(problem["appended"], "no");
     }
 }
+
+#[test_support::test]
+async fn a_broker_of_knative_gets_no_body_and_may_repeat_an_event() {
+    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let http = Http::at(cluster.address(1));
+    for arrival in ["2026-01-31T12:00:00Z", "2026-01-31T12:00:05Z"] {
+        let headers = [
+            ("prefer", "reply"),
+            ("ce-specversion", "1.0"),
+            ("ce-id", "1"),
+            ("ce-source", "/shop"),
+            ("ce-type", "paid"),
+            ("ce-knativearrivaltime", arrival),
+        ];
+        let answer = http.ask("POST /v1/cloudevents", &headers, "7").await;
+        assert!(answer.status == 200 && answer.body.is_empty(), "{answer:?}");
+        assert_eq!(answer.headers["raftlog-index"], "1");
+    }
+}
