@@ -28,6 +28,8 @@ pub fn hide_in_node(status: &mut NodeStatus) {
 
 /// Removes these parts from the status of an executor.
 pub fn hide_in_executor(status: &mut ExecutorStatus) {
+    // A name may be the key of a map, which comes from an operation.
+    status.dropped_fields.fill("HIDDEN".to_owned());
     for failure in status.failure.iter_mut().chain(&mut status.snapshot_failure) {
         HIDDEN.clone_into(&mut failure.message);
     }

@@ -119,6 +119,21 @@ pub fn changed_result(status: &NodeStatus) -> Option<u64> {
     Some(executor(status)?.changed_result_index).filter(|index| *index > 0)
 }
 
+/// An operation for which a majority agrees on another result than its state machine gave.
+pub fn minority_result(status: &NodeStatus) -> Option<u64> {
+    Some(executor(status)?.minority_result_index).filter(|index| *index > 0)
+}
+
+/// The first output in the log that its state machine has not emitted like that.
+pub fn differing_output(status: &NodeStatus) -> Option<u64> {
+    Some(executor(status)?.differing_output_index).filter(|index| *index > 0)
+}
+
+/// The fields whose stored values its state machine has dropped in a restore.
+pub fn dropped_fields(status: &NodeStatus) -> &[String] {
+    executor(status).map_or(&[], |executor| &executor.dropped_fields)
+}
+
 /// The parked operations of its replicator.
 pub fn parking(status: &NodeStatus) -> Option<&ParkingStatus> {
     executor(status)?.parking.as_ref()

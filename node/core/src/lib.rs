@@ -15,6 +15,7 @@ mod log_size;
 mod notice;
 mod open;
 mod recovery;
+mod result_comparison;
 mod saved_snapshot;
 mod snapshot;
 mod status;
@@ -32,18 +33,19 @@ use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
-    BootstrapRefusal, Bounds, Change, ChangeRefusal, CheckpointCounts, Committed, CommittedTable, Condition,
-    ConditionUse, ConsumerUse, Disks, ElectedBy, Found, FromReplicator, Input, InstallSnapshot,
+    BootstrapRefusal, Bounds, Change, ChangeRefusal, CheckpointCounts, Committed, CommittedTable, Compared,
+    Condition, ConditionUse, ConsumerUse, Disks, ElectedBy, Found, FromReplicator, Input, InstallSnapshot,
     InstallSnapshotResponse, KeyUse, Leader, Leading, LookupId, MemberProgress, MembershipChange, NodeConfig,
     OperationPosition, Outline, Output, Parent, PeerReport, Position, Progress, Proposal, Query,
     QueryRefusal, QueryRefused, QueryResult, ReadCounts, Refusal, ReplicatorEvent, ReplicatorView, Request,
     RequestId, RetainedLog, Role, SessionUse, SnapshotAnswer, SnapshotChunk, SnapshotFailure, SnapshotId,
-    SnapshotPart, SnapshotPolicy, SnapshotRefusal, Standing, StartAction, StateSnapshot, Status, StreamEnd,
-    StreamId, TakenSnapshot, ToReplicator, TransferRefusal, Transferred, Unreachable, WhyRefused,
+    SnapshotPart, SnapshotPolicy, SnapshotRefusal, Soundness, Standing, StartAction, StateSnapshot, Status,
+    StreamEnd, StreamId, TakenSnapshot, ToReplicator, TransferRefusal, Transferred, Unreachable, WhyRefused,
 };
 pub use cluster_member::HANDOVER_WAIT_MAX;
 pub use force_new_cluster::{MemberIdentity, OfflineMember};
 pub use notice::Notice;
+pub use result_comparison::ResultComparison;
 pub use saved_snapshot::{SavedSnapshot, SavedSnapshotError};
 
 use cluster_member::ClusterMember;

@@ -35,6 +35,13 @@ pub enum Notice {
         /// Time since the first data from the replicator.
         took: Duration,
     },
+    /// A warning: the state machine emits the cluster's first outputs for old operations.
+    OutputsForHistory {
+        /// The reporting node.
+        node: NodeNumber,
+        /// The last of the old operations.
+        through: OperationIndex,
+    },
     /// An event of the consensus core.
     Consensus(Consensus),
     /// Any other event.
@@ -90,6 +97,11 @@ impl fmt::Display for Notice {
             Self::SnapshotTaken {
                 node, index, bytes, ..
             } => write!(f, "Node {node} took a snapshot at index {index} ({bytes} bytes)"),
+            Self::OutputsForHistory { node, through } => write!(
+                f,
+                "Node {node}: its state machine emits outputs for the history up to operation {through}. They are appended once it has \
+                 caught up and this node leads, and consumers deliver them: unless that is wanted, stop it, and emit only for later operations"
+            ),
             Self::Consensus(notice) => notice.fmt(f),
             Self::Plain { node, what } => write!(f, "Node {node} {what}"),
         }

@@ -78,6 +78,7 @@ impl Node {
             progress: Vec::new(),
             unreachable: Arc::default(),
             replicator: ReplicatorView::default(),
+            soundness: standing.soundness,
             elected_by: standing.elected_by,
             disks: standing.disks,
             kept: RetainedLog {

@@ -72,6 +72,11 @@ impl ExecutorKind {
         Bytes::copy_from_slice(&self.header())
     }
 
+    /// Whether an executor without its own state has written this state of a snapshot.
+    pub fn is_stateless(state: &[u8]) -> bool {
+        Self::None.check_header(state).is_ok()
+    }
+
     /// Checks the header of a snapshot's state. The error is a phrase.
     pub fn check_header(self, state: &[u8]) -> anyhow::Result<()> {
         let Some([version, executor]) = state.first_chunk() else {
@@ -87,6 +92,15 @@ impl ExecutorKind {
         // one kind to another.
         let is_alike = !self.has_state() && theirs.is_some_and(|kind| !kind.has_state());
         if *executor != self.byte() && !is_alike {
+            if self.has_state()
+                && let Some(theirs) = theirs
+            {
+                bail!(
+                    "it was written by executor {theirs}, but this replicator uses executor {self}: give all replicators the same \
+                     --executor. A state machine that is added later needs a log that begins with operation 1, or a snapshot of another \
+                     member's state machine"
+                );
+            }
             let theirs = theirs.map_or_else(|| executor.to_string(), |kind| kind.to_string());
             bail!(
                 "it was written by executor {theirs}, but this replicator uses executor {self}: give all replicators the same --executor"

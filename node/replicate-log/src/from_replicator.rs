@@ -384,12 +384,18 @@ fn operation_position(position: Option<v1::Place>) -> OperationPosition {
 }
 
 fn with_short_texts(mut status: ExecutorStatus) -> ExecutorStatus {
+    /// The limit of the service `StateMachine`.
+    const DROPPED_FIELDS_MAX: usize = 16;
     shorten(&mut status.kind, KIND_BYTES_MAX);
     for failure in [&mut status.failure, &mut status.snapshot_failure]
         .into_iter()
         .flatten()
     {
         shorten(&mut failure.message, MESSAGE_BYTES_MAX);
+    }
+    status.dropped_fields.truncate(DROPPED_FIELDS_MAX);
+    for name in &mut status.dropped_fields {
+        shorten(name, MESSAGE_BYTES_MAX);
     }
     if let Some(parking) = &mut status.parking {
         shorten(&mut parking.unavailable, MESSAGE_BYTES_MAX);

@@ -3,6 +3,7 @@
 //! It is an ordinary container. A native sidecar would start first and, if its image cannot be pulled, keep the node from starting,
 //! which needs no executor to vote.
 
+use kube::ResourceExt as _;
 use serde_json::{Map, Value, json};
 
 use super::container::{RUN, container_security, variable};
@@ -15,6 +16,10 @@ use crate::crd::state_machine::StateMachine;
 
 /// The container's name.
 pub const NAME: &str = "state-machine";
+/// Annotation of a RaftCluster: the fields, separated by commas, whose stored values its state machine may drop in a restore.
+pub const ACCEPT_DROPPED: &str = "raftlog.io/accept-dropped";
+/// The SDKs read that list from this variable.
+const ACCEPT_VARIABLE: &str = "STATE_MACHINE_ACCEPT_DROPPED";
 /// The mount path of its directory of the volume.
 const DATA: &str = "/var/lib/state-machine";
 /// A writable directory for temporary files, which many language runtimes need.
@@ -60,6 +65,10 @@ pub(super) fn container(
         variable("STATE_MACHINE_LISTEN", &listen(machine)),
     ];
     environment.extend(machine.env.iter().map(|variable| json!(variable)));
+    if let Some(accepted) = cluster.annotations().get(ACCEPT_DROPPED) {
+        environment.retain(|variable| variable["name"] != ACCEPT_VARIABLE);
+        environment.push(variable(ACCEPT_VARIABLE, accepted));
+    }
     let mut mounts = vec![
         json!({"name": VOLUME, "mountPath": DATA, "subPath": NAME}),
         json!({"name": "run", "mountPath": RUN}),

@@ -17,7 +17,7 @@ const LAG_MAX: u64 = 100_000;
 pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     let mut findings: Vec<Finding> = disconnected(situation).into_iter().collect();
     findings.extend(differing(situation));
-    findings.extend(changed_results(situation));
+    findings.extend(super::state::findings(situation));
     findings.extend(failing(situation));
     findings.extend(stalled(situation));
     findings.extend(slow(situation));
@@ -58,29 +58,6 @@ fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
         next: "start `raft-replicator` again, at the address in --replicator of its node; its log shows any error. If \
                `ps -C raft-replicator -o pid,stat,args` shows state T, it is paused, and `kill -CONT PID` continues it"
             .to_owned(),
-    })
-}
-
-/// State machines that have rebuilt their state by other rules than those that gave the acknowledged results.
-fn changed_results(situation: &Situation<'_>) -> Option<Finding> {
-    let views = situation.members.iter();
-    let changed = views.filter_map(|view| Some((view.node, member::changed_result(view)?)));
-    let (nodes, indexes): (Vec<u32>, Vec<u64>) = changed.unzip();
-    let index = indexes.into_iter().min()?;
-    Some(Finding {
-        problem: Problem::ResultsChanged,
-        impact: Impact::Execution,
-        cause: format!(
-            "The {} of {} applied operations again with other results than before, first operation {index}",
-            words::either(nodes.len(), "state machine", "state machines"),
-            words::nodes(&nodes),
-        ),
-        nodes,
-        consequence: "The state there no longer matches the results that clients were given".to_owned(),
-        next: format!(
-            "run the previous version of the state machine again, or find out why it is not deterministic at the operation that \
-             `raftctl get {index}` shows; to accept the new results, restart `raft-replicator` there"
-        ),
     })
 }
 
@@ -244,6 +221,9 @@ fn differing(situation: &Situation<'_>) -> Option<Finding> {
         cause: format!("The replicators differ in their executor settings: {}", settings.collect::<Vec<_>>().join("; ")),
         consequence: if has(true) && has(false) {
             "Operations are delivered twice or more: by the leader's replicator, and by each replicator with every-node"
+        } else if groups.keys().any(|(kind, _)| *kind == "state-machine") {
+            "What is done with an operation, and its result, depend on which node leads. A state machine that is added applies the whole \
+             history, and its outputs for old operations are appended once its node leads"
         } else {
             "What is done with an operation, and its result, depend on which node leads"
         }

@@ -12,6 +12,7 @@ mod parking;
 mod security;
 mod sight;
 mod space;
+mod state;
 
 pub use finding::{Finding, Impact, Problem};
 

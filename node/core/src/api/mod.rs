@@ -42,7 +42,7 @@ pub use response::{
 };
 pub use status::{
     CheckpointCounts, ConditionUse, ConsumerUse, Disks, KeyUse, MemberProgress, Outline, ReplicatorView,
-    RetainedLog, Role, SessionUse, SnapshotFailure, Standing, Status, Unreachable,
+    RetainedLog, Role, SessionUse, SnapshotFailure, Soundness, Standing, Status, Unreachable,
 };
 
 /// A message to the replicator.
@@ -229,8 +229,19 @@ pub enum ReplicatorEvent {
     LoadTaken,
     /// Whether clients watch the replicator. A new stream begins without.
     Watched(bool),
+    /// The runtime has compared the state machine with those of the other members.
+    Compared(Compared),
     /// Either side has ended the stream.
     Closed,
+}
+
+/// How this member's state machine compares with those of the others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Compared {
+    /// An operation for which a majority agrees on another result.
+    pub minority_at: Option<OperationIndex>,
+    /// Every other member has said that its state machine is not [`Soundness::Sound`].
+    pub no_other_is_sound: bool,
 }
 
 /// How a node ends the stream to its replicator. The runtime prints the reason in the node's log.

@@ -61,6 +61,7 @@ pub struct Standing {
     pub configuration: Arc<Configuration>,
     pub is_member: bool,
     pub replicator_connected: bool,
+    pub soundness: Soundness,
     pub disks: Disks,
     pub log_full: bool,
     pub waiting_for: Option<String>,
@@ -79,6 +80,29 @@ pub struct Outline {
     pub last_index: OperationIndex,
     /// The executed index that the replicator has last reported.
     pub executed_index: OperationIndex,
+}
+
+/// Whether a member's state machine should answer clients.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Soundness {
+    /// The executor is another, or is not known yet.
+    #[default]
+    NoStateMachine,
+    /// It works, and nothing is known against its state.
+    Sound,
+    /// It reports dropped values or differing outputs, but no other member would do better.
+    Tolerated,
+    /// It is not connected, fails, or restores a snapshot.
+    Absent,
+    /// It is in the minority, or reports dropped values or differing outputs.
+    Differs,
+}
+
+impl Soundness {
+    /// Whether the member has a state machine that answers queries itself.
+    pub fn answers(self) -> bool {
+        matches!(self, Self::Sound | Self::Tolerated)
+    }
 }
 
 /// The status of a node, and of its cluster as far as the node knows it.
@@ -153,6 +177,8 @@ pub struct Status {
     pub unreachable: Arc<[Unreachable]>,
     /// This node's replicator.
     pub replicator: ReplicatorView,
+    /// Whether its state machine should answer clients.
+    pub soundness: Soundness,
     /// How this node became leader; `None` if it does not lead.
     pub elected_by: Option<ElectedBy>,
     /// Problems with disks.

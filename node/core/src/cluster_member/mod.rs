@@ -5,6 +5,7 @@ mod epochs;
 mod execution_health;
 mod execution_mark;
 mod feed_pace;
+mod first_outputs;
 mod handover;
 mod history;
 mod log_io;
@@ -19,6 +20,7 @@ mod responses;
 mod snapshot_check;
 mod snapshot_reads;
 mod snapshots;
+mod soundness;
 mod status;
 mod ticks;
 mod transfer;
@@ -269,7 +271,10 @@ impl ClusterMember {
         while self.flush_once(now, store, outputs)? {}
         let replicator = &mut self.replicator;
         let execution_fails_since = replicator.health.observe(now, &replicator.feed, &self.raft);
-        self.raft.set_execution_failure(execution_fails_since);
+        let is_unfit = replicator.machine.is_unfit_to_lead(now, &replicator.feed);
+        self.raft
+            .set_execution_failure(execution_fails_since.or(is_unfit.then_some(now)));
+        self.raft.set_unfit_to_lead(now, is_unfit);
         self.retain_log(now, store, outputs);
         self.retain_history(store);
         // After the compaction, which may have freed space for a checkpoint.

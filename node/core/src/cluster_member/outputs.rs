@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raftlog_application::Replica;
 use raftlog_planted::Bug;
-use raftlog_raft::ids::Term;
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::Time;
 use replicate_log::Outputs;
 
@@ -22,6 +22,9 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) struct OutputRequests {
     /// The term of the last request on this stream, and the number after which it asked.
     asked: Option<(Term, u64)>,
+    /// The term, and the last operation in the log when this member began to lead on this stream. Until the state machine has applied
+    /// it, its queue may have outputs that the log has from another version, under other numbers.
+    inherited: Option<(Term, OperationIndex)>,
     /// The last answer, until it is appended or outdated.
     answer: Option<Outputs>,
     /// When that request is repeated.
@@ -35,6 +38,7 @@ pub(super) struct OutputRequests {
 impl OutputRequests {
     /// A new stream has no request.
     pub(super) fn stream_opened(&mut self, raft: &Replica) {
+        self.inherited = None;
         if !raft.config().planted.has(Bug::OutputsAskedOnce) {
             self.asked = None;
         }
@@ -65,6 +69,10 @@ impl OutputRequests {
             (self.asked, self.answer, self.retry) = (None, None, None);
             return false;
         };
+        self.inherited.take_if(|(term, _)| *term != raft.term());
+        let (_, inherited) = *self
+            .inherited
+            .get_or_insert((raft.term(), raft.log().replicated_state().operation_index));
         match self.answer.take().filter(|answer| answer.after == after) {
             Some(Outputs {
                 operations: Some(operations),
@@ -84,7 +92,7 @@ impl OutputRequests {
         }
         // A replicator whose state machine emits nothing gets no request.
         let progress = feed.reported_progress();
-        if progress.last_output > 0 && feed.is_fed() {
+        if progress.last_output > 0 && feed.is_fed() && progress.executed_index >= inherited {
             let has_applied_all = progress.executed_index == raft.log().replicated_state().operation_index;
             if has_applied_all && progress.last_output < after {
                 self.note_miscount(progress.last_output, after, raft, outputs);

@@ -11,11 +11,13 @@ use raftlog_time::Time;
 use super::epochs::Epochs;
 use super::execution_health::ExecutionHealth;
 use super::feed_pace::FeedPace;
+use super::first_outputs::FirstOutputs;
 use super::log_io::{ReadPurpose, ReadRange};
 use super::outputs::OutputRequests;
 use super::snapshots::builder_progress;
+use super::soundness::MachineWatch;
 use super::{ClusterMember, view};
-use crate::api::{FromReplicator, Output, ReplicatorEvent, StreamEnd, ToReplicator};
+use crate::api::{FromReplicator, Output, ReplicatorEvent, Soundness, StreamEnd, ToReplicator};
 use crate::feed::{Feed, Step, View};
 use crate::snapshot::contents::Contents;
 use crate::store::Store;
@@ -33,6 +35,10 @@ pub(super) struct ReplicatorLink {
     pub(super) output_requests: OutputRequests,
     reads: ReplicatorReads,
     pub(super) health: ExecutionHealth,
+    pub(super) machine: MachineWatch,
+    first_outputs: FirstOutputs,
+    /// The last snapshot that this process has taken is of a state machine.
+    pub(super) has_saved_state: bool,
     /// When the next execution mark may be appended.
     pub(super) next_mark: Time,
     /// When a tick may be due.
@@ -48,9 +54,16 @@ impl ReplicatorLink {
             output_requests: OutputRequests::default(),
             reads: ReplicatorReads::default(),
             health: ExecutionHealth::default(),
+            machine: MachineWatch::default(),
+            first_outputs: FirstOutputs::default(),
+            has_saved_state: false,
             next_mark: Time::default(),
             next_tick: Time::NEVER,
         }
+    }
+
+    pub(super) fn soundness(&self) -> Soundness {
+        self.machine.soundness(&self.feed)
     }
 
     pub(super) fn deadline(&self, raft: &Replica) -> Time {
@@ -136,6 +149,7 @@ impl ClusterMember {
             ReplicatorEvent::RestoreTaken => self.replicator.feed.restore_taken(),
             ReplicatorEvent::LoadTaken => self.replicator.epochs.part_taken(),
             ReplicatorEvent::Watched(is_watched) => self.raft.set_watched(is_watched),
+            ReplicatorEvent::Compared(compared) => self.replicator.machine.compared = compared,
             ReplicatorEvent::Closed => {
                 self.raft.set_watched(false);
                 self.replicator.feed.closed();
@@ -154,8 +168,21 @@ impl ClusterMember {
         outputs: &mut Vec<Output>,
     ) {
         match message {
-            FromReplicator::Position(position) => self.replicator.feed.position(position),
-            FromReplicator::Progress(progress) => self.replicator.feed.progress(progress),
+            FromReplicator::Position(position) => {
+                self.replicator
+                    .first_outputs
+                    .replicator_has(position.commit.index);
+                self.replicator.feed.position(position);
+            }
+            FromReplicator::Progress(progress) => {
+                let link = &mut self.replicator;
+                link.feed.progress(progress);
+                outputs.extend(
+                    link.first_outputs
+                        .warning(&link.feed, &self.raft)
+                        .map(Output::Notice),
+                );
+            }
             FromReplicator::Executor(status) => self.replicator.feed.executor(Arc::from(status)),
             FromReplicator::Parking(report) => {
                 if let Err(why) = self.replicator.feed.parking_reported(report, view(&self.raft)) {

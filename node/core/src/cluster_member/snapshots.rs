@@ -8,14 +8,18 @@ use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
 use raftlog_time::Time;
 
 use super::log_io::{ReadPurpose, ReadRange};
+use super::replicator::newest_contents;
 use super::snapshot_reads::Reader;
 use super::{ClusterMember, view};
-use crate::api::{Output, SnapshotId};
+use crate::api::{Output, SnapshotId, Soundness};
 use crate::feed::Feed;
 use crate::log_size::LogSize;
 use crate::notice::Notice;
 use crate::snapshot::builder::{Progress, Step};
 use crate::store::Store;
+
+/// The size of the state in a snapshot of an executor without its own state, which is only a header.
+const STATELESS_BYTES: u64 = 2;
 
 impl ClusterMember {
     /// Takes a request for a snapshot of everything that is executed now.
@@ -61,6 +65,8 @@ impl ClusterMember {
         let (id, data) = match event {
             SnapshotEvent::Saved(index) => {
                 if let Some((index, took)) = self.snapshot_builder.saved(index, now) {
+                    self.replicator.has_saved_state =
+                        self.replicator.soundness() != Soundness::NoStateMachine;
                     let bytes = store.snapshots.newest().map_or(0, |newest| newest.whole.bytes);
                     outputs.push(Output::Notice(Notice::SnapshotTaken {
                         node: self.raft.config().node,
@@ -109,6 +115,14 @@ impl ClusterMember {
         })
     }
 
+    /// Whether a state machine was added after the newest snapshot. Without the whole history, a new member could not build its state.
+    fn lacks_state(&self, store: &Store) -> bool {
+        self.replicator.soundness().answers()
+            && !self.replicator.has_saved_state
+            && !self.raft.config().retain_all
+            && newest_contents(store).is_some_and(|(_, contents)| contents.state_bytes == STATELESS_BYTES)
+    }
+
     /// Continues the snapshot that is being built, or begins a snapshot; whether entries were read from memory, so that there may be more
     /// to do.
     pub(super) fn poll_builder(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
@@ -122,9 +136,13 @@ impl ClusterMember {
             return false;
         }
         let is_nearly_full = self.log_retention.is_nearly_full();
+        let is_needed = is_nearly_full || self.is_snapshot_wanted(now);
+        let would_spoil = self.replicator.machine.spoils_snapshots(&self.replicator.feed);
         let progress = Progress {
-            only_requested: self.would_displace_sent_snapshot(store) && !is_nearly_full,
-            is_needed: is_nearly_full || self.is_snapshot_wanted(now),
+            only_requested: self.would_displace_sent_snapshot(store) && !is_nearly_full
+                || would_spoil && !is_needed,
+            is_needed,
+            lacks_state: self.lacks_state(store),
             ..builder_progress(&self.raft, &self.log_retention.size, &self.replicator.feed)
         };
         let mut has_read = false;
@@ -163,5 +181,6 @@ pub(super) fn builder_progress<'a>(raft: &'a Replica, log_size: &'a LogSize, fee
         executed: feed.executed().map(|executed| whole_submissions(raft, executed)),
         only_requested: false,
         is_needed: false,
+        lacks_state: false,
     }
 }

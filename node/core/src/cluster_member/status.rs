@@ -35,6 +35,7 @@ impl ClusterMember {
             configuration: Arc::clone(&self.membership.configuration),
             is_member: raft.committed_configuration().member(raft.id()).is_some(),
             replicator_connected: feed.is_connected(),
+            soundness: self.replicator.soundness(),
             disks: Disks {
                 full: raft.disk_full(),
                 stalled: raft.disk_stalled(),
@@ -83,7 +84,7 @@ impl ClusterMember {
         status.running_hash = log.replicated_state().running_hash;
         status.commit_hash = log.running_hash_at(raft.commit());
         status.progress = self.member_progress(now);
-        status.replicator = self.replicator.feed.view();
+        status.replicator = self.replicator.machine.view(&self.replicator.feed);
         status.kept = self.kept(store);
         status.snapshot_failure = self.snapshot_failure();
         status.reads = raft.read_counts();

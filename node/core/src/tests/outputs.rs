@@ -121,3 +121,19 @@ fn no_output_below_its_feature_level() {
     answer(&mut node, 0, 1);
     assert_eq!((requests(&mut node).len(), node.status().commit_index.0), (0, 1));
 }
+
+#[test]
+fn outputs_wait_until_a_new_state_machine_has_applied_those_of_the_log() {
+    let mut node = leader(config(1));
+    report(&mut node, 2);
+    answer(&mut node, 0, 2);
+    node.connect_replicator(false);
+    requests(&mut node);
+    for (executed, expected) in [(2, &[][..]), (3, &[2])] {
+        node.replicator_message(FromReplicator::Progress(Progress {
+            last_output: 4,
+            ..executed_through(executed, None)
+        }));
+        assert_eq!(requests(&mut node), expected);
+    }
+}

@@ -1,5 +1,7 @@
 //! Fetches the [outputs](raftlog_application::outputs) that the node wants, once the state machine has emitted them.
 
+use raftlog_raft::ids::OperationIndex;
+
 use super::Execution;
 use crate::effect::{Effects, Order};
 
@@ -11,12 +13,18 @@ pub(super) struct Fetching {
     wanted: Option<u64>,
     /// The connected state machine has not answered a fetch.
     is_under_way: bool,
+    /// The commit index when the connected state machine first had outputs. Until it has applied that much, its queue may have outputs
+    /// that the log has under other numbers.
+    rebuilt_at: Option<OperationIndex>,
 }
 
 impl Fetching {
     /// The state machine has connected or disconnected. The node's request stays.
     pub(super) fn connection_changed(&mut self) {
-        (self.last, self.is_under_way) = (0, false);
+        *self = Self {
+            wanted: self.wanted,
+            ..Self::default()
+        };
     }
 }
 
@@ -41,10 +49,15 @@ impl Execution {
     }
 
     /// Orders a fetch if the state machine has outputs that the node wants.
-    pub fn fetch_outputs(&mut self, effects: &mut dyn Effects) {
+    pub fn fetch_outputs(&mut self, commit: OperationIndex, effects: &mut dyn Effects) {
+        if self.last_output() == 0 {
+            return;
+        }
+        let rebuilt_at = *self.outputs.rebuilt_at.get_or_insert(commit);
         if let Some(after) = self.outputs.wanted
             && after < self.last_output()
             && !self.outputs.is_under_way
+            && self.executed().index >= rebuilt_at
         {
             self.outputs.is_under_way = true;
             effects.order(Order::FetchOutputs { after });

@@ -63,6 +63,8 @@ struct RecentHashes {
     /// The cluster of the operations.
     cluster: Option<ClusterId>,
     may_differ: bool,
+    /// Random, and new whenever the state is replaced or goes back.
+    state_id: u64,
     /// The last operation that the state includes. Later hashes belong to a state that was lost, and are only
     /// kept to be compared when those operations are applied again.
     applied: OperationIndex,
@@ -77,7 +79,11 @@ struct RecentHashes {
 
 impl RecentHashes {
     fn attach(&mut self, attached: Attached) {
-        if attached.is_foreign || self.cluster != Some(attached.cluster) {
+        let is_unrelated = attached.is_foreign || self.cluster != Some(attached.cluster);
+        if is_unrelated || attached.applied < self.applied {
+            self.state_id = rand::random();
+        }
+        if is_unrelated {
             self.hashes.clear();
             self.acknowledged.clear();
         }
@@ -176,6 +182,7 @@ impl ResultHashes {
         let mut kept = self.kept();
         kept.forget(OperationIndex(0), index);
         kept.applied = index;
+        kept.state_id = rand::random();
     }
 
     /// The first operation whose result differs from its first result, unless results may differ. Also sets the metric.
@@ -216,23 +223,50 @@ impl ResultHashes {
             }
             (kept.may_differ, kept.since(from))
         };
-        let mut next = first;
-        let mut results = Vec::new();
-        for run in hashes.chunk_by(|left, right| (*left == UNKNOWN) == (*right == UNKNOWN)) {
-            if !run.contains(&UNKNOWN) {
-                results.push(v1::ResultHashes {
-                    first_index: next.0,
-                    hashes: run.to_vec(),
-                });
-            }
-            next = next.saturating_add(run.len() as u64);
-        }
+        let results = runs(first, &hashes);
         Known { may_differ, results }
+    }
+
+    /// The state with its known results of `cluster` in an inclusive range, for the comparison among nodes.
+    pub fn state(
+        &self,
+        cluster: Option<ClusterId>,
+        from: OperationIndex,
+        to: OperationIndex,
+    ) -> v1::StateResults {
+        let mut kept = self.kept();
+        if kept.cluster.is_none() || kept.cluster != cluster {
+            return v1::StateResults::default();
+        }
+        let (first, mut hashes) = kept.since(from);
+        hashes.truncate(usize::try_from(to.saturating_add(1).since(first)).unwrap_or(usize::MAX));
+        v1::StateResults {
+            state_id: kept.state_id,
+            applied_index: kept.applied.0,
+            results_may_differ: kept.may_differ,
+            results: runs(first, &hashes),
+        }
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);
     }
+}
+
+/// The known hashes among those of consecutive operations.
+fn runs(first: OperationIndex, hashes: &[u64]) -> Vec<v1::ResultHashes> {
+    let mut next = first;
+    let mut results = Vec::new();
+    for run in hashes.chunk_by(|left, right| (*left == UNKNOWN) == (*right == UNKNOWN)) {
+        if !run.contains(&UNKNOWN) {
+            results.push(v1::ResultHashes {
+                first_index: next.0,
+                hashes: run.to_vec(),
+            });
+        }
+        next = next.saturating_add(run.len() as u64);
+    }
+    results
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ pub(super) struct Health {
     pub(super) stalled_since: Option<Time>,
     /// Since when the replicator cannot execute operations.
     pub(super) execution_fails_since: Option<Time>,
+    /// While this member should not lead: the earliest time of the next attempt to hand over.
+    pub(super) unfit_handover: Option<Time>,
     /// The highest feature level that the replicator supports, while it is connected.
     pub(super) replicator_level: Option<FeatureLevel>,
     /// Clients watch the replicator.

@@ -454,6 +454,12 @@ impl<A: Application> Raft<A> {
         self.health.execution_fails_since = since;
     }
 
+    /// Reports whether the failure of execution is known to be this member's own. A leader then hands over without the usual delays, which
+    /// keep leadership from going round in circles.
+    pub fn set_unfit_to_lead(&mut self, now: Time, is_unfit: bool) {
+        self.health.unfit_handover = is_unfit.then(|| self.health.unfit_handover.unwrap_or(now));
+    }
+
     /// Whether the log has reached its limit.
     pub fn log_full(&self) -> bool {
         self.health.full.log

@@ -107,12 +107,13 @@ impl<A: Application> Raft<A> {
             if let Some(target) = target() {
                 self.start_transfer(now, None, target, Some(why));
             }
-        } else if leading.has_not_executed_for_long(now)
+        } else if leading.is_execution_handover_due(now)
             && let Some(target) = target().filter(|&target| leading.can_execute(target))
             && let Role::Leader(leader_state) = &mut self.role
         {
             // A target that does not take over would otherwise be tried again at once, and each attempt holds up proposals.
             leader_state.next_execution_handover = now + EXECUTION_HANDOVER_INTERVAL;
+            self.health.unfit_handover = self.health.unfit_handover.map(|_| now + EXECUTION_FAILS_MAX);
             self.start_transfer(now, None, target, Some(EXECUTION_FAILS));
         }
         self.hand_over_for_history(now);
@@ -199,7 +200,10 @@ impl<S: State> Leading<'_, S> {
         !self.state.full_members.contains_key(&id) && self.responds(now, id)
     }
 
-    fn has_not_executed_for_long(&self, now: Time) -> bool {
+    fn is_execution_handover_due(&self, now: Time) -> bool {
+        if let Some(due) = self.health.unfit_handover {
+            return now >= due;
+        }
         let fails = |since: Time| now >= since + EXECUTION_FAILS_MAX;
         self.health.execution_fails_since.is_some_and(fails) && now >= self.state.next_execution_handover
     }

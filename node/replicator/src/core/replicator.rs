@@ -352,7 +352,8 @@ impl Replicator {
         self.adopt_when_known();
         self.follow_marks();
         self.advance_parking();
-        self.execution.fetch_outputs(&mut self.effects);
+        self.execution
+            .fetch_outputs(self.log.commit().index, &mut self.effects);
         self.execute_more();
         self.install_when_quiet();
         // Execution does not affect readiness, even if operations are held back for the executor.
@@ -537,10 +538,14 @@ impl Replicator {
 
     fn restore_chunk(&mut self, offset: u64, data: &Bytes) -> Result<(), Rejected> {
         let (applied, cluster) = (self.execution.applied(), self.pairing.cluster());
-        if self
-            .link
-            .restore_chunk(offset, data.clone(), applied, cluster, &mut self.effects)?
-        {
+        if self.link.restore_chunk(
+            offset,
+            data.clone(),
+            applied,
+            self.log.commit().index,
+            cluster,
+            &mut self.effects,
+        )? {
             // The operations that the executor was given no longer matter.
             self.execution.detach();
         }
@@ -767,7 +772,7 @@ impl Replicator {
             let (node, index) = (self.config.log.node, position.index);
             self.notice(Notice::Log(LogNotice::Restored { node, index }));
         } else {
-            // The executor is ahead of the snapshot, which the position may not show yet. The node would send it again and again.
+            // The executor has no use for the snapshot, which the position may not show. The node would send it again and again.
             self.awaits_snapshot = false;
         }
         self.effects.push(Effect::Position(stream, self.position()));

@@ -447,7 +447,11 @@ impl Core {
                 }
                 let term = notice.term().or(self.node.raft().map(|raft| raft.term()));
                 let (term, index) = (term.map(u64::from), notice.index().map(u64::from));
-                tracing::info!(term, peer = notice.peer(), index, "{notice}");
+                if matches!(notice, Notice::OutputsForHistory { .. }) {
+                    tracing::warn!(term, "{notice}");
+                } else {
+                    tracing::info!(term, peer = notice.peer(), index, "{notice}");
+                }
             }
             Output::Stop(why) => self.stop_reason = Some(why),
         }

@@ -26,6 +26,7 @@ pub(crate) mod operations;
 pub(crate) mod origin;
 mod parked;
 mod query;
+pub(crate) mod query_forward;
 pub(crate) mod raft;
 pub(crate) mod refusal;
 pub(crate) mod serve;

@@ -17,6 +17,7 @@ use crate::grpc::forward::{Forwarder, Hop};
 use crate::grpc::limits::Limits;
 use crate::grpc::member_status::MemberStatuses;
 use crate::grpc::origin::Origin;
+use crate::grpc::query_forward::QueryForwarder;
 use crate::grpc::refusal;
 use crate::handle::Handle;
 use crate::lifecycle::Lifecycle;
@@ -31,6 +32,7 @@ pub(crate) struct OperationsService {
     pub(crate) core: Handle,
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) members: Arc<MemberStatuses>,
+    pub(crate) queries: Arc<QueryForwarder>,
     pub(crate) limits: Limits,
     pub(crate) metrics: Metrics,
     pub(crate) stories: Stories,

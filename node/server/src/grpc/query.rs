@@ -1,24 +1,29 @@
-//! Queries of clients: validation, timeouts and metrics. The [`raftlog_core`] processes them.
+//! Queries of clients: validation, timeouts, metrics, and the choice of the member that answers. The [`raftlog_core`] processes them.
 
-use std::time::{Duration, Instant};
+use std::pin::pin;
+use std::time::Duration;
 
 use raftlog_process::clock;
 use raftlog_proto::v1::{QueryRequest, QueryResponse};
 use raftlog_proto::{QUERY_BYTES_MAX, error, reason};
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use crate::grpc::operations::OperationsService;
+use crate::grpc::query_forward::Forwarded;
 use crate::grpc::refusal;
 use crate::telemetry::metrics::InFlight;
-use raftlog_core::{Query, QueryResult};
+use raftlog_core::{Query, QueryResult, Soundness};
 
 /// Timeout of a query if the caller sets no deadline.
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);
 /// Longest timeout of a query: a query takes up space until then, even if the caller has disconnected.
 const WAIT_MAX: Duration = Duration::from_secs(30);
+/// A state machine that takes longer may hang or rebuild its state, so other members are asked too.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 impl OperationsService {
-    /// Queries the executor of this node's replicator, and records outcome and duration.
+    /// Answers a client's query, and records outcome and duration.
     pub(crate) async fn timed_query(
         &self,
         request: QueryRequest,
@@ -26,34 +31,76 @@ impl OperationsService {
     ) -> Result<QueryResponse, Status> {
         let _in_flight = InFlight::within(&self.metrics.queries_in_flight, u64::MAX);
         let since = Instant::now();
-        let result = self.query_executor(request, timeout).await;
+        let result = self.route_query(&request, timeout).await;
         self.metrics.observe_query(&result, since.elapsed());
         result
     }
 
-    async fn query_executor(
+    async fn route_query(
         &self,
-        request: QueryRequest,
+        request: &QueryRequest,
         timeout: Option<Duration>,
     ) -> Result<QueryResponse, Status> {
-        let QueryRequest { query, allow_stale } = request;
-        if query.len() > QUERY_BYTES_MAX {
-            let message = format!(
-                "the query has {} bytes; the maximum is {QUERY_BYTES_MAX}",
-                query.len()
-            );
-            return Err(error::status(
-                Code::InvalidArgument,
-                reason::INVALID_QUERY,
-                message,
-            ));
+        check(&request.query)?;
+        let until = deadline(timeout);
+        let soundness = self.core.published().soundness;
+        if soundness == Soundness::NoStateMachine {
+            return self.query_executor(request, until).await;
         }
+        let mut forwarding = Box::pin(self.queries.forward(request, until));
+        let mut own = pin!(self.query_executor(request, until));
+        let mut own_answer = None;
+        if soundness.answers() {
+            let patience = PATIENCE.min(until.saturating_duration_since(Instant::now()) / 2);
+            let other = async {
+                sleep(patience).await;
+                (&mut forwarding).await
+            };
+            let answer = tokio::select! {
+                answer = &mut own => answer,
+                forwarded = other => return match forwarded {
+                    Forwarded::Answered(answer) => answer,
+                    Forwarded::Failed(_) | Forwarded::NoSoundMember => own.await,
+                },
+            };
+            // The state machine may have gone, or have turned out to differ, in the meantime.
+            if self.core.published().soundness.answers() && !answer.as_ref().is_err_and(is_busy) {
+                return answer;
+            }
+            own_answer = Some(answer);
+        }
+        match (forwarding.await, own_answer) {
+            (Forwarded::Answered(answer), _) | (Forwarded::NoSoundMember, Some(answer)) => answer,
+            (Forwarded::Failed(status), _) => Err(status),
+            (Forwarded::NoSoundMember, None) => own.await,
+        }
+    }
+
+    /// Answers a query that another member has forwarded.
+    pub(crate) async fn query_for_member(
+        &self,
+        request: &QueryRequest,
+        timeout: Option<Duration>,
+    ) -> Result<QueryResponse, Status> {
+        check(&request.query)?;
+        let is_sound = || self.core.published().soundness.answers();
+        if is_sound() {
+            let answer = self.query_executor(request, deadline(timeout)).await;
+            if is_sound() {
+                return answer;
+            }
+        }
+        let message = "this node has no sound state machine; query another node";
+        Err(error::status(Code::Unavailable, reason::NO_REPLICATOR, message))
+    }
+
+    async fn query_executor(&self, request: &QueryRequest, until: Instant) -> Result<QueryResponse, Status> {
         let query = Query {
             // The core task sets it.
             id: 0,
-            query,
-            allow_stale,
-            until: clock::now() + timeout.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX),
+            query: request.query.clone(),
+            allow_stale: request.allow_stale,
+            until: clock::now() + until.saturating_duration_since(Instant::now()),
         };
         match self.core.query(query).await {
             Some(Ok(QueryResult { result, index, term })) => Ok(QueryResponse {
@@ -69,4 +116,28 @@ impl OperationsService {
             )),
         }
     }
+}
+
+fn check(query: &[u8]) -> Result<(), Status> {
+    if query.len() > QUERY_BYTES_MAX {
+        let message = format!(
+            "the query has {} bytes; the maximum is {QUERY_BYTES_MAX}",
+            query.len()
+        );
+        return Err(error::status(
+            Code::InvalidArgument,
+            reason::INVALID_QUERY,
+            message,
+        ));
+    }
+    Ok(())
+}
+
+fn deadline(timeout: Option<Duration>) -> Instant {
+    Instant::now() + timeout.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX)
+}
+
+/// A state machine that has just ended counts as busy, until its replicator has noticed that.
+fn is_busy(status: &Status) -> bool {
+    status.code() == Code::ResourceExhausted
 }

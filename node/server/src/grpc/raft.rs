@@ -12,12 +12,14 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::grpc::refusal;
+use crate::grpc::operations::OperationsService;
+use crate::grpc::{deadline, refusal};
 use crate::handle::{Command, Handle};
 use crate::lifecycle::Lifecycle;
 use crate::peers::addresses::Addresses;
 use crate::peers::reach;
 use crate::peers::{header, snapshot_stream};
+use crate::replicator::comparison::Comparer;
 use crate::replicator::member_history::MemberHistory;
 use crate::telemetry::lines;
 use crate::telemetry::metrics::{Metrics, Reason};
@@ -45,6 +47,8 @@ pub(crate) struct RaftService {
     /// One permit for each announcement that is being verified.
     pub(crate) verifications: Arc<Semaphore>,
     pub(crate) history: Arc<MemberHistory>,
+    pub(crate) comparer: Arc<Comparer>,
+    pub(crate) operations: OperationsService,
 }
 
 impl RaftService {
@@ -62,6 +66,20 @@ impl RaftService {
                 Err(error::with_reason(mismatch.into(), reason::INVALID_REQUEST))
             }
         }
+    }
+
+    /// Checks that a message is for this member, and from one that the configuration lists.
+    fn check_listed(&self, header: Option<&v1::Header>) -> Result<(), Status> {
+        let (from, _) = self.check(header)?;
+        if self.core.published().configuration.member(from).is_none() {
+            let message = format!("member {from} does not belong to the cluster");
+            return Err(error::status(
+                Code::FailedPrecondition,
+                reason::WRONG_MEMBER,
+                message,
+            ));
+        }
+        Ok(())
     }
 
     fn malformed(&self, error: wire::Malformed) -> Status {
@@ -303,16 +321,31 @@ impl Raft for RaftService {
         request: Request<v1::ReadHistoryRequest>,
     ) -> Result<Response<v1::HistoryAnswer>, Status> {
         let request = request.into_inner();
-        let (from, _) = self.check(request.header.as_ref())?;
-        if self.core.published().configuration.member(from).is_none() {
-            let message = format!("member {from} does not belong to the cluster");
-            return Err(error::status(
-                Code::FailedPrecondition,
-                reason::WRONG_MEMBER,
-                message,
-            ));
-        }
+        self.check_listed(request.header.as_ref())?;
         self.history.answer(request.question).await.map(Response::new)
+    }
+
+    async fn read_results(
+        &self,
+        request: Request<v1::ReadResultsRequest>,
+    ) -> Result<Response<v1::ReadResultsResponse>, Status> {
+        let request = request.into_inner();
+        self.check_listed(request.header.as_ref())?;
+        Ok(Response::new(self.comparer.answer(&request).await))
+    }
+
+    async fn forward_query(
+        &self,
+        request: Request<v1::ForwardQueryRequest>,
+    ) -> Result<Response<v1::QueryResponse>, Status> {
+        let timeout = deadline::of(request.metadata());
+        let request = request.into_inner();
+        self.check_listed(request.header.as_ref())?;
+        let query = request.query.unwrap_or_default();
+        self.operations
+            .query_for_member(&query, timeout)
+            .await
+            .map(Response::new)
     }
 
     async fn announce_addresses(

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use raftlog_core::Status;
+use raftlog_proto::v1::Header;
 use raftlog_raft::ids::MemberId;
+use raftlog_raft::membership::Member;
 use raftlog_tls::Settings;
 use tonic::transport::Channel;
 
@@ -66,6 +69,19 @@ impl Connections {
             channel,
         };
         Ok(by_member.entry(member).or_insert(connection).clone())
+    }
+
+    /// The channel and the header for a call of the service Raft, from the member with the status `own`.
+    pub(crate) fn for_call(&self, own: &Status, member: &Member) -> Option<(Channel, Header)> {
+        let is_listed = |id| own.configuration.member(id).is_some();
+        let connection = self.to(member.id, &member.peer_address, is_listed).ok()?;
+        let header = Header {
+            cluster_id: own.cluster_id?.get(),
+            from_member: own.member_id.get(),
+            to_member: member.id.get(),
+            ..Header::default()
+        };
+        Some((connection.channel, header))
     }
 
     /// The next call to that member opens a new connection.

@@ -126,23 +126,14 @@ impl MemberHistory {
     }
 
     async fn ask(&self, member: &Member, question: &v1::HistoryQuestion) -> Option<Outcome> {
-        let own = self.core.published();
-        let is_listed = |id| own.configuration.member(id).is_some();
-        let connection = self.connections.to(member.id, &member.peer_address, is_listed);
-        let (Some(cluster), Ok(connection)) = (own.cluster_id, connection) else {
+        let Some((channel, header)) = self.connections.for_call(&self.core.published(), member) else {
             return Some(KEEPS_NOTHING);
-        };
-        let header = v1::Header {
-            cluster_id: cluster.get(),
-            from_member: own.member_id.get(),
-            to_member: member.id.get(),
-            ..Default::default()
         };
         let request = v1::ReadHistoryRequest {
             header: Some(header),
             question: Some(question.clone()),
         };
-        let mut client = RaftClient::new(connection.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let mut client = RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         if let Ok(Ok(answer)) = timeout(ANSWER_MAX, client.read_history(request)).await {
             return answer.into_inner().outcome;
         }

@@ -196,6 +196,8 @@ raftlog_metrics::declare! {
         query_seconds: Histogram = "raftlog_node_query_seconds" with Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
         /// Time from append to commit on the leader, for each batch of operations
         pub(crate) commit_seconds: Histogram = "raftlog_node_commit_seconds" with Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
+        /// Queries that another member has answered, because this node's state machine was absent, differed or was late
+        pub(crate) queries_forwarded: Counter = "raftlog_node_queries_forwarded",
         /// Queries in progress
         pub(crate) queries_in_flight: Level = "raftlog_node_queries_in_flight",
         /// Calls of `GetStatus` that wait for the status of another member

@@ -236,6 +236,7 @@ pub(crate) mod tests {
             is_member: true,
             progress: Vec::new(),
             unreachable: Arc::default(),
+            soundness: raftlog_core::Soundness::NoStateMachine,
             replicator: ReplicatorView {
                 connected: true,
                 progress: Progress {

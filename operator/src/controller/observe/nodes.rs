@@ -199,6 +199,9 @@ fn without_indexes(status: &NodeStatus) -> NodeStatus {
             .filter(|failure| failure.attempts >= FAILURES_MIN)
             .map(|_| ExecutorFailure::default()),
         stopped: executor.stopped,
+        dropped_fields: executor.dropped_fields.clone(),
+        differing_output_index: executor.differing_output_index,
+        minority_result_index: executor.minority_result_index,
         ..ExecutorStatus::default()
     });
     NodeStatus {

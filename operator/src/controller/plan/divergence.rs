@@ -30,8 +30,8 @@ pub(super) fn stop(chosen: &mut Chosen, observed: &Observed) -> Option<String> {
         (chosen.held, chosen.wants_rollout) = (true, false);
         chosen.trouble = Some(Trouble {
             reason: "RolloutStopped",
-            message: "the rollout stopped, as state machines gave different results (see the condition StateDiverged): return to the \
-                      previous spec, or correct the state machine; to continue with this version, change podAnnotations"
+            message: "the rollout stopped, as state machines gave different results or outputs (see the condition StateDiverged): \
+                      return to the previous spec, or correct the state machine; to continue with this version, change podAnnotations"
                 .into(),
         });
     }

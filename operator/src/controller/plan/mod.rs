@@ -4,6 +4,7 @@ pub mod claim_template;
 mod claims;
 mod copy;
 mod divergence;
+pub mod dropped;
 pub mod fields;
 mod files;
 mod formation;
@@ -192,6 +193,7 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: Raft<'_>) -> Plan 
     let feature_levels = observed.feature_levels();
     let mut chosen = template::choose(wanted, desired, observed, &raft, &feature_levels);
     let diverged_at = divergence::stop(&mut chosen, observed);
+    dropped::pause(&mut chosen, desired.cluster, observed);
     let replicas = size::pods(desired, observed, &raft);
     let data_trouble =
         formation::mixed_data(observed, &raft).or_else(|| formation::lost_data(observed, replicas));

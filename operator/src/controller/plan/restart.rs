@@ -8,7 +8,7 @@ use super::step::Step;
 use super::{Desired, Verdict, terminating};
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
-use crate::controller::view::restarts::keeps_failing;
+use crate::controller::view::restarts::{differs, keeps_failing};
 use crate::resources::disruption_budget;
 
 /// A pod that is not ready for this time is not merely between two probes.
@@ -116,10 +116,10 @@ pub(super) fn next(
         ));
     }
     let leads = |node: u32| raft.leader.is_some_and(|(leader, _)| leader == node);
-    // State machines that fail come first, and wait for no other: the new template may be their repair.
+    // State machines that fail come first, and wait for no other: the new template may be their repair. Those that differ come next.
     let first = outdated()
         .rev()
-        .min_by_key(|(node, pod)| (!keeps_failing(pod), leads(*node)));
+        .min_by_key(|(node, pod)| (!keeps_failing(pod), !differs(pod), leads(*node)));
     let Some((node, pod)) = first else {
         return Verdict::Pass;
     };
@@ -203,6 +203,7 @@ fn is_single(raft: &Raft<'_>) -> bool {
 }
 
 /// Transfers leadership first. The successor is up to date already, unless the leader restarts early because its state machine fails.
+/// A member whose state differs would hand leadership back.
 fn restart_leader(pod: &PodView, desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
     let Some((leader, status)) = raft.leader else {
         return Verdict::Pass;
@@ -210,7 +211,10 @@ fn restart_leader(pod: &PodView, desired: &Desired<'_>, observed: &Observed, raf
     let successor = raft.voters().find(|member| {
         member.member_id != status.member_id
             && raft.is_caught_up(member.member_id)
-            && observed.pods.get(&member.node).is_some_and(|pod| pod.ready)
+            && observed
+                .pods
+                .get(&member.node)
+                .is_some_and(|pod| pod.ready && !differs(pod))
     });
     match successor {
         Some(successor) => Verdict::Do(Step::Transfer {

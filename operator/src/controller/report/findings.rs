@@ -70,7 +70,10 @@ fn shown_by(problem: Problem) -> ShownBy {
         Problem::ExecutionStalled | Problem::ExecutionLags | Problem::Restoring => ShownBy::ExecutionLagging,
         Problem::ExecutorStopped | Problem::ExecutorFails | Problem::ExecutorAway => ShownBy::ExecutorFailing,
         Problem::Parked | Problem::ParkingFull => ShownBy::OperationsParked,
-        Problem::ResultsChanged => ShownBy::StateDiverged,
+        Problem::ResultsChanged
+        | Problem::ResultsDiffer
+        | Problem::OutputsDiffer
+        | Problem::ValuesDropped => ShownBy::StateDiverged,
         Problem::RetentionDiffers => ShownBy::HistoryIncomplete,
         Problem::ConsumerOutOfRange
         | Problem::ConsumerTooManyQueues

@@ -39,6 +39,17 @@ pub const STATUS: &str = "status";
 /// The cache shows a written status after this time at the latest.
 pub const CACHED_WITHIN: Duration = Duration::from_secs(10);
 
+const STATE_MACHINE_ADDED: &str = "the added state machine applies the whole history from operation 1, and its outputs for old operations \
+     are appended and delivered once its pod leads: unless that is wanted, return to the previous spec, and emit only for later operations";
+
+/// Whether the spec has a state machine that a pod with operations lacks.
+fn adds_state_machine(desired: &Desired<'_>, observed: &Observed) -> bool {
+    desired.cluster.spec.replicator.executor().state_machine.is_some()
+        && observed
+            .responding()
+            .any(|(pod, status)| pod.state_machine.is_none() && status.commit_index > 0)
+}
+
 /// Reports on one RaftCluster.
 pub struct Reporter {
     client: Client,
@@ -52,6 +63,8 @@ pub struct Reporter {
     executors: FailingExecutors,
     election: Election,
     waits: Waits,
+    /// The Event about an added state machine is published.
+    adds_state_machine: bool,
     written: Option<(RaftClusterStatus, Instant)>,
 }
 
@@ -70,6 +83,7 @@ impl Reporter {
             executors: FailingExecutors::default(),
             election: Election::default(),
             waits: Waits::default(),
+            adds_state_machine: false,
             written: None,
         }
     }
@@ -150,6 +164,16 @@ impl Reporter {
                 self.events.forget(&about, &reason, &message);
                 self.publish(&about, kind, &reason, &message).await;
             }
+        }
+        let adds = adds_state_machine(desired, observed);
+        if !std::mem::replace(&mut self.adds_state_machine, adds) && adds {
+            self.publish(
+                &about,
+                EventType::Warning,
+                "StateMachineAdded",
+                STATE_MACHINE_ADDED,
+            )
+            .await;
         }
         if let Some(message) = self.waits.update(plan.waits.as_deref(), Instant::now()) {
             self.publish(&about, EventType::Normal, "Waiting", &message).await;

@@ -160,15 +160,15 @@ pub struct LastStatus {
     pub members: Vec<MemberStatus>,
     /// Images in use.
     pub images: Images,
-    /// The message of the condition `StateDiverged`, while it is true.
+    /// The message of the condition `StateDiverged`, while results differ. Pods report its other reasons for as long as they hold.
     pub diverged: Option<String>,
 }
 
 impl From<&RaftClusterStatus> for LastStatus {
     fn from(status: &RaftClusterStatus) -> Self {
         let mut conditions = status.conditions.iter();
-        let diverged =
-            conditions.find(|condition| condition.type_ == STATE_DIVERGED && condition.status == "True");
+        let diverged = conditions
+            .find(|condition| condition.type_ == STATE_DIVERGED && condition.reason == "ResultsDiffer");
         Self {
             cluster_id: status.cluster_id.clone(),
             members: status.members.clone(),

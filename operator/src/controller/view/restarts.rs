@@ -49,6 +49,16 @@ pub fn keeps_failing(pod: &PodView) -> bool {
     })
 }
 
+/// Whether the pod's state is known to be wrong.
+pub fn differs(pod: &PodView) -> bool {
+    pod.node.as_ref().is_some_and(|status| {
+        !member::dropped_fields(status).is_empty()
+            || member::minority_result(status)
+                .or(member::differing_output(status))
+                .is_some()
+    })
+}
+
 impl Observed {
     /// The condition that the state machine of a node still has to meet before it counts as working, as the clause after "until".
     pub fn awaited_of_state_machine(&self, node: u32) -> Option<String> {
@@ -71,11 +81,33 @@ impl Observed {
             .find_map(|(pod, status)| Some((pod, member::changed_result(status)?)))
     }
 
-    /// Whether the condition `StateDiverged` is true, or becomes true now.
+    /// A pod whose node has found its state machine in the minority, and the operation.
+    pub fn minority_result(&self) -> Option<(&PodView, u64)> {
+        self.responding()
+            .find_map(|(pod, status)| Some((pod, member::minority_result(status)?)))
+    }
+
+    /// A pod whose state machine emits other outputs than the log has, and the first such operation.
+    pub fn differing_output(&self) -> Option<(&PodView, u64)> {
+        self.responding()
+            .find_map(|(pod, status)| Some((pod, member::differing_output(status)?)))
+    }
+
+    /// The pods whose state machines have dropped stored values, each with the fields.
+    pub fn dropped_values(&self) -> impl Iterator<Item = (&PodView, &[String])> {
+        let reports = self
+            .responding()
+            .map(|(pod, status)| (pod, member::dropped_fields(status)));
+        reports.filter(|(_, fields)| !fields.is_empty())
+    }
+
+    /// Whether results or outputs make the condition `StateDiverged` true.
     pub fn has_diverged(&self) -> bool {
         let mut results = self.results.iter();
         self.last_status.diverged.is_some()
             || self.changed_result().is_some()
+            || self.minority_result().is_some()
+            || self.differing_output().is_some()
             || results.any(|results| results.comparison.diverged().is_some())
     }
 }

@@ -93,8 +93,9 @@ fn upgrade(cluster: &RaftCluster<'_>, image: &str) {
             .ok_or_else(|| format!("{:?}", cluster.condition("Progressing")))
     });
 
-    // Queries stay right, so that any pod may answer them.
-    let other_results = "old = Seats.apply; Seats.apply = lambda *arguments: old(*arguments).upper()";
+    // The load asks for A1, whose answer stays right: a difference is found only a moment after the start.
+    let other_results = "old = Seats.apply; Seats.apply = lambda *arguments: old(*arguments).upper(); \
+                         Seats.query = lambda *arguments: 'held by ann'";
     for (statement, condition) in [
         ("time.sleep(9999)", "ExecutorFailing"),
         (other_results, "StateDiverged"),
@@ -122,9 +123,127 @@ fn upgrade(cluster: &RaftCluster<'_>, image: &str) {
         if condition == "StateDiverged" {
             cluster.until_reason("Stalled", true, "RolloutStopped");
         }
+        expect_answer_of_each_pod(cluster, "B2", "free");
+        expect_handover_of_new_pod(cluster, &before);
         apply(&good);
         cluster.until(condition, false);
         cluster.until_ready(3);
         assert_eq!(kept(), 2, "only the broken pod returns");
     }
+}
+
+/// `raftctl` runs in the pod, and the metrics of that node show that it has not turned to another.
+fn expect_answer_of_each_pod(cluster: &RaftCluster<'_>, query: &str, expected: &str) {
+    for node in 1..=3 {
+        let answered = || {
+            let path = format!(
+                "/api/v1/namespaces/{}/pods/{}:8001/proxy/metrics",
+                cluster.installation().namespace(),
+                cluster.pod(node)
+            );
+            let metrics = cluster.installation().kubectl(&["get", "--raw", &path]);
+            let mut lines = metrics.lines().map(str::to_owned);
+            lines.find(|line| line.starts_with("raftlog_node_queries_total{outcome=\"answered\"}"))
+        };
+        let before = answered();
+        let answer = cluster.raftctl(
+            node,
+            &[
+                "--endpoints",
+                "127.0.0.1:5001",
+                "-o",
+                "raw",
+                "query",
+                "--stale",
+                query,
+            ],
+        );
+        assert_eq!(answer.unwrap().trim(), expected, "node {node}");
+        assert_ne!(answered(), before, "node {node}");
+    }
+}
+
+/// Makes the pod that is not among `old` the leader.
+fn expect_handover_of_new_pod(cluster: &RaftCluster<'_>, old: &[String]) {
+    let (node, _) = (1..)
+        .zip(cluster.pod_uids())
+        .find(|(_, uid)| !old.contains(uid))
+        .unwrap();
+    let term = cluster.object().unwrap()["status"]["term"].as_u64().unwrap();
+    eventually("the transfer", || {
+        cluster.raftctl(node, &["leader", "transfer", &node.to_string()])
+    });
+    eventually("the broken pod to hand over", || {
+        let status = cluster.object()?["status"].take();
+        let has_moved = status["term"].as_u64() > Some(term + 1)
+            && status["leader"]
+                .as_str()
+                .is_some_and(|pod| pod != cluster.pod(node));
+        has_moved.then_some(()).ok_or_else(|| status.to_string())
+    });
+}
+
+pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images: &Images) {
+    let image = requirements::image("ledger", images.ledger.as_deref());
+    let installed = Installation::new("dropped", images);
+    let mut spec = small(3);
+    spec["raft"]["snapshot"]["everyOperations"] = json!(5);
+    spec["replicator"] = version(image, "first_version", "pass");
+    spec["replicator"]["retention"] = json!({"operations": 1});
+    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    cluster.until_ready(3);
+    let toolbox = Toolbox::new(&installed, None);
+    cluster.raftctl(1, &["submit", "hold A1 ann 9999"]).unwrap();
+    for node in 1..=3 {
+        eventually("the reservation to be only in snapshots", || {
+            // A replicator drops only whole segments.
+            toolbox.raftctl(&[
+                "--endpoints",
+                &cluster.endpoints(3),
+                "bench",
+                "--size",
+                "200000",
+                "--duration",
+                "1s",
+            ])?;
+            let log = installed.try_kubectl(&["logs", &cluster.pod(node), "--container=replicator"])?;
+            log.contains("earlier ones are in snapshots")
+                .then_some(())
+                .ok_or(log)
+        });
+    }
+
+    let before = cluster.pod_uids();
+    let kept = || {
+        cluster
+            .pod_uids()
+            .iter()
+            .filter(|uid| before.contains(uid))
+            .count()
+    };
+    let misreads = "Seats.from_json = lambda _, stored: {name: {**seat, 'customer': seat.get('guest', 'nobody')} \
+                    for name, seat in stored.items()}";
+    cluster.patch(&json!({"replicator": version(image, "misreading_version", misreads)}));
+    let paused = cluster.until_reason("Stalled", true, "RolloutStopped");
+    cluster.until_reason("StateDiverged", true, "ValuesDropped");
+    let since = Instant::now();
+    eventually("the rollout to stay at the first pod", || {
+        assert_eq!(kept(), 2);
+        (since.elapsed() >= HELD_FOR)
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+    expect_answer_of_each_pod(&cluster, "A1", "held by ann");
+
+    let (_, command) = paused.message.split_once("run kubectl ").unwrap();
+    assert!(command.ends_with("=customer"), "{command}");
+    installed.kubectl(&command.split(' ').collect::<Vec<_>>());
+    cluster.until("StateDiverged", false);
+    for left in [1, 0] {
+        eventually("the next pod to restart", || {
+            (kept() <= left).then_some(()).ok_or_else(String::new)
+        });
+    }
+    cluster.until_ready(3);
+    expect_answer_of_each_pod(&cluster, "A1", "held by nobody");
 }

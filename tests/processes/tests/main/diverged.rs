@@ -74,13 +74,13 @@ impl StateMachine for Summer {
 }
 
 /// A state machine with its own runtime. When it is dropped, its connections break as if its process had been killed.
-struct Program(Option<Runtime>);
+pub(crate) struct Program(Option<Runtime>);
 
 impl Program {
-    fn start(socket: &Path, summer: Summer) -> Self {
+    pub(crate) fn start(socket: &Path, machine: impl StateMachine) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let listen = Listen::Unix(socket.to_owned());
-        runtime.spawn(async move { serve_until(&listen, summer, std::future::pending()).await });
+        runtime.spawn(async move { serve_until(&listen, machine, std::future::pending()).await });
         Self(Some(runtime))
     }
 }

@@ -75,6 +75,7 @@ mod skipped;
 mod slow_links;
 mod snapshots;
 mod state_machine_test;
+mod state_machine_versions;
 mod state_machines;
 mod streams;
 mod submission_ends;

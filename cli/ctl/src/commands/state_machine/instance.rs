@@ -143,6 +143,8 @@ pub(super) struct Instance<'a> {
     /// Its state was compared since the last operation or hello. Doing it again would send more queries than the first instance got.
     pub(super) is_compared: bool,
     pub(super) results_may_differ: bool,
+    /// The fields whose stored values it has lost in a restore.
+    pub(super) dropped_fields: Vec<String>,
 }
 
 impl<'a> Instance<'a> {
@@ -166,6 +168,7 @@ impl<'a> Instance<'a> {
             compared_outputs: 0,
             is_compared: false,
             results_may_differ: false,
+            dropped_fields: Vec::new(),
         };
         let listening = async {
             while !instance.launch.is_listening().await {
@@ -280,6 +283,7 @@ impl<'a> Instance<'a> {
         };
         self.compared_outputs = 0;
         self.results_may_differ = position.results_may_differ;
+        self.dropped_fields = position.dropped_fields;
         Ok(self.stream.replace(Stream { requests, responses }))
     }
 

@@ -2,7 +2,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use bytes::Bytes;
 
 use super::{
@@ -87,7 +87,10 @@ pub(super) async fn restore_and_finish(
 ) -> anyhow::Result<()> {
     let compare = async {
         restore(instance, index, snapshot).await?;
-        reference.finish(instance).await
+        reference.finish(instance).await?;
+        let dropped = crate::text::printable(instance.dropped_fields.join(", ").as_bytes());
+        ensure!(dropped.is_empty(), "it has dropped stored values of {dropped}");
+        Ok(())
     };
     compare
         .await

@@ -351,12 +351,15 @@ async fn compare_nodes(
     let agreeing: Vec<_> = agreeing.collect();
     let mut views = Vec::new();
     for (endpoint, status) in endpoints.iter().zip(nodes.values()) {
+        let known = status.as_ref().ok();
         let view = NodeView {
             endpoint: endpoint.to_string(),
-            changed_result_index: status
-                .as_ref()
-                .ok()
-                .and_then(raftlog_health::member::changed_result),
+            changed_result_index: known.and_then(raftlog_health::member::changed_result),
+            differing_output_index: known.and_then(raftlog_health::member::differing_output),
+            dropped_fields: known
+                .map(raftlog_health::member::dropped_fields)
+                .unwrap_or_default()
+                .to_vec(),
             ..NodeView::default()
         };
         views.push(match status {

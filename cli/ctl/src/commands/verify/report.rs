@@ -44,9 +44,32 @@ pub(super) struct NodeView {
     /// The first operation that its state machine has applied again with another result than before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) changed_result_index: Option<u64>,
+    /// The first output of the log that its state machine has not emitted like that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) differing_output_index: Option<u64>,
+    /// The fields whose stored values its state machine has dropped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) dropped_fields: Vec<String>,
     /// The reason why it could not be compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) problem: Option<String>,
+}
+
+impl NodeView {
+    /// The worst that its replicator reports of its state machine. Equal logs and results do not show it.
+    fn flaw(&self) -> Option<String> {
+        let flaw = if !self.dropped_fields.is_empty() {
+            format!("has dropped stored values of {}", self.dropped_fields.join(", "))
+        } else if let Some(index) = self.changed_result_index {
+            format!("applied operation {index} again with another result than before")
+        } else {
+            format!(
+                "emitted another output than operation {}",
+                self.differing_output_index?
+            )
+        };
+        Some(format!("the state machine of node {} {flaw}", self.node))
+    }
 }
 
 /// The first operation at which replicators differ.
@@ -124,7 +147,7 @@ impl Report {
         Self {
             equal: replicators.iter().all(|replicator| replicator.agrees)
                 && nodes.iter().all(|node| node.agrees == Some(true))
-                && nodes.iter().all(|node| node.changed_result_index.is_none())
+                && nodes.iter().all(|node| node.flaw().is_none())
                 && results.0.diverged().is_none(),
             equal_up_to: agreeing
                 .map(|replicator| replicator.commit_index)
@@ -162,7 +185,7 @@ impl Report {
             };
             let nodes = self.nodes.iter().filter(|node| node.agrees == Some(true)).count();
             // Equal operations alone are no good news if their results differ.
-            let differ = self.results.0.diverged().is_some() || self.changed_results().next().is_some();
+            let differ = self.results.0.diverged().is_some() || self.flaws().next().is_some();
             let subject = if differ { "operations are " } else { "" };
             lines.push(format!(
                 "{subject}equal up to index {} on {agreeing} of {asked} replicators{further}; {nodes} of {} nodes agree",
@@ -175,7 +198,7 @@ impl Report {
             lines.extend(difference.sides.iter().map(Side::line));
         }
         lines.extend(self.results.lines(asked));
-        lines.extend(self.changed_results());
+        lines.extend(self.flaws());
         for node in self.nodes.iter().filter(|node| node.agrees == Some(false)) {
             lines.push(format!(
                 "node {} at {} holds something else at or before index {}",
@@ -192,13 +215,8 @@ impl Report {
         lines.join("\n")
     }
 
-    fn changed_results(&self) -> impl Iterator<Item = String> {
-        self.nodes.iter().filter_map(|node| {
-            Some(format!(
-                "the state machine of node {} applied operation {} again with another result than before",
-                node.node, node.changed_result_index?
-            ))
-        })
+    fn flaws(&self) -> impl Iterator<Item = String> {
+        self.nodes.iter().filter_map(NodeView::flaw)
     }
 
     fn not_compared(&self) -> Vec<String> {
@@ -235,7 +253,7 @@ impl Report {
             ));
         }
         // A replacement of the member would not help if the new rules are the cause.
-        if let Some(changed) = self.changed_results().next() {
+        if let Some(changed) = self.flaws().next() {
             return Some(format!(
                 "{changed}: run its previous version again, or see raftctl explain"
             ));
@@ -342,6 +360,8 @@ mod tests {
             agrees,
             attributes_unchecked: false,
             changed_result_index: None,
+            differing_output_index: None,
+            dropped_fields: Vec::new(),
             problem: agrees.is_none().then(|| "no answer".to_owned()),
         }
     }

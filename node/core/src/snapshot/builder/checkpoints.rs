@@ -111,6 +111,7 @@ mod tests {
                 committed: LogIndex(0),
                 executed: Some(OperationIndex(executed)),
                 only_requested: false,
+                lacks_state: false,
                 is_needed: false,
             };
             checkpoints.update(progress, interval, 0, LogIndex(0));

@@ -226,7 +226,7 @@ impl SnapshotBuilder {
         let count = entries.max(executed.since(log.operation_index_at(since)));
         let bytes = log_size.between(newest, last);
         let is_due = count >= self.interval.entries && bytes >= bytes_min || bytes >= self.interval.bytes;
-        entries > 0 && (is_requested || is_due && !progress.only_requested)
+        entries > 0 && (is_requested || (is_due || progress.lacks_state) && !progress.only_requested)
     }
 
     /// Takes the entries of a [`Step::Read`] from `log`.

@@ -18,6 +18,8 @@ pub(crate) struct Progress<'a> {
     pub(crate) only_requested: bool,
     /// A log is short of space, or a member waits for a snapshot: the size of the newest snapshot does not delay the next.
     pub(crate) is_needed: bool,
+    /// The newest snapshot is older than the state machine, so the next is due at once.
+    pub(crate) lacks_state: bool,
 }
 
 impl Progress<'_> {

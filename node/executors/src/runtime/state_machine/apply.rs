@@ -63,6 +63,7 @@ struct ApplyStream {
     withheld: Option<OperationIndex>,
     /// A result that differs from an earlier result of the same operation is worth a log line.
     warns_of_change: bool,
+    results_may_differ: bool,
 }
 
 enum StreamEvent {
@@ -101,6 +102,7 @@ impl StateMachine {
             may_differ: position.results_may_differ,
         });
         self.report_changed_result();
+        self.report_flaws(&position);
         // Besides the runs, a copy and a fetch of outputs may wait.
         let (work, queue) = mpsc::channel(self.runs_max.saturating_add(2));
         let attached = FromMachine::Attached {
@@ -131,6 +133,7 @@ impl StateMachine {
             fetching: JoinSet::new(),
             withheld: None,
             warns_of_change: !position.results_may_differ,
+            results_may_differ: position.results_may_differ,
         };
         let next = loop {
             match self.handle_event(&mut stream).await {
@@ -236,6 +239,9 @@ impl StateMachine {
                 let applied = OperationIndex(results.applied_index);
                 let wake_at = deadline(stream.version, results.wake_at_micros);
                 let last_output = outputs::last(stream.version, results.last_output);
+                if results.differing_output_index > 0 && !stream.results_may_differ {
+                    self.report_differing_output(results.differing_output_index);
+                }
                 let results = stream
                     .results(results)
                     .map_err(|error| Next::Wait(Failure::new(error.to_string())))?;

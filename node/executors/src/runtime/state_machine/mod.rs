@@ -6,6 +6,7 @@
 
 mod apply;
 mod copy;
+mod flaws;
 mod outputs;
 mod restore;
 
@@ -322,7 +323,7 @@ fn first_line(message: &str) -> String {
     const CHARS_MAX: usize = 500;
     let line = message.lines().next().unwrap_or_default();
     line.chars()
-        .filter(|it| !it.is_control())
+        .filter(|it| !raftlog_text::is_instruction(*it))
         .take(CHARS_MAX)
         .collect()
 }

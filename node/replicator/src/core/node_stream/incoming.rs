@@ -44,7 +44,7 @@ enum Target {
     Header(Vec<u8>),
     /// The executor gets it, and has not confirmed this many bytes.
     Executor { restore: u64, untaken: usize },
-    /// The executor already has all operations in the snapshot.
+    /// The executor already has all operations in the snapshot, or gets them from the log.
     Skipped,
 }
 
@@ -55,6 +55,8 @@ pub(super) struct Recipient {
     pub(super) restore: u64,
     /// The last operation in its state, if execution can continue after it.
     pub(super) applied: Option<OperationIndex>,
+    /// The log can give it the operations up to here.
+    pub(super) commit: OperationIndex,
     pub(super) cluster: Option<ClusterId>,
 }
 
@@ -126,7 +128,11 @@ impl IncomingSnapshot {
     ) -> anyhow::Result<bool> {
         self.count(offset, data.len())?;
         let is_first = self.target == Target::Undecided;
-        if is_first {
+        let can_replay = recipient.applied.is_some() && self.position.index <= recipient.commit;
+        if is_first && can_replay && ExecutorKind::is_stateless(&data) {
+            // The state machine was added after this snapshot, so those of the other members have applied every operation too.
+            self.target = Target::Skipped;
+        } else if is_first {
             self.executor
                 .check_header(&data)
                 .map_err(|why| self.problem(&why))?;
@@ -161,6 +167,7 @@ impl IncomingSnapshot {
             restore,
             applied,
             cluster,
+            ..
         } = recipient;
         if applied.is_some_and(|applied| applied >= self.position.index) {
             self.target = Target::Skipped;

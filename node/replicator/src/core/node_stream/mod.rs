@@ -222,12 +222,14 @@ impl NodeLink {
         offset: u64,
         data: Bytes,
         applied: Option<OperationIndex>,
+        commit: OperationIndex,
         cluster: Option<ClusterId>,
         effects: &mut Vec<Effect>,
     ) -> Result<bool, Rejected> {
         let recipient = Recipient {
             restore: self.restores + 1,
             applied,
+            commit,
             cluster,
         };
         let taken = match self.incoming_mut() {

@@ -14,11 +14,11 @@ use raftlog_proto::v1::{
     ConsumerAnswer, ConsumerCall, ControlExecutionRequest, ControlExecutionResponse, DeliverHistoryRequest,
     DeliverHistoryResponse, Feed, HashOperationsRequest, HashOperationsResponse, HistoryAnswer,
     ListParkedRequest, ListParkedResponse, LookUpSubjectsRequest, LookUpSubjectsResponse, PackedFeed,
-    ReadOwnHistoryRequest, ReplicateLogRequest, ReplicateLogResponse,
+    ReadOwnHistoryRequest, ReadOwnResultsRequest, ReplicateLogRequest, ReplicateLogResponse, StateResults,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_executors::Wanted;
+use raftlog_replicator_executors::{ResultHashes, Wanted};
 use raftlog_replicator_log::committed::CommittedLog as _;
 use raftlog_replicator_log::subjects::SubjectIndex;
 use replicate_log::relayed::UNCHECKED;
@@ -53,6 +53,7 @@ const RESULTS_MAX: usize = 128;
 pub(in crate::runtime) struct ReplicatorService {
     handle: Handle,
     subjects: SubjectIndex,
+    hashes: ResultHashes,
     watchers: Watchers,
     consumers: Arc<Consumers>,
     guard: Guard,
@@ -64,6 +65,7 @@ impl ReplicatorService {
         Self {
             handle: shared.handle.clone(),
             subjects: shared.subjects.clone(),
+            hashes: shared.hashes.clone(),
             watchers: shared.watchers.clone(),
             consumers: Arc::clone(&shared.consumers),
             guard: shared.guard.clone(),
@@ -179,6 +181,20 @@ impl Replicator for ReplicatorService {
         answer
             .map(Response::new)
             .ok_or_else(|| wire::invalid("the question needs a range, a valid selection, and what is wanted"))
+    }
+
+    async fn read_own_results(
+        &self,
+        request: Request<ReadOwnResultsRequest>,
+    ) -> Result<Response<StateResults>, Status> {
+        self.check_node(&request, request.get_ref().member_id)?;
+        let from = OperationIndex(request.get_ref().from_index);
+        let to = OperationIndex(request.get_ref().to_index);
+        Ok(Response::new(self.hashes.state(
+            self.handle.status().cluster,
+            from,
+            to,
+        )))
     }
 
     async fn deliver_history(

@@ -151,6 +151,38 @@ fn a_rollout_stops_at_diverged_state_until_the_template_changes() {
     assert_eq!(world.next_step(), "evict demo-1", "the state had diverged before");
 }
 
+#[test]
+fn a_rollout_pauses_at_dropped_values_until_a_template_reports_none() {
+    let mut world = rolling();
+    world.execute(3, 50).dropped_fields = vec!["Balance".into()];
+    for image in ["'kv:2'", "'kv:3'"] {
+        roll_out(&mut world, image);
+        world.pod(3).revision = Some(world.revision());
+        let plan = world.plan();
+        assert_eq!(plan.step, None);
+        let message = plan.trouble.unwrap().message;
+        assert!(
+            message.ends_with("raftlog.io/accept-dropped=Balance"),
+            "{message}"
+        );
+    }
+    world.cluster.metadata.annotations =
+        Some([("raftlog.io/accept-dropped".into(), "Balance".into())].into());
+    world.add_stateful_set(3);
+    assert_eq!(world.next_step(), "evict demo-2");
+    world.pod(3).revision = Some(world.revision());
+    world.execute(3, 50);
+    assert_eq!(world.next_step(), "evict demo-1");
+}
+
+#[test]
+fn a_rollout_stops_at_differing_outputs() {
+    let mut world = rolling();
+    world.execute(3, 50).differing_output_index = 7;
+    assert_eq!(world.plan().step, None);
+    assert_eq!(world.plan().trouble.unwrap().reason, "RolloutStopped");
+}
+
 /// The state machine of the node crashes again and again.
 fn crashes(world: &mut World, node: u32) {
     let pod = world.pod(node);

@@ -1,4 +1,5 @@
-//! Condition StateDiverged: state machines gave different results for the same operation, or one gave another result than before.
+//! Condition StateDiverged: state machines gave different results for the same operation, or one gave another result than before. It is
+//! also true while a state machine reports dropped values, or other outputs than the log has.
 //!
 //! It stays true until the results of all members agree on later operations, or the application declares that results may differ. Nothing
 //! but the condition itself has to be remembered for that, so it outlives a restart of the operator.
@@ -8,12 +9,28 @@ use raftlog_client::ResultComparison;
 
 use super::Context;
 use super::lost::replacement;
+use crate::controller::plan::dropped;
 use crate::controller::report::condition::{ConditionState, STATE_DIVERGED};
 use crate::resources::names;
 
+const SAME_VERSION: &str = "run the same version of the state machine in all pods";
+
 impl Context<'_> {
     pub(super) fn state_diverged(&self) -> ConditionState {
-        let Some(message) = self.divergence() else {
+        if let Some((pod, fields)) = self.observed.dropped_values().next() {
+            let message = dropped::describe(self.desired.cluster, pod, fields);
+            return ConditionState::new(STATE_DIVERGED, true, "ValuesDropped", message);
+        }
+        let Some(message) = self.divergence().or_else(|| self.minority()) else {
+            if let Some((pod, index)) = self.observed.differing_output() {
+                let message = format!(
+                    "the state machine of {} emits other outputs than the log has, first at operation {index}, and appends added outputs \
+                     for old operations when it leads: run its previous version again; to accept that, set \
+                     STATE_MACHINE_ACCEPT_OUTPUTS_THROUGH in its env to the commit index",
+                    pod.name
+                );
+                return ConditionState::new(STATE_DIVERGED, true, "OutputsDiffer", message);
+            }
             if let Some(obstacle) = self.obstacle() {
                 let message = format!(
                     "the operator cannot compare the results of state machines: {obstacle}; compare them by raftctl verify"
@@ -24,6 +41,16 @@ impl Context<'_> {
             return ConditionState::new(STATE_DIVERGED, false, "NoneDiffers", message);
         };
         ConditionState::new(STATE_DIVERGED, true, "ResultsDiffer", message)
+    }
+
+    /// Nodes compare more often than the operator does.
+    fn minority(&self) -> Option<String> {
+        let (pod, index) = self.observed.minority_result()?;
+        let node = pod.node.as_ref()?.node;
+        Some(format!(
+            "state machines gave different results for operation {index}: {}",
+            self.advice_for(node)
+        ))
     }
 
     fn obstacle(&self) -> Option<&String> {
@@ -61,20 +88,24 @@ impl Context<'_> {
         }))
     }
 
+    fn advice_for(&self, node: u32) -> String {
+        let cluster = self.desired.cluster.name_any();
+        format!(
+            "{0} is in the minority; {SAME_VERSION}; if you can lose its state and any history that only it has, {1}",
+            names::pod(&cluster, node),
+            replacement(&names::claim(&cluster, node), &names::pod(&cluster, node), false)
+        )
+    }
+
     /// The pods in the minority, and the way to repair them.
     fn advice(&self, comparison: &ResultComparison) -> String {
-        const SAME_VERSION: &str = "run the same version of the state machine in all pods";
         let cluster = self.desired.cluster.name_any();
         let list = |nodes: &[u32]| {
             let pods: Vec<String> = nodes.iter().map(|node| names::pod(&cluster, *node)).collect();
             pods.join(", ")
         };
         match comparison.minority().as_deref() {
-            Some(&[node]) => format!(
-                "{0} is in the minority; {SAME_VERSION}; if you can lose its state and any history that only it has, {1}",
-                names::pod(&cluster, node),
-                replacement(&names::claim(&cluster, node), &names::pod(&cluster, node), false)
-            ),
+            Some(&[node]) => self.advice_for(node),
             Some(nodes) => format!(
                 "{} are in the minority; {SAME_VERSION}; if you can lose their states and any history that only they have, replace them \
                  one after the other, while another pod leads, by deleting the PVC and then the pod of each",

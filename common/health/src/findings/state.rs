@@ -1,0 +1,113 @@
+//! State machines whose state is not what it should be.
+
+use std::collections::BTreeSet;
+
+use raftlog_proto::v1::NodeStatus;
+
+use super::{Finding, Impact, Problem};
+use crate::{member, situation::Situation, words};
+
+pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+    let rules = [
+        dropped_values,
+        changed_results,
+        minority_results,
+        differing_outputs,
+    ];
+    rules.iter().filter_map(|rule| rule(situation)).collect()
+}
+
+/// The nodes that report an operation, and the first of these operations.
+fn reporting(situation: &Situation<'_>, index: fn(&NodeStatus) -> Option<u64>) -> Option<(Vec<u32>, u64)> {
+    let reports = situation
+        .members
+        .iter()
+        .filter_map(|view| Some((view.node, index(view)?)));
+    let (nodes, indexes): (Vec<u32>, Vec<u64>) = reports.unzip();
+    Some((nodes, indexes.into_iter().min()?))
+}
+
+fn machines_of(nodes: &[u32]) -> String {
+    format!(
+        "The {} of {}",
+        words::either(nodes.len(), "state machine", "state machines"),
+        words::nodes(nodes)
+    )
+}
+
+fn dropped_values(situation: &Situation<'_>) -> Option<Finding> {
+    let views = situation
+        .members
+        .iter()
+        .filter(|view| !member::dropped_fields(view).is_empty());
+    let nodes: Vec<u32> = views.clone().map(|view| view.node).collect();
+    let fields: BTreeSet<&str> = views
+        .flat_map(|view| member::dropped_fields(view))
+        .map(String::as_str)
+        .collect();
+    let fields = Vec::from_iter(fields).join(",");
+    (!nodes.is_empty()).then(|| Finding {
+        problem: Problem::ValuesDropped,
+        impact: Impact::Execution,
+        cause: format!("{} dropped stored values of {fields} from a snapshot", machines_of(&nodes)),
+        nodes,
+        consequence: "The state there lacks these values, and they are lost once every member has taken a snapshot without them".to_owned(),
+        next: format!(
+            "run a version of the state machine that reads them; to accept the loss, start it with STATE_MACHINE_ACCEPT_DROPPED={fields}"
+        ),
+    })
+}
+
+/// State machines that have rebuilt their state by other rules than those that gave the acknowledged results.
+fn changed_results(situation: &Situation<'_>) -> Option<Finding> {
+    let (nodes, index) = reporting(situation, member::changed_result)?;
+    Some(Finding {
+        problem: Problem::ResultsChanged,
+        impact: Impact::Execution,
+        cause: format!(
+            "{} applied operations again with other results than before, first operation {index}",
+            machines_of(&nodes)
+        ),
+        nodes,
+        consequence: "The state there no longer matches the results that clients were given".to_owned(),
+        next: format!(
+            "run the previous version of the state machine again, or find out why it is not deterministic at the operation that \
+             `raftctl get {index}` shows; to accept the new results, restart `raft-replicator` there"
+        ),
+    })
+}
+
+fn minority_results(situation: &Situation<'_>) -> Option<Finding> {
+    let (nodes, index) = reporting(situation, member::minority_result)?;
+    Some(Finding {
+        problem: Problem::ResultsDiffer,
+        impact: Impact::Execution,
+        cause: format!(
+            "{} gave another result than the majority for operation {index}",
+            machines_of(&nodes)
+        ),
+        nodes,
+        consequence: "The state there has diverged, so other members answer queries and lead".to_owned(),
+        next: "run the same version of the state machine everywhere, and then `raftctl verify`".to_owned(),
+    })
+}
+
+fn differing_outputs(situation: &Situation<'_>) -> Option<Finding> {
+    let (nodes, index) = reporting(situation, member::differing_output)?;
+    Some(Finding {
+        problem: Problem::OutputsDiffer,
+        impact: Impact::Execution,
+        cause: format!(
+            "{} emitted other outputs than the log has, first at operation {index}",
+            machines_of(&nodes)
+        ),
+        nodes,
+        consequence:
+            "While such a node leads, outputs that its version has added are appended for old operations too"
+                .to_owned(),
+        next: format!(
+            "run the version of the state machine that has emitted what `raftctl get {index}` shows; to accept the new outputs, start it \
+             with STATE_MACHINE_ACCEPT_OUTPUTS_THROUGH set to the commit index"
+        ),
+    })
+}

@@ -1,0 +1,73 @@
+//! Whether this member's state machine should answer clients. If not, the member forwards queries and hands over leadership.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_proto::v1::{ExecutorFailureKind, ExecutorStatus};
+use raftlog_time::Time;
+
+use crate::api::{Compared, ReplicatorView, Soundness};
+use crate::feed::Feed;
+
+/// A state machine that does not listen for this long is not merely restarting.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct MachineWatch {
+    pub(super) compared: Compared,
+    unreachable_since: Option<Time>,
+}
+
+fn state_machine(feed: &Feed) -> Option<&ExecutorStatus> {
+    feed.executor_status()
+        .filter(|executor| executor.kind == "state-machine")
+}
+
+impl MachineWatch {
+    pub(super) fn soundness(&self, feed: &Feed) -> Soundness {
+        let Some(machine) = state_machine(feed) else {
+            return Soundness::NoStateMachine;
+        };
+        let has_flaw = !machine.dropped_fields.is_empty() || machine.differing_output_index > 0;
+        if !feed.is_fed() || !machine.connected || machine.failure.is_some() {
+            Soundness::Absent
+        } else if self.compared.minority_at.is_some() || has_flaw && !self.compared.no_other_is_sound {
+            Soundness::Differs
+        } else if has_flaw {
+            Soundness::Tolerated
+        } else {
+            Soundness::Sound
+        }
+    }
+
+    /// Whether the state machine fails in a way that has nothing to do with leading, so that a successor would not fail alike.
+    pub(super) fn is_unfit_to_lead(&mut self, now: Time, feed: &Feed) -> bool {
+        let failure = state_machine(feed).and_then(|machine| machine.failure.as_ref());
+        let is_unreachable =
+            failure.is_some_and(|failure| failure.kind() == ExecutorFailureKind::Unreachable);
+        self.unreachable_since = is_unreachable.then(|| self.unreachable_since.unwrap_or(now));
+        self.unreachable_since
+            .is_some_and(|since| now >= since + UNREACHABLE_MAX)
+            || self.soundness(feed) == Soundness::Differs
+    }
+
+    /// Whether a new snapshot would replace the one from which the previous version could rebuild the right state.
+    pub(super) fn spoils_snapshots(&self, feed: &Feed) -> bool {
+        let has_dropped = state_machine(feed).is_some_and(|machine| !machine.dropped_fields.is_empty());
+        has_dropped || self.soundness(feed) == Soundness::Differs
+    }
+
+    /// The replicator as it reports itself, with the result of the comparison.
+    pub(super) fn view(&self, feed: &Feed) -> ReplicatorView {
+        let mut view = feed.view();
+        if let Some(index) = self.compared.minority_at
+            && let Some(machine) = state_machine(feed)
+        {
+            view.executor = Some(Arc::new(ExecutorStatus {
+                minority_result_index: index.0,
+                ..machine.clone()
+            }));
+        }
+        view
+    }
+}

@@ -1,0 +1,195 @@
+//! Finds out whether this member's state machine differs from the majority. In each round, the runtime asks its own replicator and the
+//! other members for the hashes of results. An operation is compared again whenever another member has reached it.
+
+use std::collections::BTreeMap;
+
+use raftlog_proto::v1::StateResults;
+use raftlog_raft::ids::{MemberId, OperationIndex};
+
+/// The knowledge that a member keeps from round to round.
+#[derive(Debug, Default)]
+pub struct ResultComparison {
+    own: Seen,
+    /// The members that have answered in the last round.
+    others: BTreeMap<MemberId, Seen>,
+    outvoted: Option<Outvoted>,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Seen {
+    state_id: u64,
+    /// The last operation that both this state and the own state include.
+    applied: u64,
+    /// Its results were compared up to here.
+    compared: u64,
+}
+
+/// A result of the own state machine against which a majority agrees.
+#[derive(Debug, Clone, Copy)]
+struct Outvoted {
+    index: u64,
+    state_id: u64,
+}
+
+impl Seen {
+    fn after_round(self, state: &StateResults, from: u64, to: u64) -> Self {
+        let applied = state.applied_index.min(to);
+        let before = if self.state_id == state.state_id {
+            self.compared
+        } else {
+            0
+        };
+        let has_gap = from > before.saturating_add(1);
+        Self {
+            state_id: state.state_id,
+            applied,
+            compared: if has_gap { before } else { applied },
+        }
+    }
+
+    fn is_behind(&self) -> bool {
+        self.compared < self.applied
+    }
+}
+
+impl ResultComparison {
+    /// The first operation of the next round.
+    pub fn next_index(&self) -> u64 {
+        let behind = self.others.values().filter(|seen| seen.is_behind());
+        let compared = behind.map(|seen| seen.compared).fold(self.own.compared, u64::min);
+        compared.saturating_add(1)
+    }
+
+    /// Whether results are known to wait for the next round.
+    pub fn is_behind(&self) -> bool {
+        self.own.is_behind() || self.others.values().any(Seen::is_behind)
+    }
+
+    /// An operation at which the own state machine is in the minority.
+    pub fn minority_at(&self) -> Option<OperationIndex> {
+        self.outvoted.map(|outvoted| OperationIndex(outvoted.index))
+    }
+
+    /// Takes the results from [`Self::next_index`] through the last of `own`. `members` also counts this member and the silent ones.
+    pub fn round(&mut self, own: &StateResults, others: &BTreeMap<MemberId, StateResults>, members: usize) {
+        let from = self.next_index();
+        self.own = self.own.after_round(own, from, own.applied_index);
+        self.others.retain(|id, _| others.contains_key(id));
+        for (id, state) in others {
+            let seen = self.others.entry(*id).or_default();
+            *seen = seen.after_round(state, from, own.applied_index);
+        }
+        if others.values().chain([own]).any(|state| state.results_may_differ) {
+            self.outvoted = None;
+        } else if !self.own.is_behind() {
+            self.vote(own, others, members);
+        }
+    }
+
+    fn vote(&mut self, own: &StateResults, others: &BTreeMap<MemberId, StateResults>, members: usize) {
+        let state_id = own.state_id;
+        let results = own
+            .results
+            .iter()
+            .flat_map(|run| (run.first_index..=u64::MAX).zip(&run.hashes));
+        let mut votes = Vec::new();
+        for (index, &hash) in results {
+            votes.clear();
+            votes.push(hash);
+            votes.extend(others.values().filter_map(|state| hash_at(state, index)));
+            let has_majority = |hash: &&u64| votes.iter().filter(|vote| vote == hash).count() * 2 > members;
+            let Some(&winner) = votes.iter().find(has_majority) else {
+                continue;
+            };
+            // Later results of the same state prove nothing: they need not depend on the part that differs.
+            self.outvoted
+                .take_if(|old| index == old.index || index > old.index && old.state_id != state_id);
+            if winner != hash && self.outvoted.is_none_or(|old| index < old.index) {
+                self.outvoted = Some(Outvoted { index, state_id });
+            }
+        }
+    }
+}
+
+fn hash_at(state: &StateResults, index: u64) -> Option<u64> {
+    let begun = state.results.partition_point(|run| run.first_index <= index);
+    let run = state.results.get(begun.checked_sub(1)?)?;
+    let offset = usize::try_from(index.checked_sub(run.first_index)?).ok()?;
+    run.hashes.get(offset).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_proto::v1::ResultHashes;
+
+    use super::*;
+
+    /// `1:ab` is the state with the ID 1 and the results a and b. `?` is an unknown result.
+    fn state(text: &str, from: u64) -> StateResults {
+        let (id, results) = text.split_once(':').unwrap();
+        let known = (1..)
+            .zip(results.bytes())
+            .filter(|(index, result)| *index >= from && *result != b'?');
+        let run = |(first_index, result)| ResultHashes {
+            first_index,
+            hashes: vec![u64::from(result)],
+        };
+        StateResults {
+            state_id: id.parse().unwrap(),
+            applied_index: results.len() as u64,
+            results_may_differ: results.contains('*'),
+            results: known.map(run).collect(),
+        }
+    }
+
+    #[test]
+    fn member_is_in_the_minority_until_its_state_or_the_majority_changes() {
+        const OUTVOTED: &str = "1:ax 1:ab 1:ab";
+        // The states that answer in a cluster of three, the own state first.
+        let cases: [(&str, &[&str], Option<u64>); 13] = [
+            ("equal", &["1:ab 1:ab 1:ab"], None),
+            ("in the majority", &["1:ab 1:ax 1:ab"], None),
+            ("no majority", &["1:ax 1:ay 1:az"], None),
+            ("one against one", &["1:ax 1:ab"], None),
+            ("declared", &["1:a* 1:ab 1:ab"], None),
+            ("the third returns", &["1:ax 1:ab", OUTVOTED], Some(2)),
+            ("the third catches up", &["1:ax 1:ab 1:a", OUTVOTED], Some(2)),
+            ("later results agree", &[OUTVOTED, "1:axc 1:abc 1:abc"], Some(2)),
+            ("rebuilt alike", &[OUTVOTED, "2:axc 1:abc 1:abc"], Some(2)),
+            ("forgotten", &[OUTVOTED, "2:?? 1:ab 1:ab"], Some(2)),
+            ("restored", &[OUTVOTED, "2:??c 1:abc 1:abc"], None),
+            ("repaired", &[OUTVOTED, "2:ab 1:ab 1:ab"], None),
+            ("the majority follows", &[OUTVOTED, "1:ax 2:ax 1:ab"], None),
+        ];
+        for (name, steps, expected) in cases {
+            let mut comparison = ResultComparison::default();
+            // The first round may only show that there is more to compare.
+            for step in steps.iter().flat_map(|step| [step, step]) {
+                let from = comparison.next_index();
+                let mut states = step.split(' ').map(|text| state(text, from));
+                let own = states.next().unwrap();
+                let others = (1..3).filter_map(MemberId::new).zip(states).collect();
+                comparison.round(&own, &others, 3);
+            }
+            assert_eq!(comparison.minority_at(), expected.map(OperationIndex), "{name}");
+            assert!(!comparison.is_behind(), "{name}");
+        }
+    }
+
+    #[test]
+    fn impossible_ranges_are_no_difference() {
+        let run = |first_index| ResultHashes {
+            first_index,
+            hashes: vec![1, 2],
+        };
+        let state = StateResults {
+            applied_index: u64::MAX,
+            results: vec![run(u64::MAX), run(0)],
+            ..StateResults::default()
+        };
+        let mut comparison = ResultComparison::default();
+        comparison.round(&state, &[(MemberId::new(1).unwrap(), state.clone())].into(), 3);
+        assert_eq!(comparison.minority_at(), None);
+        assert_eq!(comparison.next_index(), u64::MAX);
+    }
+}

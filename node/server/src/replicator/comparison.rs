@@ -1,0 +1,171 @@
+//! Fetches the results of this member's state machine and of the others for the [`ResultComparison`], and tells the core its verdict.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use raftlog_access::Guard;
+use raftlog_core::{Compared, Input, ReplicatorEvent, ResultComparison, Soundness, Status};
+use raftlog_proto::v1::{self, raft_client::RaftClient};
+use raftlog_raft::membership::Member;
+use replicate_log::relayed::UNCHECKED;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::{Code, Request};
+
+use crate::handle::Handle;
+use crate::peers::connect::Dialer;
+use crate::peers::connections::Connections;
+use crate::replicator::history::Connected;
+
+/// The pause between two rounds. A state machine that differs answers queries for about this long.
+const PAUSE: Duration = Duration::from_millis(200);
+/// The further pause while this member's state machine does nothing. Those of the others may still change.
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
+/// A member that takes longer is left out of a round.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Calls to the replicator at a time. Each member makes one, whose answer has up to 800 KB.
+const CALLS_MAX: usize = 16;
+
+pub(crate) struct Comparer {
+    core: Handle,
+    guard: Guard,
+    connections: Connections,
+    replicator: watch::Receiver<Connected>,
+    calls: Semaphore,
+}
+
+impl Comparer {
+    pub(crate) fn new(
+        core: Handle,
+        guard: Guard,
+        dialer: Dialer,
+        replicator: watch::Receiver<Connected>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            core,
+            guard,
+            connections: Connections::new(dialer, ANSWER_MAX),
+            replicator,
+            calls: Semaphore::new(CALLS_MAX),
+        })
+    }
+
+    /// Runs until it is aborted.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut comparison = ResultComparison::default();
+        let mut told = Compared::default();
+        let mut published = self.core.watch();
+        let activity = |status: &Status| (status.soundness, status.replicator.progress.executed_index);
+        loop {
+            let own = self.core.published();
+            if own.soundness == Soundness::NoStateMachine {
+                sleep(IDLE_PAUSE).await;
+                continue;
+            }
+            if let Some(compared) = self.round(&own, &mut comparison).await
+                && compared != told
+            {
+                if let Some(index) = compared.minority_at.filter(|_| told.minority_at.is_none()) {
+                    tracing::warn!(
+                        index = index.0,
+                        "Node {}: its state machine gave another result for operation {index} than the majority, so it forwards queries \
+                         and hands over leadership: run raftctl verify",
+                        own.node
+                    );
+                }
+                told = compared;
+                self.core
+                    .input(Input::Replicator(ReplicatorEvent::Compared(compared)))
+                    .await;
+            }
+            sleep(PAUSE).await;
+            if !comparison.is_behind() {
+                let _ = timeout(
+                    IDLE_PAUSE,
+                    published.wait_for(|now| activity(now) != activity(&own)),
+                )
+                .await;
+            }
+        }
+    }
+
+    /// `None` if this node's replicator does not answer.
+    async fn round(&self, own: &Status, comparison: &mut ResultComparison) -> Option<Compared> {
+        let from_index = comparison.next_index();
+        let state = self.own_results(from_index, u64::MAX).await?;
+        let members = own.configuration.members();
+        let others: Vec<&Member> = members
+            .iter()
+            .filter(|member| member.id != own.member_id)
+            .collect();
+        let calls: Vec<_> = others
+            .iter()
+            .map(|member| self.ask(own, member, from_index, state.applied_index))
+            .collect();
+        let answers = join_all(calls).await;
+        let no_other_is_sound = answers
+            .iter()
+            .all(|answer| answer.as_ref().is_some_and(|answer| !answer.flawless));
+        let states: BTreeMap<_, _> = others
+            .iter()
+            .zip(answers)
+            .filter_map(|(member, answer)| Some((member.id, answer?.state?)))
+            .collect();
+        comparison.round(&state, &states, members.len());
+        Some(Compared {
+            minority_at: comparison.minority_at(),
+            no_other_is_sound,
+        })
+    }
+
+    async fn ask(
+        &self,
+        own: &Status,
+        member: &Member,
+        from_index: u64,
+        to_index: u64,
+    ) -> Option<v1::ReadResultsResponse> {
+        let (channel, header) = self.connections.for_call(own, member)?;
+        let request = v1::ReadResultsRequest {
+            header: Some(header),
+            from_index,
+            to_index,
+        };
+        match timeout(ANSWER_MAX, RaftClient::new(channel).read_results(request)).await {
+            Ok(Ok(answer)) => return Some(answer.into_inner()),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {}
+            // Another node may answer at its old address, and only a new connection resolves the name again.
+            _ => self.connections.forget(member.id),
+        }
+        None
+    }
+
+    /// Answers another member.
+    pub(crate) async fn answer(&self, request: &v1::ReadResultsRequest) -> v1::ReadResultsResponse {
+        v1::ReadResultsResponse {
+            state: self.own_results(request.from_index, request.to_index).await,
+            flawless: self.core.published().soundness == Soundness::Sound,
+        }
+    }
+
+    async fn own_results(&self, from_index: u64, to_index: u64) -> Option<v1::StateResults> {
+        let _call = self.calls.try_acquire().ok()?;
+        let mut replicator = self.replicator.borrow().clone()?;
+        let member_id = self.core.published().member_id.get();
+        let mut request = Request::new(v1::ReadOwnResultsRequest {
+            member_id,
+            from_index,
+            to_index,
+        });
+        if !self.guard.has_rules() {
+            request
+                .metadata_mut()
+                .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
+        }
+        let answer = timeout(ANSWER_MAX, replicator.read_own_results(request)).await;
+        Some(answer.ok()?.ok()?.into_inner())
+    }
+}

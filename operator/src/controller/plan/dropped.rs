@@ -1,0 +1,58 @@
+//! Pauses a rollout whose state machine has dropped stored values: the pods with the old template may be the last that have them. Both the
+//! program and the annotation accept a loss through another template, whose pods then report nothing.
+
+use std::collections::BTreeSet;
+
+use kube::ResourceExt as _;
+
+use super::Trouble;
+use super::template::Chosen;
+use crate::controller::view::Observed;
+use crate::controller::view::pod::PodView;
+use crate::crd::RaftCluster;
+use crate::resources::pod;
+use crate::resources::state_machine::ACCEPT_DROPPED;
+
+/// Holds the rollout of the chosen template if one of its pods has dropped values. A return to the last template that worked is held too,
+/// because that version does not know the fields of a newer one.
+pub(super) fn pause(chosen: &mut Chosen, cluster: &RaftCluster, observed: &Observed) {
+    let wanted = pod::revision(&chosen.template);
+    let is_updated = |pod: &PodView| pod.revision.as_deref() == wanted;
+    let Some((pod, fields)) = observed.dropped_values().find(|(pod, _)| is_updated(pod)) else {
+        return;
+    };
+    chosen.good_template.clone_from(&observed.record.good_template);
+    if observed
+        .pods
+        .values()
+        .any(|pod| !is_updated(pod) || observed.awaits_restart(pod))
+    {
+        chosen.held = true;
+        chosen.wants_rollout = false;
+        chosen.trouble = Some(Trouble {
+            reason: "RolloutStopped",
+            message: format!("the rollout is paused, as {}", describe(cluster, pod, fields)),
+        });
+    }
+}
+
+/// The loss, and both ways out.
+pub fn describe(cluster: &RaftCluster, pod: &PodView, fields: &[String]) -> String {
+    let earlier = cluster
+        .annotations()
+        .get(ACCEPT_DROPPED)
+        .into_iter()
+        .flat_map(|list| list.split(','));
+    let accepted: BTreeSet<&str> = earlier
+        .map(str::trim)
+        .chain(fields.iter().map(String::as_str))
+        .collect();
+    format!(
+        "the state machine of {} has dropped stored values of {} from its snapshot: deploy a version that reads them; to lose them for \
+         good, accept that in the program, or run kubectl annotate raft {} --overwrite raftlog.io/accept-dropped={}",
+        pod.name,
+        fields.join(", "),
+        cluster.name_any(),
+        Vec::from_iter(accepted).join(",")
+    )
+}

@@ -1,0 +1,273 @@
+//! Versions of a state machine that do not fit the other members, the snapshots or the log.
+
+use std::collections::BTreeMap;
+
+use processes::api;
+use processes::cluster::{Cluster, Options};
+use processes::wait::eventually;
+use raftlog_proto::v1::QueryRequest;
+use serde::{Deserialize, Serialize};
+use state_machine::{AppliedOperation, InMemory, QueryError, State, Timers};
+use tempfile::TempDir;
+
+use crate::diverged::Program;
+use crate::outputs;
+
+/// The versions of [`Account`].
+const FIRST: u8 = 0;
+const DOUBLES: u8 = 1;
+const AUDITS: u8 = 2;
+
+/// Each operation deposits its length, and emits a mail.
+#[derive(Default, Serialize, Deserialize)]
+struct Account<const VERSION: u8> {
+    balance: usize,
+}
+
+impl<const VERSION: u8> State for Account<VERSION> {
+    fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8> {
+        self.balance += operation.data.len() * if VERSION == DOUBLES { 2 } else { 1 };
+        if VERSION == AUDITS {
+            timers.emit("audit", operation.data.clone(), &[]).unwrap();
+        }
+        timers.emit("mail", operation.data.clone(), &[]).unwrap();
+        self.balance.to_string().into()
+    }
+
+    fn query(&self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
+        Ok(self.balance.to_string().into())
+    }
+}
+
+/// A version that has renamed the field.
+#[derive(Default, Serialize, Deserialize)]
+struct Renamed<const ACCEPTS: bool> {
+    #[serde(default)]
+    funds: usize,
+}
+
+impl<const ACCEPTS: bool> State for Renamed<ACCEPTS> {
+    const ACCEPT_DROPPED: &[&str] = if ACCEPTS { &["balance"] } else { &[] };
+
+    fn apply(&mut self, _: &AppliedOperation, _: &mut Timers) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn query(&self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
+        Ok(self.funds.to_string().into())
+    }
+}
+
+struct Members {
+    cluster: Cluster,
+    machines: BTreeMap<u32, Program>,
+    directory: TempDir,
+}
+
+impl Members {
+    /// Without state machines.
+    async fn prepare(mut options: Options) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let url = format!("--state-machine=unix://{}/{{node}}", directory.path().display());
+        options
+            .replicator_flags
+            .extend(["--executor=state-machine".to_owned(), url]);
+        Self {
+            cluster: Cluster::prepare(options).await,
+            machines: BTreeMap::new(),
+            directory,
+        }
+    }
+
+    /// With a balance of 3, and two mails.
+    async fn start(nodes: u32) -> Self {
+        let mut members = Self::prepare(Options::quick().of(nodes)).await;
+        for node in 1..=nodes {
+            members.run::<Account<FIRST>>(node);
+        }
+        members.cluster.start_all();
+        members.cluster.wait_until_ready().await;
+        for (data, index) in [("a", 2), ("bb", 4)] {
+            members.cluster.raftctl(&["submit", data]).await.expect(0, &[]);
+            members.cluster.wait_until_executed(index).await;
+            members.snapshot().await;
+        }
+        members
+    }
+
+    fn run<S: State>(&mut self, node: u32) {
+        self.machines.remove(&node);
+        let socket = self.directory.path().join(node.to_string());
+        self.machines
+            .insert(node, Program::start(&socket, InMemory::<S>::default()));
+    }
+
+    async fn snapshot(&self) {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("snapshot");
+        self.cluster
+            .raftctl(&["snapshot", "save", file.to_str().unwrap()])
+            .await
+            .expect(0, &[]);
+    }
+
+    /// Adds node 2, and waits until its own state machine has applied the log.
+    async fn add_member<S: State>(&mut self) {
+        self.run::<S>(2);
+        let node = self.cluster.start_new_node().await;
+        let address = self.cluster.address(node).to_string();
+        self.cluster
+            .raftctl(&["member", "add", &address])
+            .await
+            .expect(0, &[]);
+        self.cluster.wait_until_executed(4).await;
+    }
+
+    /// The answers of one node to a linearizable and to a stale query, without a retry.
+    async fn answers(&self, node: u32) -> Vec<String> {
+        let mut client = api::operations(self.cluster.address(node));
+        let mut answers = Vec::new();
+        for allow_stale in [false, true] {
+            let request = QueryRequest {
+                query: "balance".into(),
+                allow_stale,
+            };
+            answers.push(match api::call(client.query(request)).await {
+                Ok(answer) => String::from_utf8_lossy(&answer.result).into_owned(),
+                Err(status) => status.to_string(),
+            });
+        }
+        answers
+    }
+
+    async fn until_answer(&self, node: u32, expected: &str) {
+        eventually(&format!("node {node} to answer {expected}"), async || {
+            let answers = self.answers(node).await;
+            (answers == [expected; 2])
+                .then_some(())
+                .ok_or(format!("{answers:?}"))
+        })
+        .await;
+    }
+
+    async fn until_health(&self, words: &str) {
+        eventually(&format!("raftctl health to say {words}"), async || {
+            let text = self.cluster.raftctl(&["health", "-o", "json"]).await.text();
+            text.contains(words).then_some(()).ok_or(text)
+        })
+        .await;
+    }
+
+    fn has_warned_of_history(&mut self) -> bool {
+        let process = self.cluster.node(1).process();
+        let lines = [process.stdout(), process.stderr()].concat();
+        lines
+            .iter()
+            .any(|line| line.contains("emits outputs for the history"))
+    }
+}
+
+const HEALTHY: &str = r#""healthy":true"#;
+
+#[test_support::test]
+async fn member_that_is_absent_or_in_the_minority_forwards_queries_and_hands_over() {
+    let mut members = Members::start(3).await;
+    let broken = members.cluster.leader().await;
+    members.machines.remove(&broken);
+    assert_eq!(members.answers(broken).await, ["3"; 2]);
+
+    // A new replicator does not know the earlier results, so only the other members can tell.
+    members.cluster.replicator(broken).terminate().await;
+    members.run::<Account<DOUBLES>>(broken);
+    members.cluster.replicator(broken).start();
+    members.until_health("results-differ").await;
+    eventually("another node to lead", async || {
+        let leader = members.cluster.leader().await;
+        (leader != broken).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    assert_eq!(members.answers(broken).await, ["3"; 2]);
+
+    // Without a sound member, it answers itself.
+    members.machines.retain(|node, _| *node == broken);
+    members.until_answer(broken, "6").await;
+    members.cluster.replicator(broken).terminate().await;
+    for node in 1..=3 {
+        members.run::<Account<FIRST>>(node);
+    }
+    members.cluster.replicator(broken).start();
+    members.until_health(HEALTHY).await;
+}
+
+#[test_support::test]
+async fn dropped_value_is_reported_and_not_served_until_the_program_accepts_it() {
+    let mut members = Members::start(1).await;
+    members.add_member::<Renamed<false>>().await;
+    members.until_health("dropped stored values of balance").await;
+    members
+        .cluster
+        .raftctl(&["verify"])
+        .await
+        .expect(1, &["node 2 has dropped"]);
+    assert_eq!(members.answers(2).await, ["3"; 2]);
+    members.run::<Renamed<true>>(2);
+    members.until_answer(2, "0").await;
+    members.until_health(HEALTHY).await;
+}
+
+#[test_support::test]
+async fn added_output_is_reported_and_repeats_no_other() {
+    let mut members = Members::start(1).await;
+    members.run::<Account<AUDITS>>(1);
+    members.until_health("outputs-differ").await;
+    members.cluster.raftctl(&["submit", "c"]).await.expect(0, &[]);
+    let expected = ["mail a", "mail bb", "audit a", "audit bb", "audit c", "mail c"];
+    outputs::expect(&members.cluster, 1, 1, &expected).await;
+    assert!(!members.has_warned_of_history());
+}
+
+#[test_support::test]
+async fn state_machine_that_is_added_later_is_warned_of_and_works_on_new_members() {
+    for retention in ["--retain-all", "--retain-all=false"] {
+        let mut options = Options::quick().of(1).with_node_flags(&[retention]);
+        options.replicator_flags.push(retention.to_owned());
+        let mut members = Members::prepare(options).await;
+        let url = format!("--state-machine=unix://{}/1", members.directory.path().display());
+        // The format only holds the place of the other flag.
+        let flags = [
+            ("--executor=state-machine", "--executor=none"),
+            (&url, "--log-format=plain"),
+        ];
+        for (with, without) in flags {
+            members
+                .cluster
+                .replicator(1)
+                .change_arguments(|it| it.replace(with, without));
+        }
+        members.cluster.start_all();
+        members.cluster.wait_until_ready().await;
+        for data in ["a", "bb"] {
+            members
+                .cluster
+                .raftctl(&["submit", "--wait-for", "executed", data])
+                .await
+                .expect(0, &[]);
+            members.snapshot().await;
+        }
+
+        members.cluster.replicator(1).terminate().await;
+        for (with, without) in flags {
+            members
+                .cluster
+                .replicator(1)
+                .change_arguments(|it| it.replace(without, with));
+        }
+        members.run::<Account<FIRST>>(1);
+        members.cluster.start_all();
+        outputs::expect(&members.cluster, 1, 1, &["mail a", "mail bb"]).await;
+        members.add_member::<Account<FIRST>>().await;
+        assert!(members.has_warned_of_history(), "{retention}");
+        members.machines.remove(&1);
+        members.until_answer(2, "3").await;
+    }
+}
