@@ -4613,10 +4613,29 @@ spec:
           rule: '!has(self.spec.access) || !has(self.spec.access.prefixRules) || self.spec.access.prefixRules.size()
             == 0 || has(self.spec.access.anonymous) || has(self.spec.tls)'
         - message: 'bootstrap cannot change once the cluster is formed, as it is for
-            the first start: undo the change, or delete the RaftCluster and its PVCs
-            and create it again'
+            the first start: undo the change. A new restore would lose every operation
+            that the archive lacks: only if you can give these up, delete the RaftCluster
+            and its PVCs and create it again'
           rule: '!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId)
             || (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap
+            || (has(self.spec.bootstrap.archive) && has(oldSelf.spec.bootstrap.archive)
+            && (!has(oldSelf.spec.bootstrap.archive.erase) || (has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.reason == ''NotErased''))) &&
+            (has(self.spec.bootstrap.archive.url) ? has(oldSelf.spec.bootstrap.archive.url)
+            && self.spec.bootstrap.archive.url == oldSelf.spec.bootstrap.archive.url
+            : !has(oldSelf.spec.bootstrap.archive.url)) && (has(self.spec.bootstrap.archive.endpoint)
+            ? has(oldSelf.spec.bootstrap.archive.endpoint) && self.spec.bootstrap.archive.endpoint
+            == oldSelf.spec.bootstrap.archive.endpoint : !has(oldSelf.spec.bootstrap.archive.endpoint))
+            && (has(self.spec.bootstrap.archive.secretName) ? has(oldSelf.spec.bootstrap.archive.secretName)
+            && self.spec.bootstrap.archive.secretName == oldSelf.spec.bootstrap.archive.secretName
+            : !has(oldSelf.spec.bootstrap.archive.secretName)) && (has(self.spec.bootstrap.archive.clusterId)
+            ? has(oldSelf.spec.bootstrap.archive.clusterId) && self.spec.bootstrap.archive.clusterId
+            == oldSelf.spec.bootstrap.archive.clusterId : !has(oldSelf.spec.bootstrap.archive.clusterId))
+            && (has(self.spec.bootstrap.archive.targetIndex) ? has(oldSelf.spec.bootstrap.archive.targetIndex)
+            && self.spec.bootstrap.archive.targetIndex == oldSelf.spec.bootstrap.archive.targetIndex
+            : !has(oldSelf.spec.bootstrap.archive.targetIndex)) && (has(self.spec.bootstrap.archive.targetTime)
+            ? has(oldSelf.spec.bootstrap.archive.targetTime) && self.spec.bootstrap.archive.targetTime
+            == oldSelf.spec.bootstrap.archive.targetTime : !has(oldSelf.spec.bootstrap.archive.targetTime)))
             : has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
             c.reason == ''RestoreSkipped''))'
         - message: 'storage.size may not shrink below the size of the volumes (status.volumeSize),

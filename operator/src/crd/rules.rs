@@ -460,6 +460,7 @@ fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
     let target =
         |index: u32| format!("bootstrap: {{archive: {{url: 's3://backups', targetIndex: {index}}}}}");
     let (wrong, right) = (target(99), target(3));
+    let erasing = |index: u32| right.replace("url:", &format!("erase: {{indexes: [{index}]}}, url:"));
     for (before, after, formed_with, part) in [
         (&*wrong, &*right, None, ""),
         (&wrong, "{}", None, ""),
@@ -469,6 +470,11 @@ fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
         (&wrong, "{}", Some("Restored"), "cannot change"),
         (&wrong, &right, Some("RestoreSkipped"), "cannot change"),
         (&wrong, "{}", Some("RestoreSkipped"), ""),
+        (&right, &erasing(1), Some("Restored"), ""),
+        (&wrong, &erasing(1), Some("Restored"), "cannot change"),
+        (&erasing(1), &erasing(2), Some("Restored"), "cannot change"),
+        (&erasing(1), &right, Some("Restored"), "cannot change"),
+        (&erasing(2), &erasing(1), Some("NotErased"), ""),
     ] {
         let mut old = cluster(before);
         old.status = formed_with.map(|reason| {

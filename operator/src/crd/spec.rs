@@ -59,9 +59,9 @@ use super::tls::TlsSpec;
         "bootstrap cannot be added, as it is for the first start: create a new RaftCluster"
     ),
     validation = Rule::new(PREFIX_RULES_RESTRICT).message(PREFIX_RULES_ARE_OPEN),
-    validation = Rule::new(BOOTSTRAP_STAYS).message(
-        "bootstrap cannot change once the cluster is formed, as it is for the first start: undo the change, or delete the RaftCluster and \
-         its PVCs and create it again"
+    validation = Rule::new(bootstrap_stays()).message(
+        "bootstrap cannot change once the cluster is formed, as it is for the first start: undo the change. A new restore would lose every \
+         operation that the archive lacks: only if you can give these up, delete the RaftCluster and its PVCs and create it again"
     ),
     validation = Rule::new(SIZE_SUFFICES).message(
         "storage.size may not shrink below the size of the volumes (status.volumeSize), as volumes cannot: restore it, or \
@@ -249,10 +249,40 @@ const SIZE_SUFFICES: &str = "!isQuantity(self.spec.storage.size) || !isQuantity(
                              (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && \
                              quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)";
 
-/// A wrong target can be corrected until the cluster is formed. Later, only a restore that was skipped can be given up.
-const BOOTSTRAP_STAYS: &str = "!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId) || \
-                               (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap : \
-                               has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'RestoreSkipped'))";
+/// A wrong target can be corrected until the cluster is formed. Later, a restore that was skipped can be given up. And `erase` can come back
+/// after an older CRD has pruned it, and be corrected if it is not the one that was applied: condition Restored compares it with
+/// the report of the restore.
+fn bootstrap_stays() -> String {
+    const NEW: &str = "self.spec.bootstrap.archive";
+    const OLD: &str = "oldSelf.spec.bootstrap.archive";
+    let has_reason = |reason: &str| {
+        format!(
+            "has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == '{reason}')"
+        )
+    };
+    let stays = |field: &str| {
+        format!(
+            "(has({NEW}.{field}) ? has({OLD}.{field}) && {NEW}.{field} == {OLD}.{field} : !has({OLD}.{field}))"
+        )
+    };
+    let others_stay = [
+        "url",
+        "endpoint",
+        "secretName",
+        "clusterId",
+        "targetIndex",
+        "targetTime",
+    ]
+    .map(stays)
+    .join(" && ");
+    let not_erased = has_reason("NotErased");
+    let skipped = has_reason("RestoreSkipped");
+    format!(
+        "!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId) || \
+         (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap || \
+         (has({NEW}) && has({OLD}) && (!has({OLD}.erase) || ({not_erased})) && {others_stay}) : {skipped})"
+    )
+}
 
 /// A rule for the keys of labels and annotations.
 const NOT_OF_THE_OPERATOR: &str = "self.all(key, !key.startsWith('raftlog.io/'))";

@@ -9,11 +9,20 @@ use super::meta::digest;
 use super::names::{self, CLIENT_PORT, PEER_PORT};
 use super::{extras, record};
 use crate::crd::RaftCluster;
-use crate::crd::clients::BootstrapArchiveSpec;
+use crate::crd::clients::{ArchiveSpec, BootstrapArchiveSpec};
 use crate::crd::status::Images;
 
 /// Its name.
 pub const NAME: &str = "restore";
+
+/// Annotation of a RaftCluster: its UID confirms a restore whatever `spec.archive` has. A RaftCluster that is created again has another
+/// UID, so an annotation that stays in a manifest confirms nothing.
+pub const CONFIRM_REWIND: &str = "raftlog.io/confirm-rewind";
+
+/// The prefix of the variables for the store of `spec.archive`.
+const OWN_PREFIX: &str = "RAFTCTL_OWN_STORE_";
+/// The prefix that marks the variables for the store of `spec.bootstrap`, so that `raftctl` does not use them for the other.
+const ORIGIN_PREFIX: &str = "RAFTCTL_ORIGIN_STORE_";
 
 const REQUESTS: [(&str, &str); 2] = [("cpu", "10m"), ("memory", "64Mi")];
 
@@ -54,6 +63,70 @@ fn resources(cluster: &RaftCluster) -> Value {
     json!(given.cloned().unwrap_or_default().or_request(&REQUESTS))
 }
 
+/// The archive in which the restore has to look for newer operations than it brings back.
+fn archive_to_check(cluster: &RaftCluster) -> Option<&ArchiveSpec> {
+    let confirmed = cluster.annotations().get(CONFIRM_REWIND);
+    let is_confirmed = confirmed.is_some() && confirmed == cluster.metadata.uid.as_ref();
+    cluster.spec.archive.as_ref().filter(|_| !is_confirmed)
+}
+
+/// An entry of `envFrom`. Every pod has the container: they must start also after the Secret was deleted.
+fn secret(name: &str) -> Option<Value> {
+    (!name.is_empty()).then(|| json!({"secretRef": {"name": name, "optional": true}}))
+}
+
+/// The variables of the container, and the Secrets with more of them.
+struct Environment {
+    variables: Vec<Value>,
+    secrets: Vec<Value>,
+}
+
+impl Environment {
+    fn set(&mut self, name: &str, value: &str) {
+        self.variables.push(json!({"name": name, "value": value}));
+    }
+
+    /// Adds all settings of a store under a prefix.
+    fn add_store(&mut self, cluster: &RaftCluster, secret_name: &str, prefix: &str) {
+        for mut variable in extras::for_store(cluster, secret_name) {
+            variable.name.insert_str(0, prefix);
+            self.variables.push(json!(variable));
+        }
+        if let Some(mut source) = secret(secret_name) {
+            source["prefix"] = json!(prefix);
+            self.secrets.push(source);
+        }
+    }
+}
+
+fn environment(cluster: &RaftCluster, origin: &BootstrapArchiveSpec, stage: Stage) -> Environment {
+    let formed = json!({"name": names::record(&cluster.name_any()), "key": record::FORMED, "optional": true});
+    let mut environment = Environment {
+        variables: vec![json!({"name": "RAFTCTL_FORMED", "valueFrom": {"configMapKeyRef": formed}})],
+        secrets: secret(&origin.secret_name).into_iter().collect(),
+    };
+    if stage != Stage::Due {
+        return environment;
+    }
+    // By this, a later pod tells the data of this restore from older data, and from those of a restore that erased something else.
+    let owner: String = cluster.uid().into_iter().chain(erasure(cluster)).collect();
+    environment.set("RAFTCTL_RESTORE_FOR", &owner);
+    environment.variables = extras::with_variables(
+        environment.variables,
+        &extras::for_store(cluster, &origin.secret_name),
+    );
+    // Images before 0.4.0 ignore these variables. They would refuse a flag.
+    if let Some(own) = archive_to_check(cluster) {
+        environment.set("RAFTCTL_OWN_ARCHIVE", &own.url);
+        if !own.endpoint.is_empty() {
+            environment.set("RAFTCTL_OWN_ARCHIVE_ENDPOINT", &own.endpoint);
+        }
+        environment.add_store(cluster, &own.secret_name, OWN_PREFIX);
+        environment.add_store(cluster, &origin.secret_name, ORIGIN_PREFIX);
+    }
+    environment
+}
+
 /// All pods have it, as they share a template. It does nothing but in the first pod, while that has no data and the cluster is not formed.
 pub(super) fn container(
     cluster: &RaftCluster,
@@ -88,25 +161,8 @@ pub(super) fn container(
         arguments.extend(erase.indexes.iter().map(|index| format!("--erase-index={index}")));
     }
     arguments.extend(["--yes", "--first-start"].map(str::to_owned));
-    // Every pod has this container: they must start also after the Secret was deleted.
-    let credentials = if archive.secret_name.is_empty() {
-        json!([])
-    } else {
-        json!([{"secretRef": {"name": archive.secret_name, "optional": true}}])
-    };
-    let formed = json!({"name": names::record(&cluster.name_any()), "key": record::FORMED, "optional": true});
-    let mut variables = vec![json!({"name": "RAFTCTL_FORMED", "valueFrom": {"configMapKeyRef": formed}})];
+    let environment = environment(cluster, archive, stage);
     let resources = if stage == Stage::Due {
-        // By this, a later pod tells the data of this restore from older data, and from those of a restore that erased something else.
-        let owner: String = cluster
-            .metadata
-            .uid
-            .iter()
-            .cloned()
-            .chain(erasure(cluster))
-            .collect();
-        variables.push(json!({"name": "RAFTCTL_RESTORE_FOR", "value": owner}));
-        variables = extras::with_variables(variables, &extras::for_store(cluster, &archive.secret_name));
         resources(cluster)
     } else {
         json!({"requests": {"cpu": "10m", "memory": "64Mi"}})
@@ -117,8 +173,8 @@ pub(super) fn container(
         "imagePullPolicy": cluster.spec.image.pull_policy.name(),
         "command": ["/raftctl"],
         "args": arguments,
-        "env": variables,
-        "envFrom": credentials,
+        "env": environment.variables,
+        "envFrom": environment.secrets,
         "resources": resources,
         "volumeMounts": mounts,
         "securityContext": container_security(),

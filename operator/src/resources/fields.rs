@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::meta::{Component, digest, metadata};
+use super::record::Restored;
 use super::{Kind, Resource, names};
 use crate::crd::RaftCluster;
 
@@ -29,6 +30,10 @@ pub struct FieldRecord {
     pub lost_at: i64,
     /// Whether the cluster keeps every operation: false once that has been ended, and none if it never did.
     pub retains_all: Option<bool>,
+    /// A copy of the report of the restore, which shows whether `bootstrap.archive.erase` was applied. The operator of 0.2.0 removes that
+    /// from the cluster's record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored: Option<Restored>,
 }
 
 impl FieldRecord {
@@ -39,7 +44,10 @@ impl FieldRecord {
 
     /// Whether there is nothing to remember.
     pub fn is_empty(&self) -> bool {
-        self.present.is_empty() && self.lost.is_empty() && self.retains_all.is_none()
+        self.present.is_empty()
+            && self.lost.is_empty()
+            && self.retains_all.is_none()
+            && self.restored.is_none()
     }
 
     /// The value of the annotation that gives the lost fields up. An annotation that stays on the object confirms no later loss.

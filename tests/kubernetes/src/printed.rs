@@ -79,6 +79,7 @@ fn fill(word: &str, kind: &str) -> String {
         .replace("{force}", "")
         // With a destination, `raftctl deliver` would never end. It still refuses unknown flags before this one.
         .replace("{destination}", "--help")
+        .replace("{CONFIRM_REWIND}", "raftlog.io/confirm-rewind")
         .replace("{labels}", "team=blue")
         .replace("{CONFIRM_LOST_FIELDS}", "raftlog.io/confirm-lost-fields");
     let Some((before, _)) = word.split_once('{') else {

@@ -18,7 +18,7 @@ use crate::crd::executor::{Executor, NoneExecutor};
 use crate::resources::fields::FieldRecord;
 use crate::resources::meta::{CONFIRM_LOST_FIELDS, digest};
 use crate::resources::pod::RETAIN_ALL_VARIABLES;
-use crate::resources::record::Restore;
+use crate::resources::record::{Restore, Restored};
 use crate::resources::tls::has_files_of_spec;
 
 /// Reason: fields of the spec have disappeared.
@@ -27,7 +27,7 @@ pub const FIELDS_LOST: &str = "FieldsLost";
 pub const RETAIN_ALL: &str = "replicator.retention.all";
 const RETENTION: &str = "replicator.retention";
 const EXECUTOR_NONE: &str = "replicator.executor.none";
-/// It counts only until the restore is over. Afterwards it has no effect, and could not be given again.
+/// It counts only until the restore is over. Afterwards it has no effect.
 const ERASE: &str = "bootstrap.archive.erase";
 /// The annotation in which `kubectl apply` and Argo CD keep the manifest as it was sent.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -176,6 +176,7 @@ pub fn next(
         lost: lost.cloned().collect(),
         lost_at: last.lost_at,
         retains_all: retains_all(last.retains_all, cluster, observed),
+        restored: whole_report(observed).or(last.restored.as_ref()).cloned(),
     };
     if !record.lost.is_subset(&last.lost) {
         record.lost_at = record.generation;
@@ -184,6 +185,14 @@ pub fn next(
         record.lost.clear();
     }
     record
+}
+
+/// The report of the restore, unless an older version has left out what it erased.
+fn whole_report(observed: &Observed) -> Option<&Restored> {
+    match &observed.record.restore {
+        Some(Restore::Done(restored)) if !restored.owner.is_empty() => Some(restored),
+        _ => None,
+    }
 }
 
 /// Only `all: false` or a limit ends it. Nodes remember it as well, for example on the volumes of an earlier RaftCluster.

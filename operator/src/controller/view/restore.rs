@@ -17,6 +17,18 @@ pub enum RestoreEnd {
     Skipped,
     /// Its latest attempt failed with this line.
     Failed(String),
+    /// Its latest attempt needed a confirmation.
+    Refused(Rewind),
+}
+
+/// The termination message of a restore that may lose operations of `spec.archive`. Each text is one line for people.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Rewind {
+    /// That archive has these newer operations.
+    Loses(String),
+    /// That archive cannot be read, because of this error.
+    Unchecked(String),
 }
 
 /// The termination message of `raftctl archive restore --first-start`.
@@ -35,15 +47,15 @@ impl RestoreEnd {
         let status = statuses.find(|status| status.name == bootstrap::NAME)?;
         let mut states = [&status.state, &status.last_state].into_iter().flatten();
         let end = states.find_map(|state| state.terminated.as_ref())?;
+        let message = end.message.as_deref().unwrap_or_default();
         if end.exit_code != 0 {
+            if let Ok(rewind) = serde_json::from_str(message) {
+                return Some(Self::Refused(rewind));
+            }
             let line = last_line(end).or(end.reason.as_deref());
             return Some(Self::Failed(excerpt(line.unwrap_or("it failed"))));
         }
-        let report = end
-            .message
-            .as_deref()
-            .and_then(|text| serde_json::from_str(text).ok());
-        Some(match report.unwrap_or_default() {
+        Some(match serde_json::from_str(message).unwrap_or_default() {
             Report { skipped: true, .. } => Self::Skipped,
             Report { restored, .. } => Self::Restored(restored),
         })

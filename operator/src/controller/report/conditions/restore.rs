@@ -4,19 +4,19 @@ use kube::ResourceExt as _;
 
 use super::{Context, degraded_by};
 use crate::controller::report::condition::{ConditionState, RESTORED};
-use crate::controller::view::restore::RestoreEnd;
-use crate::resources::bootstrap;
+use crate::controller::view::restore::{RestoreEnd, Rewind};
+use crate::resources::bootstrap::{self, CONFIRM_REWIND};
 use crate::resources::record::{Restore, Restored};
 
 /// Reason: volumes had data. A rule of the CRD depends on this word.
 pub const RESTORE_SKIPPED: &str = "RestoreSkipped";
-/// Reason: the restore has not erased what the spec asks for.
+/// Reason: the restore has not erased what the spec asks for. A rule of the CRD depends on this word.
 pub const NOT_ERASED: &str = "NotErased";
 /// Reason: the latest attempt failed.
 pub const RESTORE_FAILED: &str = "RestoreFailed";
 
-/// The longest line about delivery that is taken from a pod.
-const DELIVERY_CHARS_MAX: usize = 1_000;
+/// The longest line that is taken from a pod.
+const LINE_CHARS_MAX: usize = 1_000;
 
 impl Context<'_> {
     pub(super) fn restored(&self) -> ConditionState {
@@ -28,15 +28,15 @@ impl Context<'_> {
         match &record.restore {
             Some(Restore::Done(restored)) => self.done(url, restored),
             Some(Restore::Skipped) => {
-                let name = self.desired.cluster.name_any();
                 let erased = if archive.erase.is_some() {
-                    ", nothing was erased"
+                    ", in which only an earlier restore can have erased anything"
                 } else {
                     ""
                 };
                 let message = format!(
-                    "the restore of spec.bootstrap was skipped{erased}, and the cluster runs with the data that its volumes already had. To restore \
-                     {url}, delete this RaftCluster and its PVCs data-{name}-N, and create it again. To keep the data, remove spec.bootstrap"
+                    "the restore of spec.bootstrap was skipped, and the cluster runs with the data that its volumes already \
+                     had{erased}. To keep the data, remove spec.bootstrap. {}",
+                    self.how_to_restore_again(url)
                 );
                 state(false, RESTORE_SKIPPED, &message)
             }
@@ -55,17 +55,43 @@ impl Context<'_> {
         }
     }
 
-    fn done(&self, url: &str, restored: &Restored) -> ConditionState {
-        let cluster = self.desired.cluster;
-        // The spec may have changed while the first pod was starting.
-        let is_erased = |digest: String| restored.erased.is_some() && restored.owner.ends_with(&digest);
-        if !bootstrap::erasure(cluster).is_none_or(is_erased) {
+    fn how_to_restore_again(&self, url: &str) -> String {
+        format!(
+            "A new restore would lose every operation that is not in {url} up to the target, such as all that were appended since an \
+             earlier restore. Only if you can give these up, delete this RaftCluster and its PVCs data-{}-N, and create it again",
+            self.desired.cluster.name_any()
+        )
+    }
+
+    /// The condition, unless the restore has erased what the spec asks for. The spec may have changed since the first pod started.
+    fn unconfirmed_erasure(&self, url: &str, restored: &Restored) -> Option<ConditionState> {
+        let digest = bootstrap::erasure(self.desired.cluster)?;
+        if restored.erased.is_some() && restored.owner.ends_with(&digest) {
+            return None;
+        }
+        if restored.owner.is_empty() {
             let message = format!(
-                "the cluster began with {url}, but without the present spec.bootstrap.archive.erase, so it may have the data: delete this \
-                 RaftCluster and its PVCs data-{}-N, and create it again",
-                cluster.name_any()
+                "the cluster began with {url}, but version 0.2.0 has kept no record of an erasure, so it may have the data: read the \
+                 operations of spec.bootstrap.archive.erase to find out"
             );
-            return ConditionState::new(RESTORED, false, NOT_ERASED, message);
+            return Some(ConditionState::unknown(RESTORED, "NotRecorded", message));
+        }
+        let message = format!(
+            "the cluster began with {url}, but without the present spec.bootstrap.archive.erase, so it may have the data. {}",
+            self.how_to_restore_again(url)
+        );
+        Some(ConditionState::new(RESTORED, false, NOT_ERASED, message))
+    }
+
+    fn done(&self, url: &str, recorded: &Restored) -> ConditionState {
+        let copy = self
+            .observed
+            .fields
+            .as_ref()
+            .and_then(|fields| fields.restored.as_ref());
+        let restored = copy.unwrap_or(recorded);
+        if let Some(unconfirmed) = self.unconfirmed_erasure(url, restored) {
+            return unconfirmed;
         }
         let end = restored.index.map(|index| format!(" up to operation {index}"));
         let erased = restored.erased.map(|count| match count {
@@ -84,7 +110,7 @@ impl Context<'_> {
     /// The delivery state of the executor `http` or `exec`. A restore that says nothing of it has not checked it.
     fn delivery(&self, restored: &Restored) -> Option<String> {
         if let Some(line) = &restored.delivery {
-            return Some(raftlog_text::one_line(line, DELIVERY_CHARS_MAX));
+            return Some(raftlog_text::one_line(line, LINE_CHARS_MAX));
         }
         let executor = self.desired.cluster.spec.replicator.executor();
         let http = executor.http.as_ref().map(|_| "--http-url URL");
@@ -103,8 +129,10 @@ impl Context<'_> {
             .pods
             .get(&1)
             .filter(|pod| pod.revision == self.plan.revision)?;
-        let Some(RestoreEnd::Failed(line)) = &pod.restore else {
-            return None;
+        let line = match pod.restore.as_ref()? {
+            RestoreEnd::Failed(line) => line,
+            RestoreEnd::Refused(rewind) => return Some(self.refused_rewind(rewind)),
+            RestoreEnd::Restored(_) | RestoreEnd::Skipped => return None,
         };
         let name = &pod.name;
         let image = bootstrap::erasure(self.desired.cluster).map_or(
@@ -114,6 +142,27 @@ impl Context<'_> {
         Some(format!(
             "pod {name}: container restore: {line}; correct spec.bootstrap, or its Secret{image}"
         ))
+    }
+
+    fn refused_rewind(&self, rewind: &Rewind) -> String {
+        let why = match rewind {
+            Rewind::Loses(line) => format!(
+                "{}. To keep them, give spec.bootstrap.archive the url, endpoint and secretName of spec.archive, that clusterId, and no \
+                 target. To give them up",
+                raftlog_text::one_line(line, LINE_CHARS_MAX)
+            ),
+            Rewind::Unchecked(error) => format!(
+                "the restore would lose any newer operations in spec.archive, which cannot be read: {}. Correct spec.archive, or its \
+                 Secret. To restore without this check",
+                raftlog_text::one_line(error, LINE_CHARS_MAX)
+            ),
+        };
+        let cluster = self.desired.cluster;
+        format!(
+            "nothing was restored: {why}, run kubectl annotate raft {} --overwrite {CONFIRM_REWIND}={}",
+            cluster.name_any(),
+            cluster.uid().unwrap_or_default()
+        )
     }
 
     /// Degraded, if Restored has that reason.

@@ -865,7 +865,8 @@ fn an_unready_state_machine_is_reported_with_the_probes_that_may_not_reach_it() 
 
 #[test]
 fn diverged_states_are_reported_until_all_members_agree_on_later_results() {
-    const MINORITY: &str = "demo-2 is in the minority; run the same version of the state machine in all pods, then run kubectl delete \
+    const MINORITY: &str = "demo-2 is in the minority; run the same version of the state machine in all pods; if you can lose its \
+                            state and any history that only it has, run kubectl delete \
                             pvc data-demo-2 --wait=false and kubectl delete pod demo-2";
     let results = |sides: &[&[u32]], is_complete, may_differ| {
         let difference = (!sides.is_empty()).then(|| ResultDifference {
@@ -1426,6 +1427,7 @@ fn an_erasure_counts_only_if_the_restore_has_reported_it() {
             "Restored",
             "up to operation 9; erased 1 operation",
         ),
+        (None, "", "NotRecorded", "may have the data"),
         (None, &owner, "NotErased", "may have the data"),
         (Some(1), "uid0123456789abcdef", "NotErased", "may have the data"),
     ] {
@@ -1437,6 +1439,9 @@ fn an_erasure_counts_only_if_the_restore_has_reported_it() {
             state.reason == reason && state.message.contains(part),
             "{state:?}"
         );
-        assert_eq!(state.is, Some(reason == "Restored"));
+        assert_eq!(
+            state.is,
+            (reason != "NotRecorded").then_some(reason == "Restored")
+        );
     }
 }
