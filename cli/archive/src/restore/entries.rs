@@ -91,15 +91,12 @@ impl Entries {
         self.push(self.last.term, payload)
     }
 
-    /// Raises the feature level to that of attributes, unless the log has it.
-    pub(super) fn raise_level(&mut self, term: Term) -> Result<(), Error> {
-        if self.state.has_attributes() {
+    /// Raises the feature level, unless the log has that level or a higher one.
+    pub(super) fn raise_level(&mut self, term: Term, level: FeatureLevel) -> Result<(), Error> {
+        if self.state.feature_level >= level {
             return Ok(());
         }
-        self.push(
-            self.last.term.max(term),
-            Payload::FeatureLevel(FeatureLevel::ATTRIBUTES),
-        )
+        self.push(self.last.term.max(term), Payload::FeatureLevel(level))
     }
 
     /// Raises the feature level to that of consumers unless the log has it, and replaces the consumers by those of `table`.
@@ -120,15 +117,18 @@ impl Entries {
                 )));
             }
             if last.attributes.is_some() {
-                self.raise_level(term)?;
+                self.raise_level(term, FeatureLevel::ATTRIBUTES)?;
             }
             // Snapshots of a lower level would lose the number of outputs, and the new cluster would append them again.
             let is_output = last
                 .attributes
                 .as_ref()
                 .is_some_and(|it| it.submitter.is_state_machine());
-            if is_output && self.state.feature_level < FeatureLevel::OUTPUTS {
-                self.push(term, Payload::FeatureLevel(FeatureLevel::OUTPUTS))?;
+            if is_output {
+                self.raise_level(term, FeatureLevel::OUTPUTS)?;
+            }
+            if submission.iter().any(Operation::has_many_headers) {
+                self.raise_level(term, FeatureLevel::MORE_HEADERS)?;
             }
             let payload = self.payload(submission, last)?;
             self.push(term, payload)?;

@@ -174,6 +174,10 @@ impl Source for Cluster {
         Ok(self.table.clone().filter(|table| table.revision > known))
     }
 
+    async fn level(&self, _: u64) -> Option<crate::level::Reached> {
+        None
+    }
+
     async fn progress(&self, _cluster: u64) -> Option<Progress> {
         self.progress
     }
