@@ -1,8 +1,9 @@
 //! State machines, which run next to each replicator and apply its operations.
 
-use crate::binaries;
-use crate::cluster::{self, Options, Program};
+use crate::cluster::{self, Cluster, Options, Program};
 use crate::ledger::Python;
+use crate::{api, binaries, http};
+use raftlog_proto::v1::QueryResponse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use tempfile::TempDir;
@@ -92,4 +93,25 @@ impl Machines {
     pub fn of_all(&mut self, nodes: &BTreeSet<u32>) -> Vec<&mut Program> {
         cluster::select(&mut self.programs, nodes)
     }
+}
+
+/// The answer of a node's own state machine to a stale query.
+///
+/// # Errors
+/// There is no answer, or another member may have given it.
+pub async fn own_answer(cluster: &Cluster, node: u32, query: &str) -> Result<QueryResponse, String> {
+    let before = forwarded_queries(cluster, node).await?;
+    let answer = api::query(&mut api::operations(cluster.address(node)), query, true).await;
+    if forwarded_queries(cluster, node).await? != before {
+        return Err(format!("node {node} forwards queries"));
+    }
+    answer.map_err(|status| format!("node {node}: {status}"))
+}
+
+async fn forwarded_queries(cluster: &Cluster, node: u32) -> Result<Option<String>, String> {
+    let metrics = http::get(cluster.http_port(node), "/metrics").await?.body;
+    let line = metrics
+        .lines()
+        .find(|line| line.starts_with("raftlog_node_queries_forwarded_total"));
+    Ok(line.map(str::to_owned))
 }

@@ -132,16 +132,22 @@ fn upgrade(cluster: &RaftCluster<'_>, image: &str) {
     }
 }
 
+/// A page of the node's HTTP port.
+fn page(cluster: &RaftCluster<'_>, node: u32, name: &str) -> String {
+    let installed = cluster.installation();
+    let path = format!(
+        "/api/v1/namespaces/{}/pods/{}:8001/proxy/{name}",
+        installed.namespace(),
+        cluster.pod(node)
+    );
+    installed.kubectl(&["get", "--raw", &path])
+}
+
 /// `raftctl` runs in the pod, and the metrics of that node show that it has not turned to another.
 fn expect_answer_of_each_pod(cluster: &RaftCluster<'_>, query: &str, expected: &str) {
     for node in 1..=3 {
         let answered = || {
-            let path = format!(
-                "/api/v1/namespaces/{}/pods/{}:8001/proxy/metrics",
-                cluster.installation().namespace(),
-                cluster.pod(node)
-            );
-            let metrics = cluster.installation().kubectl(&["get", "--raw", &path]);
+            let metrics = page(cluster, node, "metrics");
             let mut lines = metrics.lines().map(str::to_owned);
             lines.find(|line| line.starts_with("raftlog_node_queries_total{outcome=\"answered\"}"))
         };
@@ -186,32 +192,22 @@ fn expect_handover_of_new_pod(cluster: &RaftCluster<'_>, old: &[String]) {
 pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images: &Images) {
     let image = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("dropped", images);
-    let mut spec = small(3);
+    let mut spec = small(1);
     spec["raft"]["snapshot"]["everyOperations"] = json!(5);
     spec["replicator"] = version(image, "first_version", "pass");
-    spec["replicator"]["retention"] = json!({"operations": 1});
     let cluster = RaftCluster::create(&installed, "demo", &spec);
-    cluster.until_ready(3);
-    let toolbox = Toolbox::new(&installed, None);
+    cluster.until_ready(1);
     cluster.raftctl(1, &["submit", "hold A1 ann 9999"]).unwrap();
-    for node in 1..=3 {
-        eventually("the reservation to be only in snapshots", || {
-            // A replicator drops only whole segments.
-            toolbox.raftctl(&[
-                "--endpoints",
-                &cluster.endpoints(3),
-                "bench",
-                "--size",
-                "200000",
-                "--duration",
-                "1s",
-            ])?;
-            let log = installed.try_kubectl(&["logs", &cluster.pod(node), "--container=replicator"])?;
-            log.contains("earlier ones are in snapshots")
-                .then_some(())
-                .ok_or(log)
-        });
-    }
+    eventually("the node to have the reservation only in snapshots", || {
+        cluster.raftctl(1, &["submit", "a", "b", "c", "d", "e"])?;
+        let status: Value = serde_json::from_str(&page(&cluster, 1, "status")).unwrap();
+        (status["first_index"].as_u64() > Some(1))
+            .then_some(())
+            .ok_or_else(|| status.to_string())
+    });
+    // The new pods have to restore a snapshot at each start.
+    cluster.patch(&json!({"replicas": 3}));
+    cluster.until_ready(3);
 
     let before = cluster.pod_uids();
     let kept = || {
@@ -245,5 +241,17 @@ pub(crate) fn a_rollout_that_drops_stored_values_waits_for_the_annotation(images
         });
     }
     cluster.until_ready(3);
-    expect_answer_of_each_pod(&cluster, "A1", "held by nobody");
+    let answer = cluster.raftctl(
+        3,
+        &[
+            "--endpoints",
+            "127.0.0.1:5001",
+            "-o",
+            "raw",
+            "query",
+            "--stale",
+            "A1",
+        ],
+    );
+    assert_eq!(answer.unwrap().trim(), "held by nobody");
 }

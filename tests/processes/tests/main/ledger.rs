@@ -1,7 +1,6 @@
 //! A Python ledger behind each replicator. The total of all accounts stays constant, and each transfer is applied once,
 //! while processes are killed.
 
-use processes::api;
 use processes::cluster::{Cluster, Options, kill_together};
 use processes::ledger::{self, ACCOUNTS, Entry, OPENED, Python, Transfers};
 use processes::load::{Load, Outcomes};
@@ -151,9 +150,7 @@ impl Ledgers {
 
     /// Queries the ledger of a node, without waiting for the latest operations.
     async fn ask(&self, node: u32, query: &str) -> Result<(String, u64), String> {
-        let mut client = api::operations(self.cluster.address(node));
-        let answer = api::query(&mut client, query, true).await;
-        let answer = answer.map_err(|status| format!("node {node}: {status}"))?;
+        let answer = processes::machines::own_answer(&self.cluster, node, query).await?;
         Ok((String::from_utf8_lossy(&answer.result).into_owned(), answer.index))
     }
 

@@ -36,9 +36,7 @@ impl Stores {
 
     /// Queries the store of a node, without waiting for the latest operations.
     async fn ask(&self, node: u32, query: &str) -> Result<String, String> {
-        let mut client = processes::api::operations(self.cluster.address(node));
-        let answer = processes::api::query(&mut client, query, true).await;
-        let answer = answer.map_err(|status| status.to_string())?;
+        let answer = processes::machines::own_answer(&self.cluster, node, query).await?;
         Ok(String::from_utf8_lossy(&answer.result).into_owned())
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use processes::cluster::{Cluster, Options, Program};
 use processes::python::Python;
 use processes::wait::{eventually, holds_for};
-use processes::{api, binaries, events, go};
+use processes::{binaries, events, go};
 use raftlog_client::{Client, Options as ClientOptions, Session, WaitFor};
 use raftlog_proto::v1::AppendSubmission;
 use rustix::process::Signal;
@@ -94,8 +94,8 @@ impl Members {
     /// Waits until the own state machine of a node gives an answer that `is_expected`. This appends nothing.
     async fn answer(&self, node: u32, query: &str, is_expected: impl Fn(&str) -> bool) -> String {
         eventually(&format!("state machine {node} to answer '{query}'"), async || {
-            let answer = api::query(&mut api::operations(self.cluster.address(node)), query, true).await;
-            let answer = String::from_utf8(answer.map_err(|it| it.to_string())?.result.into()).unwrap();
+            let answer = processes::machines::own_answer(&self.cluster, node, query).await?;
+            let answer = String::from_utf8(answer.result.into()).unwrap();
             if is_expected(&answer) {
                 Ok(answer)
             } else {

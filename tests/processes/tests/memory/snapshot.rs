@@ -2,7 +2,6 @@
 //! and store, is replaced, and gets a snapshot, while a client commits operations.
 
 use bytes::Bytes;
-use processes::api;
 use processes::cluster::{Cluster, Options, Program};
 use processes::machines::{Kind, Machines};
 use processes::wait::eventually_within;
@@ -145,9 +144,7 @@ async fn wait_until_it_holds(cluster: &Cluster, node: u32, values: u64) {
         PATIENCE,
         &format!("store {node} to hold {values} values"),
         async || {
-            let mut client = api::operations(cluster.address(node));
-            let answer = api::query(&mut client, "count", true).await;
-            let answer = answer.map_err(|status| status.to_string())?;
+            let answer = processes::machines::own_answer(cluster, node, "count").await?;
             let found = String::from_utf8_lossy(&answer.result).into_owned();
             // The store also contains the key of [`Submitting`].
             let count: u64 = found.parse().map_err(|_| found.clone())?;

@@ -88,6 +88,16 @@ impl Stores {
         }
         for node in cluster.numbers() {
             let mut client = api::operations(cluster.address(node));
+            // Otherwise another member would answer.
+            let status = api::status_from(&mut client).await.expect("the node answers");
+            let store = status
+                .replicator
+                .and_then(|replicator| replicator.executor)
+                .unwrap_or_default();
+            assert!(
+                store.connected && store.minority_result_index == 0,
+                "store {node}: {store:?}"
+            );
             for (key, expected) in key_value::values(&log) {
                 let answer = api::query(&mut client, &format!("get {key}"), true).await;
                 let answer = answer.unwrap_or_else(|status| panic!("store {node}: {status}"));

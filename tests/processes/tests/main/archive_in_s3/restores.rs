@@ -270,10 +270,7 @@ impl Rig {
                 (format!("get key-{target}"), &format!("value {target}")),
             ] {
                 eventually(&query, async || {
-                    let mut client = processes::api::operations(self.cluster.address(node));
-                    let answer = processes::api::query(&mut client, &query, true)
-                        .await
-                        .map_err(|status| status.to_string())?;
+                    let answer = processes::machines::own_answer(&self.cluster, node, &query).await?;
                     (answer.result == expected)
                         .then_some(())
                         .ok_or(format!("{answer:?}"))
