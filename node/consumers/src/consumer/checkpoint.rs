@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftlog_application::table::Change;
 use raftlog_planted::Bug;
@@ -14,6 +15,8 @@ use super::queue::State;
 use crate::Context;
 use crate::stored::{Row, Stored};
 
+/// Without workers and snapshots, a position that has passed no match is stored at this interval.
+const IDLE_POSITION_INTERVAL: Duration = Duration::from_mins(1);
 /// This many parked queues are stored with their attempts, and with this many bytes of their error.
 const EXPLAINED_MAX: usize = 256;
 const ERROR_BYTES_MAX: usize = 200;
@@ -24,13 +27,25 @@ impl Consumer {
         self.has_command || self.queues.is_edited || self.is_position_due()
     }
 
+    /// Has the position pass the committed operations that do not match. A consumer without workers rarely causes a checkpoint by that.
+    pub(crate) fn follow_commit(&mut self, now: Time, commit: OperationIndex) {
+        self.scan_through(commit);
+        if self.is_active() || now >= self.stored_at + IDLE_POSITION_INTERVAL {
+            self.store_position_through(commit);
+        }
+    }
+
     /// Has the position pass the operations up to the committed `index` that do not match, and has it stored.
     pub(crate) fn store_position_through(&mut self, index: OperationIndex) {
         if index > self.store_through {
             self.store_through = index;
-            self.reads.reach = self.reads.reach.max(index);
-            self.deadline = Time(0);
+            self.scan_through(index);
         }
+    }
+
+    fn scan_through(&mut self, index: OperationIndex) {
+        self.reads.reach = self.reads.reach.max(index);
+        self.deadline = Time(0);
     }
 
     fn is_position_due(&self) -> bool {

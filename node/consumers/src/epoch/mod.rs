@@ -65,7 +65,7 @@ pub(crate) struct Epoch {
     wants_checkpoint: bool,
     /// Positions have to be stored up to this committed operation, unless a match holds them back.
     store_through: OperationIndex,
-    /// When `store_through` next follows the commit index.
+    /// When the positions next follow the commit index.
     next_positions: Time,
     is_full: bool,
     viewers: Vec<Viewer>,
@@ -174,9 +174,14 @@ impl Epoch {
     }
 
     pub(crate) fn poll(&mut self, now: Time, commit: OperationIndex, context: &mut Context) {
-        if now >= self.next_positions || self.phase == Phase::HandingOver {
+        if self.phase == Phase::HandingOver {
             self.store_positions_through(commit);
+        }
+        if now >= self.next_positions {
             self.next_positions = now + POSITION_INTERVAL;
+            for consumer in self.consumers.values_mut() {
+                consumer.follow_commit(now, commit);
+            }
         }
         let active = self
             .consumers

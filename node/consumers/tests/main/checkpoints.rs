@@ -41,7 +41,7 @@ fn checkpoints_are_100_ms_apart_and_one_is_uncommitted_at_a_time() {
 }
 
 #[test]
-fn an_idle_consumer_writes_nothing_and_other_operations_move_it_every_five_seconds() {
+fn an_idle_consumer_writes_nothing_and_other_operations_move_it_once_a_minute() {
     let mut rig = Rig::with("a", filtered(&["a"], &[]));
     rig.lease(1, "a:1");
     rig.wait(SECOND);
@@ -56,8 +56,8 @@ fn an_idle_consumer_writes_nothing_and_other_operations_move_it_every_five_secon
         rig.append("x");
         rig.wait(SECOND);
     }
-    assert_eq!(rig.checkpoints.len(), before + 170 / 5);
-    rig.wait(5 * SECOND);
+    assert_eq!(rig.checkpoints.len(), before + 3);
+    rig.wait(65 * SECOND);
     assert_eq!(rig.stored().unwrap().position.0, 171);
 }
 
@@ -131,7 +131,7 @@ fn a_handover_stores_the_last_acknowledgements_and_ends_all_calls() {
 }
 
 #[test]
-fn a_snapshot_or_a_handover_stores_a_position_that_has_passed_no_match() {
+fn a_snapshot_a_handover_or_a_worker_stores_a_position_that_has_passed_no_match() {
     let snapshot: fn(&mut Rig) = |rig| {
         rig.core.snapshot_taken(OperationIndex(3));
         rig.settle();
@@ -140,7 +140,8 @@ fn a_snapshot_or_a_handover_stores_a_position_that_has_passed_no_match() {
         assert_eq!(rig.progress(), (3, 0));
         rig.control(ConsumersControl::Handover);
     };
-    for event in [snapshot, handover] {
+    let worker: fn(&mut Rig) = |rig| assert_eq!(outcome(rig.ask(rig.pulling(1, 1, 5_000))), "OK");
+    for event in [snapshot, handover, worker] {
         let mut rig = Rig::with("", filtered(&["a"], &[]));
         rig.wait(SECOND);
         rig.append("x x x");
