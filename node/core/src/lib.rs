@@ -25,11 +25,11 @@ mod tests;
 
 use raftlog_application::Replica;
 use raftlog_application::entry::Entry;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::snapshots::SnapshotEvent;
 use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome, WalEvent};
-use raftlog_time::Time;
+use raftlog_time::{Time, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
@@ -111,6 +111,15 @@ impl Node {
             revision: log.state().committed_table_revision(),
             commit_index: log.committed_operations(),
         })
+    }
+
+    /// The last operation of the latest snapshot from before this time; 0 if none is known. A replicator does not know the times of
+    /// operations that it lacks.
+    pub fn last_snapshot_before(&self, time: UnixMicros) -> OperationIndex {
+        match &self.state {
+            State::Joining(_) => OperationIndex(0),
+            State::Member(member) => member.last_snapshot_before(time),
+        }
     }
 
     /// The version of the configuration that removed this member permanently, as its log or its identity file records it. The member ID

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use raftlog_application::entry::Entry;
 use raftlog_application::replicated_state::{Decoder, Parent, ReplicatedState};
+use raftlog_application::table::Table;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, MemberId};
@@ -62,6 +63,8 @@ pub struct SavedSnapshot {
     pub sessions: usize,
     /// Number of idempotency keys.
     pub keys: usize,
+    /// The consumers.
+    pub table: Table,
     /// The time of the last operation; 0 if it has none.
     pub time: UnixMicros,
     /// The feature level at the last entry.
@@ -100,6 +103,7 @@ impl SavedSnapshot {
             configuration,
             sessions,
             keys,
+            table,
             time,
             feature_level,
             parent,
@@ -114,6 +118,7 @@ impl SavedSnapshot {
             configuration,
             sessions: sessions.len(),
             keys: keys.len(),
+            table,
             time,
             feature_level,
             parent,

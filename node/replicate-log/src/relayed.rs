@@ -21,3 +21,6 @@ pub const CLIENT: &str = "raftlog-client";
 pub const UNCHECKED: &str = "raftlog-unchecked";
 /// Maximum number of pulls that a node has in progress. They wait on one connection to its replicator, which has streams for them.
 pub const PULLS_MAX: u32 = 4_096;
+
+/// Metadata of a call about consumers whose start is a time: the operations up to this index, in decimal digits, are from before that time.
+pub const BEFORE_START: &str = "raftlog-before-start";

@@ -9,6 +9,7 @@ use raftlog_process::volume::{Volume, VolumeSpace};
 use raftlog_proto::v1;
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Configuration;
+use raftlog_time::UnixMicros;
 use raftlog_trace::TraceContext;
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -96,6 +97,7 @@ pub(crate) enum Command {
     },
     Status(oneshot::Sender<Arc<Status>>),
     Table(oneshot::Sender<Option<CommittedTable>>),
+    LastSnapshotBefore(UnixMicros, oneshot::Sender<OperationIndex>),
 }
 
 impl Command {
@@ -155,6 +157,13 @@ impl Handle {
         let (answer, status) = oneshot::channel();
         self.command(Command::Status(answer)).await;
         status.await.unwrap_or_else(|_| self.published())
+    }
+
+    /// See [`raftlog_core::Node::last_snapshot_before`].
+    pub(crate) async fn last_snapshot_before(&self, time: UnixMicros) -> OperationIndex {
+        let (answer, index) = oneshot::channel();
+        self.command(Command::LastSnapshotBefore(time, answer)).await;
+        index.await.unwrap_or_default()
     }
 
     /// Queues a command as soon as there is space. Once the core has ended, the command is dropped together with the sender of its

@@ -38,6 +38,8 @@ pub struct TakenSnapshot {
     pub manifest: Manifest,
     /// The last operation in it.
     pub position: OperationPosition,
+    /// Its consumers; `None` for a snapshot that has only just come from the leader.
+    pub table: Option<Table>,
 }
 
 /// Why a request for a snapshot failed.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_application::Replica;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
-use raftlog_time::Time;
+use raftlog_time::{Time, UnixMicros};
 
 use super::log_io::{ReadPurpose, ReadRange};
 use super::replicator::newest_contents;
@@ -35,6 +35,10 @@ impl ClusterMember {
         let checkpoint = executed.map(|executed| progress.last_checkpoint_with(executed));
         self.snapshot_builder
             .request(now, id, within, executed.zip(checkpoint));
+    }
+
+    pub(crate) fn last_snapshot_before(&self, time: UnixMicros) -> OperationIndex {
+        self.snapshot_builder.last_before(time)
     }
 
     /// Takes a client's request for data of a snapshot.

@@ -300,6 +300,9 @@ impl Core {
                 // The caller may have given up.
                 let _ = answer.send(self.node.committed_table());
             }
+            Command::LastSnapshotBefore(time, answer) => {
+                let _ = answer.send(self.node.last_snapshot_before(time));
+            }
             Command::Status(answer) => {
                 // The metrics must not be older than a status that the caller has seen.
                 self.published_at = Time::default();

@@ -99,6 +99,18 @@ impl MemberHistory {
         Ok(answer.map_err(|_| unavailable())??.into_inner())
     }
 
+    /// The answer of this node's replicator, or else of another member.
+    pub(crate) async fn find(&self, question: &v1::HistoryQuestion) -> Option<v1::HistoryPart> {
+        let own = self.answer(Some(question.clone())).await.unwrap_or_default();
+        if let Some(Outcome::Part(part)) = own.outcome {
+            return Some(part);
+        }
+        match self.ask_members(question).await? {
+            Outcome::Part(part) => Some(part),
+            Outcome::FirstIndex(_) => None,
+        }
+    }
+
     async fn ask_members(&self, question: &v1::HistoryQuestion) -> Option<Outcome> {
         let (own, source) = (self.core.published(), *self.source());
         let others = own

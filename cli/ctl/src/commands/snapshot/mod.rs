@@ -1,5 +1,6 @@
 //! `snapshot`: saves, inspects and restores snapshots of the cluster.
 
+mod consumers;
 mod inspect;
 mod restore;
 mod save;

@@ -9,7 +9,7 @@ use raftlog_raft::membership::Member;
 
 use raftlog_storage::FileDisk;
 
-use super::open;
+use super::{consumers, open};
 use crate::{
     commands::new_directory::{NewDirectory, RestoredView},
     common::Common,
@@ -55,6 +55,7 @@ pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Fa
     let id = members.node(arguments.id).map_or(saved.member, |node| node.id);
     let node = directory.member(id, members, arguments.file.display())?;
     directory.check_empty()?;
+    consumers::warn_of_stalls(&saved);
     if common.output == Format::Table || arguments.dry_run {
         let mut output = Output::stdout();
         output.line(&plan(arguments, &saved, &node))?;

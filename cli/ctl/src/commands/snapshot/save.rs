@@ -7,20 +7,25 @@ use std::{
 };
 
 use anyhow::{anyhow, bail};
+use bytes::Bytes;
 use indicatif::ProgressBar;
+use raftlog_archive::snapshot::Metadata;
 use raftlog_client::{Client, Endpoint};
+use raftlog_consumers::CHECKPOINT_INTERVAL;
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::snapshots::{Manifest, Saving, Whole};
 use tonic::{Code, Status};
 
-use super::standard_output::Printing;
+use super::{consumers, standard_output::Printing};
 use crate::{common::Common, failure::Failure, output::transfer_bar};
 
 /// Number of snapshots that the node may replace during their download before the command fails.
 const ATTEMPTS_MAX: u32 = 5;
 /// Delay before an interrupted download continues.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Acknowledgements of workers are answered before their checkpoint. Those from before the command get this long to be committed.
+const CHECKPOINT_WAIT: Duration = CHECKPOINT_INTERVAL.saturating_mul(3);
 
 enum DownloadError {
     /// The node has replaced the snapshot with a newer snapshot, which has to be downloaded instead.
@@ -32,6 +37,8 @@ enum DownloadError {
 enum Target {
     File(Box<Saving>),
     StandardOutput(Box<Printing>),
+    /// For the replicated state, which every node holds in memory too.
+    Memory(Vec<u8>),
 }
 
 impl Target {
@@ -49,6 +56,10 @@ impl Target {
         match self {
             Self::File(saving) => saving.receive(offset, data).map_err(|error| anyhow!("{error}")),
             Self::StandardOutput(printing) => printing.receive(offset, data),
+            Self::Memory(all) => {
+                all.extend_from_slice(data);
+                Ok(())
+            }
         }
     }
 
@@ -56,6 +67,7 @@ impl Target {
         match self {
             Self::File(saving) => saving.finish().map_err(|error| anyhow!("{error}")),
             Self::StandardOutput(printing) => printing.finish(),
+            Self::Memory(_) => Ok(()),
         }
     }
 }
@@ -69,15 +81,22 @@ pub(super) fn is_standard_output(file: &Path) -> bool {
 pub(super) async fn save(common: &Common, file: &Path, timeout: Duration) -> Result<(), Failure> {
     check_target(file).map_err(Failure::failed)?;
     let client = common.client_within(timeout)?;
+    tokio::time::sleep(CHECKPOINT_WAIT).await;
     let mut attempts = 1;
     loop {
         let (taken, endpoint) = client.take_snapshot().await?;
-        let manifest = manifest_of(taken).ok_or_else(|| {
+        let manifest = taken.snapshot.map(manifest_of).ok_or_else(|| {
             Failure::failed(format!(
                 "{endpoint} answered without a snapshot: check that it is a node of this version"
             ))
         })?;
-        match download(&client, &endpoint, file, &manifest).await {
+        let source = Source {
+            client: &client,
+            from: &endpoint,
+            manifest: &manifest,
+            file,
+        };
+        match source.save(&taken.caught_up_consumers).await {
             Ok(()) => return Ok(()),
             Err(DownloadError::Replaced(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
             Err(DownloadError::Replaced(why)) => {
@@ -111,9 +130,8 @@ fn check_target(file: &Path) -> anyhow::Result<()> {
     }
 }
 
-fn manifest_of(taken: v1::TakeSnapshotResponse) -> Option<Manifest> {
-    let snapshot = taken.snapshot?;
-    Some(Manifest {
+fn manifest_of(snapshot: v1::SnapshotManifest) -> Manifest {
+    Manifest {
         index: LogIndex(snapshot.last_log_index),
         term: Term(snapshot.last_log_term),
         metadata: snapshot.metadata,
@@ -121,22 +139,77 @@ fn manifest_of(taken: v1::TakeSnapshotResponse) -> Option<Manifest> {
             bytes: snapshot.bytes,
             crc: snapshot.crc,
         },
-    })
+    }
 }
 
-/// Downloads the snapshot. An interrupted download continues with a new stream, unless no data arrives until the timeout.
+/// A snapshot at a node, and the file that it is for.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    client: &'a Client,
+    from: &'a Endpoint,
+    manifest: &'a Manifest,
+    file: &'a Path,
+}
+
+/// Data that replace as many bytes at the end of a snapshot.
+#[derive(Default)]
+struct Ending {
+    data: Bytes,
+    /// The bits by which that changes the CRC of the snapshot. A CRC is linear, so they do not depend on the earlier data.
+    crc_change: u32,
+}
+
+impl Source<'_> {
+    /// Saves the snapshot, with the positions of the `caught_up` consumers at its last operation.
+    async fn save(self, caught_up: &[String]) -> Result<(), DownloadError> {
+        let ending = self.ending(caught_up).await?.unwrap_or_default();
+        let mut manifest = self.manifest.clone();
+        manifest.whole.crc ^= ending.crc_change;
+        let begun = tokio::task::block_in_place(|| Target::begin(self.file, &manifest));
+        let (target, offset) = begun.map_err(DownloadError::Failed)?;
+        let target = download(self, target, offset, &ending.data).await?;
+        tokio::task::block_in_place(|| target.finish()).map_err(DownloadError::Failed)
+    }
+
+    /// Downloads the replicated state and changes it. That comes first, because a file begins with its CRC.
+    async fn ending(self, caught_up: &[String]) -> Result<Option<Ending>, DownloadError> {
+        let Some(metadata) = Metadata::decode(&self.manifest.metadata).filter(|_| !caught_up.is_empty())
+        else {
+            return Ok(None);
+        };
+        let Target::Memory(original) =
+            download(self, Target::Memory(Vec::new()), metadata.state_bytes, &[]).await?
+        else {
+            unreachable!("a download returns its target");
+        };
+        let original = Bytes::from(original);
+        let changed = consumers::with_positions_at_end(&original, self.manifest.index, caught_up);
+        Ok(changed.map(|data| Ending {
+            crc_change: crc32fast::hash(&original) ^ crc32fast::hash(&data),
+            data,
+        }))
+    }
+}
+
+/// Downloads the snapshot from `offset` on, with `ending` in place of its last bytes. An interrupted download continues with a new stream,
+/// unless no data arrives until the timeout.
 async fn download(
-    client: &Client,
-    from: &Endpoint,
-    file: &Path,
-    manifest: &Manifest,
-) -> Result<(), DownloadError> {
-    let begun = tokio::task::block_in_place(|| Target::begin(file, manifest));
-    let (target, offset) = begun.map_err(DownloadError::Failed)?;
+    source: Source<'_>,
+    target: Target,
+    offset: u64,
+    ending: &[u8],
+) -> Result<Target, DownloadError> {
+    let Source {
+        client,
+        from,
+        manifest,
+        file,
+    } = source;
     let mut download = Download {
         client,
         from,
         manifest,
+        ending,
         target,
         offset,
         bar: transfer_bar("saving", manifest.whole.bytes),
@@ -170,14 +243,14 @@ async fn download(
         tokio::time::sleep(RETRY_DELAY.min(timeout)).await;
     }
     download.bar.finish_and_clear();
-    let target = download.target;
-    tokio::task::block_in_place(|| target.finish()).map_err(DownloadError::Failed)
+    Ok(download.target)
 }
 
 struct Download<'a> {
     client: &'a Client,
     from: &'a Endpoint,
     manifest: &'a Manifest,
+    ending: &'a [u8],
     target: Target,
     /// Number of bytes received.
     offset: u64,
@@ -222,12 +295,35 @@ impl Download<'_> {
     }
 
     fn write(&mut self, chunk: v1::DownloadSnapshotResponse) -> Result<(), StreamError> {
-        let (offset, data) = (chunk.offset, chunk.data);
+        let offset = chunk.offset;
+        let mut data = Vec::from(chunk.data);
+        let Some(following) = self
+            .manifest
+            .whole
+            .bytes
+            .checked_sub(self.offset + data.len() as u64)
+        else {
+            return Err(StreamError::Interrupted(
+                "the node sent more than the snapshot has".to_owned(),
+            ));
+        };
+        replace_end(&mut data, following, self.ending);
         let saved = tokio::task::block_in_place(|| self.target.receive(offset, &data));
         saved.map_err(|why| StreamError::Fatal(DownloadError::Failed(why)))?;
         self.offset += data.len() as u64;
         self.bar.set_position(self.offset);
         Ok(())
+    }
+}
+
+/// Overwrites the part of a chunk that belongs to the `ending`. The snapshot has `following` more bytes after the chunk.
+fn replace_end(chunk: &mut [u8], following: u64, ending: &[u8]) {
+    let replacements = ending
+        .iter()
+        .rev()
+        .skip(usize::try_from(following).unwrap_or(usize::MAX));
+    for (byte, replacement) in chunk.iter_mut().rev().zip(replacements) {
+        *byte = *replacement;
     }
 }
 
@@ -244,5 +340,19 @@ fn classify(from: &Endpoint, status: &Status) -> StreamError {
             )))
         }
         _ => StreamError::Interrupted(message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ending_may_span_several_chunks() {
+        for (following, expected) in [(6, b"..."), (3, b".ab"), (0, b"cde")] {
+            let mut chunk = *b"...";
+            replace_end(&mut chunk, following, b"abcde");
+            assert_eq!(&chunk, expected);
+        }
     }
 }

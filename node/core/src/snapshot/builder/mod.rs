@@ -8,6 +8,7 @@
 mod checkpoints;
 mod failures;
 mod progress;
+mod recent;
 mod requests;
 mod writer;
 
@@ -23,7 +24,7 @@ use raftlog_planted::{Bug, Planted};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{Manifest, Snapshots, Whole};
-use raftlog_time::Time;
+use raftlog_time::{Time, UnixMicros};
 
 use super::contents::{Contents, Origin};
 use crate::api::{
@@ -34,6 +35,7 @@ use crate::log_budget::SnapshotInterval;
 use checkpoints::Checkpoints;
 use failures::Failures;
 pub(crate) use progress::Progress;
+use recent::Recent;
 use requests::SnapshotRequests;
 use writer::SnapshotWriter;
 
@@ -67,6 +69,7 @@ pub(crate) struct SnapshotBuilder {
     planted: Planted,
     requests: SnapshotRequests,
     failures: Failures,
+    recent: Recent,
 }
 
 #[derive(Debug)]
@@ -97,6 +100,8 @@ impl SnapshotBuilder {
         applied_through: LogIndex,
         planted: Planted,
     ) -> Self {
+        let mut recent = Recent::default();
+        recent.note(applied_through, &replicated_state);
         Self {
             interval,
             origin,
@@ -110,6 +115,7 @@ impl SnapshotBuilder {
             planted,
             requests: SnapshotRequests::default(),
             failures: Failures::default(),
+            recent,
         }
     }
 
@@ -133,15 +139,30 @@ impl SnapshotBuilder {
         &mut self,
         snapshots: &Snapshots,
     ) -> Vec<(RequestId, Result<TakenSnapshot, SnapshotRefusal>)> {
-        let newest = snapshots.newest().and_then(|manifest| {
-            let Contents { position, origin, .. } = Contents::of(manifest).ok()?;
-            // After a recovery, the newest snapshot may still belong to the old cluster.
-            (origin.cluster == self.origin.cluster).then(|| TakenSnapshot {
-                manifest: manifest.clone(),
-                position,
-            })
-        });
+        if snapshots
+            .newest()
+            .is_some_and(|newest| newest.index == self.applied_through)
+        {
+            self.recent.note(self.applied_through, &self.replicated_state);
+        }
+        let newest = snapshots
+            .newest()
+            .filter(|_| self.requests.has_pending())
+            .and_then(|manifest| {
+                let Contents { position, origin, .. } = Contents::of(manifest).ok()?;
+                // After a recovery, the newest snapshot may still belong to the old cluster.
+                (origin.cluster == self.origin.cluster).then(|| TakenSnapshot {
+                    manifest: manifest.clone(),
+                    position,
+                    table: self.recent.table_at(manifest.index),
+                })
+            });
         self.requests.responses(newest.as_ref())
+    }
+
+    /// The last operation of the latest snapshot from before this time; 0 if none is known.
+    pub(crate) fn last_before(&self, time: UnixMicros) -> OperationIndex {
+        self.recent.last_before(time)
     }
 
     /// The builder still needs the entries after this entry from the log.

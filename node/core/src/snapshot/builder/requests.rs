@@ -54,6 +54,10 @@ impl SnapshotRequests {
         false
     }
 
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     /// Whether a snapshot at this operation would satisfy a pending request.
     pub(super) fn wants(&self, executed: OperationIndex) -> bool {
         self.pending.iter().any(|request| request.executed <= executed)

@@ -81,12 +81,14 @@ impl Drop for Waiting<'_> {
 }
 
 impl Consumers {
-    /// Answers a call that arrived at the leader when its commit index was `commit`.
+    /// Answers a call that arrived at the leader when its commit index was `commit`. If its start is a time, the node knows that the
+    /// operations up to `before_start` are earlier.
     pub(in crate::runtime) async fn call(
         &self,
         caller: ConsumerCaller,
         request: Request,
         commit: OperationIndex,
+        before_start: Option<OperationIndex>,
     ) -> Result<Response, Refusal> {
         let acknowledged = Acknowledged::of(&request);
         let mut call = call(caller, request, commit);
@@ -96,7 +98,7 @@ impl Consumers {
                 call.start = Some(Err(START_UNKNOWN));
                 match self.ask(call.clone()).await {
                     Err(refusal) if refusal == START_UNKNOWN => {
-                        let found = timeout(START_WAIT, self.find(start, commit)).await;
+                        let found = timeout(START_WAIT, self.find(start, commit, before_start)).await;
                         call.start = Some(found.unwrap_or(Err(START_UNKNOWN)));
                         self.ask(call).await?
                     }
@@ -116,7 +118,9 @@ impl Consumers {
         let list = async {
             self.has_epoch.borrow().then_some(())?;
             let (request, commit) = (v1::ListConsumersRequest {}, *self.history.commits().borrow());
-            let listed = self.call(administrator(), Request::List(request), commit).await;
+            let listed = self
+                .call(administrator(), Request::List(request), commit, None)
+                .await;
             match listed.ok()? {
                 Response::List(list) if !list.consumers.is_empty() => {
                     self.handle.read_index().await.ok()?.ok()?;
@@ -156,14 +160,19 @@ impl Consumers {
     }
 
     /// The oldest operation that a member keeps, or the first at a time.
-    async fn find(&self, start: At, commit: OperationIndex) -> Result<OperationIndex, Refusal> {
+    async fn find(
+        &self,
+        start: At,
+        commit: OperationIndex,
+        before_start: Option<OperationIndex>,
+    ) -> Result<OperationIndex, Refusal> {
         let time = match start {
             At::TimeMicros(time) => Some(UnixMicros(time)),
             _ => None,
         };
         match self.history.first_since(time.unwrap_or_default(), commit).await {
             Ok(index) => Ok(index),
-            Err(Missing::Gone { first }) if time.is_none() => Ok(first),
+            Err(Missing::Gone { first }) if time.is_none() || Some(first - 1) <= before_start => Ok(first),
             Err(Missing::Gone { first }) => Err(Refusal::OutOfRange {
                 from: first - 1,
                 first,

@@ -21,7 +21,7 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::{ResultHashes, Wanted};
 use raftlog_replicator_log::committed::CommittedLog as _;
 use raftlog_replicator_log::subjects::SubjectIndex;
-use replicate_log::relayed::UNCHECKED;
+use replicate_log::relayed::{BEFORE_START, UNCHECKED};
 use replicate_log::{ACCEPTS_PACKED_FEED, FromReplicator, Hello, Progress, ToReplicator};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
@@ -154,6 +154,11 @@ impl Replicator for ReplicatorService {
         request: Request<ConsumerCall>,
     ) -> Result<Response<ConsumerAnswer>, Status> {
         self.check_node(&request, request.get_ref().member_id)?;
+        let before_start = request
+            .metadata()
+            .get(BEFORE_START)
+            .and_then(|value| value.to_str().ok()?.parse().ok());
+        let before_start = before_start.map(OperationIndex);
         let call = request.into_inner();
         let request = call
             .request
@@ -163,7 +168,7 @@ impl Replicator for ReplicatorService {
             return Err(wire::invalid("the commit index is too high"));
         }
         let (caller, commit) = (call.caller.unwrap_or_default(), OperationIndex(call.commit_index));
-        match self.consumers.call(caller, request, commit).await {
+        match self.consumers.call(caller, request, commit, before_start).await {
             Ok(response) => Ok(Response::new(ConsumerAnswer {
                 response: Some(response),
             })),

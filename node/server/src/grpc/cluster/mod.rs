@@ -1,5 +1,6 @@
 //! The service Cluster: for raftctl, the operator, and nodes that form a cluster.
 
+mod caught_up;
 pub(crate) mod download;
 mod export;
 mod status_watch;
@@ -26,6 +27,7 @@ use crate::lifecycle::Lifecycle;
 use crate::peers::addresses::Addresses;
 use crate::peers::reach;
 use crate::replicator::history::Connected;
+use crate::replicator::member_history::MemberHistory;
 use crate::telemetry::metrics::Metrics;
 use crate::wire;
 use raftlog_core::{Input, Leader, Output, Role, TakenSnapshot};
@@ -259,13 +261,24 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::TakeSnapshotResponse>, Status> {
         let within = deadline::of(request.metadata()).unwrap_or(SNAPSHOT_WITHIN_MAX);
         let taken = self.core.take_snapshot(within.min(SNAPSHOT_WITHIN_MAX)).await;
-        let TakenSnapshot { manifest, position } = taken.map_err(refusal::snapshot)?;
+        let taken = taken.map_err(refusal::snapshot)?;
+        let history = MemberHistory::new(
+            self.core.clone(),
+            self.guard.clone(),
+            self.addresses.dialer.clone(),
+            self.replicator.clone(),
+        );
+        let caught_up_consumers = caught_up::consumers(&taken, &history).await;
+        let TakenSnapshot {
+            manifest, position, ..
+        } = taken;
         Ok(Response::new(v1::TakeSnapshotResponse {
             snapshot: Some(wire::manifest_to_wire(manifest)),
             index: position.index.0,
             term: position.term.0,
             running_hash: position.running_hash,
             attributes_hash: position.attributes_hash,
+            caught_up_consumers,
         }))
     }
 

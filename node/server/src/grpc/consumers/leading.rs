@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
+use raftlog_consumers::start_of;
 use raftlog_core::Role;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
+use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
 use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::relayed::{OUTSIDE_PREFIXES, UNCHECKED};
+use raftlog_time::UnixMicros;
+use replicate_log::relayed::{BEFORE_START, OUTSIDE_PREFIXES, UNCHECKED};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::AsciiMetadataValue;
@@ -71,6 +74,7 @@ impl Consumers {
         if self.node.core.published().feature_level < Some(FeatureLevel::FINE_OWNERS) {
             caller.names_in_rules.clear();
         }
+        let before_start = self.before_start(&request).await;
         let channel = self.upstream.for_consumers().await;
         let mut client = ReplicatorClient::new(channel.map_err(errors::no_replicator)?)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -80,6 +84,9 @@ impl Consumers {
             commit_index: commit.0,
             request: Some(request),
         });
+        if let Some(index) = before_start {
+            call.metadata_mut().insert(BEFORE_START, index.0.into());
+        }
         if !guard.has_rules() {
             call.metadata_mut()
                 .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
@@ -93,6 +100,15 @@ impl Consumers {
             }
         })?;
         answer.into_inner().response.ok_or_else(errors::broken)
+    }
+
+    /// The value of [`BEFORE_START`].
+    async fn before_start(&self, request: &Request) -> Option<OperationIndex> {
+        let At::TimeMicros(time) = start_of(request)? else {
+            return None;
+        };
+        let _asking = self.asking.acquire().await;
+        Some(self.node.core.last_snapshot_before(UnixMicros(time)).await)
     }
 
     /// The index up to which the answer has to take operations into account.

@@ -1,5 +1,7 @@
 //! Consumers in the clusters that a restore, a recovery and a backup create.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use processes::cluster::{Cluster, Options};
 use processes::{binaries, process};
 use serde_json::{Value, json};
@@ -87,11 +89,7 @@ async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
     cluster.wait_until_executed(10).await;
     let file = cluster.directory().join("backup").display().to_string();
     cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
-    lose_all_data(&mut cluster).await;
-    let flags = ["snapshot", "restore", &file, &directory, "--id=1", "--yes"];
-    cluster.raftctl(&flags).await.expect(0, &[]);
-    cluster.start_all();
-    cluster.wait_until_ready().await;
+    restore_backup(&mut cluster, &file).await;
     idle.wait_for(json!({"position": 0, "stalled": "OUT_OF_RANGE"}))
         .await;
     idle.ask("POST /pull?wait=0s", Value::Null)
@@ -99,6 +97,131 @@ async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
         .problem(410, "OUT_OF_RANGE");
     assert_eq!(http.append("c", "x").await, 11);
     assert_eq!(behind.consume(1).await, [11]);
+}
+
+#[test_support::test]
+async fn a_restore_takes_no_progress_and_no_reset_from_after_its_target() {
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let consumer = Consumer::at(&cluster, 1, "c")
+        .create(json!({"start": "first"}))
+        .await;
+    consumer.http.append("a", "x").await;
+    consumer.http.append("a", "x").await;
+    assert_eq!(consumer.consume(2).await, [1, 2]);
+    consumer.settle(9).await;
+    archive(&cluster, &["--once"]).await.expect(0, &[]);
+    let pending = consumer
+        .http
+        .ask("POST /v1/operations?subject=a", &[], "x")
+        .await
+        .json(200);
+    consumer
+        .ask("POST /reset", json!({"start": "new"}))
+        .await
+        .json(200);
+    archive(&cluster, &["--once"]).await.expect(0, &[]);
+
+    // The first table is from after operation 1.
+    for (target, expected) in [(pending["time"].as_str().unwrap(), 3), ("3", 3), ("1", 1)] {
+        restore_with(&mut cluster, &["--at", target]).await;
+        cluster.wait_until_ready().await;
+        assert_eq!(consumer.status().await["position"], expected - 1, "at {target}");
+        assert_eq!(consumer.consume(1).await, [expected]);
+    }
+}
+
+/// Replaces all data by a backup. Returns the output of the restore.
+async fn restore_backup(cluster: &mut Cluster, file: &str) -> process::Finished {
+    let directory = lose_all_data(cluster).await;
+    let restored = cluster
+        .raftctl(&[
+            "snapshot",
+            "restore",
+            file,
+            "--data-dir",
+            &directory,
+            "--id=1",
+            "--yes",
+        ])
+        .await;
+    restored.expect(0, &[]);
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    restored
+}
+
+#[test_support::test]
+async fn a_consumer_that_is_caught_up_continues_after_a_backup_under_load() {
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let settings = json!({"start": "first", "subjects": ["mail"]});
+    let quiet = Consumer::at(&cluster, 1, "quiet").create(settings.clone()).await;
+    let behind = Consumer::at(&cluster, 1, "behind").create(settings).await;
+    quiet.http.append("mail", "x").await;
+    assert_eq!(quiet.consume(1).await, [1]);
+    quiet.settle(9).await;
+    cluster
+        .wait_until_executed(quiet.http.append("other", "x").await)
+        .await;
+    let file = cluster.directory().join("backup").display().to_string();
+    let is_saved = AtomicBool::new(false);
+    let save = async {
+        cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
+        is_saved.store(true, Ordering::Relaxed);
+    };
+    let load = async {
+        while !is_saved.load(Ordering::Relaxed) {
+            quiet.http.append("other", "x").await;
+        }
+    };
+    tokio::join!(save, load);
+    let restored = restore_backup(&mut cluster, &file).await;
+    let next = quiet.http.append("mail", "x").await;
+    assert_eq!(quiet.status().await["stalled"], Value::Null);
+    assert_eq!(quiet.consume(1).await, [next]);
+
+    behind
+        .wait_for(json!({"position": 0, "stalled": "OUT_OF_RANGE"}))
+        .await;
+    let advice = format!("raftctl consumer reset behind --start {next}");
+    restored.expect(0, &[&advice]);
+    let explained = cluster.raftctl(&["explain"]).await.text();
+    assert!(explained.contains(&advice), "{explained}");
+    let refusal = behind
+        .ask("POST /pull?wait=0s", Value::Null)
+        .await
+        .problem(410, "OUT_OF_RANGE");
+    assert!(
+        refusal.to_string().contains(&format!("--start {next}")),
+        "{refusal}"
+    );
+}
+
+/// The start `New` of a RaftConsumer is the time of its creation.
+#[test_support::test]
+async fn a_start_time_is_refused_only_if_operations_since_then_are_gone() {
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let [future, kept, gone] = ["future", "kept", "gone"].map(|name| Consumer::at(&cluster, 1, name));
+    let http = kept.http.clone();
+    let start_at_next_operation = async || {
+        let appended = http
+            .ask("POST /v1/operations?subject=a", &[], "x")
+            .await
+            .json(200);
+        json!({"start": {"time": appended["time"]}})
+    };
+    let before_backup = start_at_next_operation().await;
+    cluster.wait_until_executed(1).await;
+    let file = cluster.directory().join("backup").display().to_string();
+    cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
+    restore_backup(&mut cluster, &file).await;
+
+    let future = future
+        .create(json!({"start": {"time": "2200-01-01T00:00:00Z"}}))
+        .await;
+    let kept = kept.create(start_at_next_operation().await).await;
+    assert_eq!(future.consume(1).await, [2]);
+    assert_eq!(kept.consume(1).await, [2]);
+    gone.ask("PUT", before_backup).await.problem(410, "OUT_OF_RANGE");
 }
 
 async fn expect_parked(consumer: &Consumer) {

@@ -1,0 +1,62 @@
+//! Finds the consumers that need none of the last operations of a snapshot. A checkpoint follows the operations that its positions have
+//! passed, so while clients append, the positions in a snapshot are always before its end.
+
+use std::time::Duration;
+
+use raftlog_consumers::stored::{self, Stored};
+use raftlog_core::TakenSnapshot;
+use raftlog_proto::v1::HistoryQuestion;
+use raftlog_proto::v1::history_question::{Selection, Wanted};
+use raftlog_raft::ids::OperationIndex;
+use tokio::time::{Instant, timeout_at};
+
+use crate::replicator::member_history::MemberHistory;
+
+/// A snapshot is worth more than these positions, so the search for all consumers ends after this time.
+const SEARCH_MAX: Duration = Duration::from_secs(5);
+
+/// The value of `TakeSnapshotResponse.caught_up_consumers`.
+pub(super) async fn consumers(snapshot: &TakenSnapshot, history: &MemberHistory) -> Vec<String> {
+    let until = Instant::now() + SEARCH_MAX;
+    let last = snapshot.position.index;
+    let all = snapshot
+        .table
+        .as_ref()
+        .and_then(|table| stored::decode(table).ok());
+    let mut before_end: Vec<_> = all
+        .into_iter()
+        .flatten()
+        .filter(|(_, consumer)| consumer.position < last)
+        .collect();
+    // The shortest searches come first.
+    before_end.sort_by_key(|(_, consumer)| last.since(consumer.position));
+    let mut names = Vec::new();
+    for (name, consumer) in before_end {
+        match timeout_at(until, has_no_match(&consumer, last, history)).await {
+            Ok(true) => names.push(name.to_string()),
+            Ok(false) => {}
+            Err(_) => break,
+        }
+    }
+    names
+}
+
+/// Whether it is certain that no operation after the position up to `last` matches.
+async fn has_no_match(consumer: &Stored, last: OperationIndex, history: &MemberHistory) -> bool {
+    let mut question = HistoryQuestion {
+        from_index: consumer.position.0 + 1,
+        to_index: last.0,
+        selection: consumer.settings.to_wire().filter.map(Selection::Filter),
+        // The answer ends with the first match.
+        wanted: Some(Wanted::OperationsBytes(1)),
+    };
+    while question.from_index <= question.to_index {
+        match history.find(&question).await {
+            Some(part) if part.operations.is_empty() && part.through_index >= question.from_index => {
+                question.from_index = part.through_index.saturating_add(1);
+            }
+            _ => return false,
+        }
+    }
+    true
+}
