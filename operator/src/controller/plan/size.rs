@@ -41,9 +41,12 @@ pub(super) fn pods(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) 
             .pods
             .values()
             .any(|pod| pod.node.as_ref().is_some_and(|status| status.cluster_id != 0));
+    let has_data = observed.claims.values().any(|claim| claim.home.is_some());
     match (&observed.stateful_set, adopted) {
         // A cluster that was stopped and has no status, such as a recovered copy, may have its data on any volume.
-        (Some(set), _) if set.replicas == 0 && known == 0 => wanted.max(adopted.unwrap_or_default()),
+        (Some(set), _) if set.replicas == 0 && known == 0 && has_data => {
+            wanted.max(adopted.unwrap_or_default())
+        }
         // Without a leader, members can neither be removed nor added.
         (Some(set), _) if may_be_formed => set.replicas.max(known).clamp(1, PODS_MAX),
         (None, Some(nodes)) => nodes.max(known),

@@ -263,9 +263,18 @@ pub async fn apply_status(
         "status": status,
     }));
     let parameters = PatchParams::apply(MANAGER).force();
-    call(api.patch_status(&key.name, &parameters, &patch))
-        .await
-        .map(drop)
+    let written = call(api.patch_status(&key.name, &parameters, &patch)).await?;
+    // A tool that has restored the status owns its fields too, so an apply does not remove them.
+    let fields = written.data["status"].as_object().into_iter().flatten();
+    let outdated: serde_json::Map<String, Value> = fields
+        .filter(|(field, _)| status.get(field).is_none())
+        .map(|(field, _)| (field.clone(), Value::Null))
+        .collect();
+    if !outdated.is_empty() {
+        let removal = Patch::Merge(json!({"metadata": {"uid": uid}, "status": outdated}));
+        call(api.patch_status(&key.name, &PatchParams::default(), &removal)).await?;
+    }
+    Ok(())
 }
 
 /// Records the result of [`apply_status`]; returns whether the status was written.

@@ -3,7 +3,7 @@
 use kubernetes_tests::installation::Installation;
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::terminal::{Terminal, blocks};
+use kubernetes_tests::terminal::{Terminal, blocks, inject_sidecars};
 use kubernetes_tests::toolbox::Toolbox;
 use kubernetes_tests::wait::eventually;
 use serde_json::json;
@@ -47,7 +47,7 @@ pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(i
     assert!(failed.contains("no PVC was deleted"), "{failed}");
     assert!(!failed.contains("previous data"), "{failed}");
     assert_eq!(cluster.claim_uids(), claims);
-    let restored = terminal.run(&restore).unwrap();
+    let restored = terminal.run(&(inject_sidecars(&images.node) + &restore)).unwrap();
     assert!(
         restored.contains("Lost: every operation after index 1,"),
         "{restored}"
