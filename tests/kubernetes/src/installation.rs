@@ -1,13 +1,12 @@
 //! Installs the operator by its chart into a separate namespace, which enforces restricted Pod Security.
 
-use std::sync::Arc;
 use std::thread;
 
 use serde_json::Value;
 
 use crate::command::{run, try_run, try_run_with};
 use crate::requirements::Images;
-use crate::sharing::{DEFINITION, Share};
+use crate::sharing::{DEFINITION, DEFINITIONS, Share};
 
 /// The name of the Helm release.
 pub const RELEASE: &str = "raft-operator";
@@ -20,8 +19,8 @@ pub struct Installation {
     namespace: String,
     images: Images,
     owns_definition: bool,
-    // Given back last.
-    share: Arc<Share>,
+    // Given back last. A neighbour has none.
+    _share: Option<Share>,
 }
 
 impl Installation {
@@ -58,21 +57,33 @@ impl Installation {
     /// # Panics
     /// When the checkout lacks the commit, or the installation fails.
     pub fn of_commit(test: &str, images: &Images, commit: &str, values: &[&str]) -> Self {
+        let installation = Self::prepare(test, images, Share::alone());
+        installation.set_commit(commit, values);
+        installation
+    }
+
+    /// Like [`Installation::set`], with the chart of an earlier commit.
+    ///
+    /// # Panics
+    /// When the checkout lacks the commit, or helm fails.
+    pub fn set_commit(&self, commit: &str, values: &[&str]) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let chart = directory.path().join("chart.tgz").display().to_string();
         run(
             "git",
             &["archive", "--output", &chart, &format!("{commit}:charts")],
         );
-        let installation = Self::prepare(test, images, Share::alone());
-        installation.run_helm("helm", &["install", RELEASE, &chart, "--wait"], values);
-        installation
+        self.run_helm(
+            "helm",
+            &["upgrade", RELEASE, &chart, "--install", "--wait"],
+            values,
+        );
     }
 
-    /// Creates a second namespace for the same test. It has no operator before [`Installation::set`].
+    /// Creates a second namespace for the same test, which drops it first. It has no operator before [`Installation::set`].
     #[must_use]
     pub fn neighbour(&self, name: &str) -> Self {
-        Self::prepare(name, &self.images, Arc::clone(&self.share))
+        Self::prepare(name, &self.images, None)
     }
 
     fn install(test: &str, images: &Images, share: Share) -> Self {
@@ -82,7 +93,7 @@ impl Installation {
     }
 
     /// Creates the namespace.
-    fn prepare(test: &str, images: &Images, share: impl Into<Arc<Share>>) -> Self {
+    fn prepare(test: &str, images: &Images, share: impl Into<Option<Share>>) -> Self {
         let namespace = format!("raft-test-{test}-{}", std::process::id());
         run("kubectl", &["create", "namespace", &namespace]);
         // From here on, the namespace is removed in any case.
@@ -91,7 +102,7 @@ impl Installation {
             images: images.clone(),
             // A CRD that existed before is not removed.
             owns_definition: try_run("kubectl", &["get", "customresourcedefinition", DEFINITION]).is_err(),
-            share: share.into(),
+            _share: share.into(),
         };
         let restricted = "pod-security.kubernetes.io/enforce=restricted";
         run(
@@ -230,6 +241,15 @@ impl Drop for Installation {
             if let Err(why) = step {
                 println!("cannot clean up: {why}");
             }
+        }
+        // Helm leaves the CRDs if the test has set `crds.keep`.
+        if self.owns_definition
+            && let Err(why) = try_run(
+                "kubectl",
+                &["delete", DEFINITIONS, "--ignore-not-found", "--timeout=1m"],
+            )
+        {
+            println!("cannot clean up: {why}");
         }
     }
 }

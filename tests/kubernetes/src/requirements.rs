@@ -51,6 +51,21 @@ pub struct Release {
     pub replicator: String,
 }
 
+impl Release {
+    /// The values of the chart that select these images.
+    pub fn values(&self) -> String {
+        let Self {
+            operator,
+            node,
+            replicator,
+        } = self;
+        let (repository, tag) = operator.rsplit_once(':').unwrap_or((operator, ""));
+        format!(
+            "image.repository={repository},image.tag={tag},defaultImages.node={node},defaultImages.replicator={replicator}"
+        )
+    }
+}
+
 impl Images {
     fn parse(text: &str) -> Result<Self, String> {
         let given = |wanted: &str| {

@@ -8,7 +8,7 @@ use crate::command::{run, try_run};
 /// The name of the CRD of `RaftCluster`.
 pub const DEFINITION: &str = "raftclusters.raftlog.io";
 /// The file with all CRDs.
-const DEFINITIONS: &str = "--filename=operator/crd.yaml";
+pub const DEFINITIONS: &str = "--filename=operator/crd.yaml";
 
 static CLUSTER: RwLock<()> = RwLock::new(());
 static USERS: Mutex<Users> = Mutex::new(Users {

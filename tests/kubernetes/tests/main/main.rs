@@ -15,6 +15,7 @@ mod applications;
 mod archives;
 mod backups;
 mod consumers;
+mod copies;
 mod deletion;
 mod executors;
 mod failover;
@@ -28,6 +29,7 @@ mod monitoring;
 mod operators;
 mod plugin;
 mod printed;
+mod rewinds;
 mod rollbacks;
 mod rotation;
 mod security;
@@ -56,6 +58,9 @@ const TESTS: &[Test] = &[
     test!(first_steps::the_sample_cluster_prints_the_documented_log_lines),
     test!(executors::a_python_ledger_applies_each_transfer_once_under_kills),
     test!(state_machines::queries_are_answered_through_a_good_upgrade_and_broken_ones),
+    test!(state_machines::a_rollout_that_drops_stored_values_waits_for_the_annotation),
+    test!(copies::a_restore_drill_leaves_the_original_alone_and_gets_a_new_id),
+    test!(copies::copies_of_the_previous_release_are_stopped),
     test!(majority::a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster),
     test!(majority::a_pvc_that_cannot_be_read_is_given_up_only_with_discard),
     test!(deletion::kept_volumes_are_adopted_and_others_are_deleted_without_an_operator),
@@ -64,6 +69,7 @@ const TESTS: &[Test] = &[
     test!(gitops::the_roles_view_edit_and_admin_include_raft_clusters),
     test!(manifests::kubectl_apply_works_on_either_side),
     test!(archives::an_archive_in_s3_is_the_origin_of_a_new_cluster),
+    test!(rewinds::bootstrap_goes_behind_newer_operations_only_with_a_confirmation),
     test!(trouble::missing_requirements_are_reported_and_recovery_is_automatic),
     test!(deletion::a_deleted_stateful_set_is_recreated_without_data_loss),
     test!(executors::a_crashing_state_machine_is_reported_and_repaired_by_the_spec),
@@ -104,8 +110,10 @@ const TESTS: &[Test] = &[
     test!(failover::a_change_of_leader_causes_no_warning),
     test!(operators::a_single_operator_leaves_a_crashed_machine),
     test!(rollbacks::fields_that_helm_rollback_prunes_stall_their_cluster),
+    test!(rollbacks::the_chart_goes_back_to_the_last_two_releases_and_returns),
     test!(rollbacks::an_older_crd_opens_no_cluster_of_a_running_operator),
     test!(upgrades::the_second_release_is_upgraded_under_load_operator_first),
+    test!(upgrades::the_third_release_is_upgraded_under_load_operator_first),
     test!(upgrades::the_previous_release_is_upgraded_under_load_operator_first),
     test!(trouble::an_invalid_object_from_an_older_schema_is_degraded),
 ];

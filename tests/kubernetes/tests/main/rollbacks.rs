@@ -1,14 +1,21 @@
 //! An older CRD comes back, and prunes the fields that it lacks.
 
-use kubernetes_tests::command::{run, try_run_with};
-use kubernetes_tests::installation::{Installation, RELEASE};
+use kubernetes_tests::command::{run, try_run, try_run_with};
+use kubernetes_tests::installation::{Installation, OPERATOR, RELEASE};
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::team::{self, Team};
 use kubernetes_tests::terminal::Terminal;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
-/// Its CRD lacks `retention.all` and `signingSecretName`.
+use crate::rewinds::OldArchive;
+
+/// Version 0.3.0.
+const PREVIOUS: &str = "18241df4";
+/// Version 0.2.0. Its chart lacks `prefixRules`, `erase`, and the CRD of RaftConsumers.
+const THIRD: &str = "5ddadeb2";
+/// Its CRD also lacks `retention.all` and `signingSecretName`.
 const SECOND: &str = "93444da";
 /// Its CRD also lacks `tls` and `access`.
 const FIRST: &str = "5b0c534";
@@ -52,6 +59,133 @@ fn template(cluster: &RaftCluster<'_>) -> String {
     set.unwrap()["spec"]["template"].to_string()
 }
 
+fn rollback(installed: &Installation, revision: &str) -> Result<String, String> {
+    let namespace = installed.namespace();
+    try_run(
+        "helm",
+        &["rollback", RELEASE, revision, "--namespace", namespace, "--wait"],
+    )
+}
+
+/// Waits until the operator has a single pod, which has that image and holds the Lease.
+fn until_operator(installed: &Installation, image: &str) {
+    eventually(&format!("the operator {image}"), || {
+        let pods = installed.objects("pods", OPERATOR)?;
+        let leases = json!(installed.objects("leases", "")?).to_string();
+        let leads = matches!(&pods[..], [pod]
+            if pod["spec"]["containers"][0]["image"] == image && leases.contains(pod["metadata"]["name"].as_str().unwrap()));
+        leads
+            .then_some(())
+            .ok_or_else(|| format!("{} pods, {leases}", pods.len()))
+    });
+}
+
+fn append(cluster: &RaftCluster<'_>, data: &str) {
+    eventually("an append", || {
+        cluster.raftctl(1, &["submit", "--subject=orders/1", data])
+    });
+}
+
+fn until_delivered(team: &Team, data: &str) {
+    eventually(&format!("the delivery of {data}"), || {
+        let requests = team.requests()?;
+        let is_delivered = requests.iter().any(|request| request.data == data);
+        is_delivered.then_some(()).ok_or_else(|| format!("{requests:?}"))
+    });
+}
+
+/// Each revision of the release runs its own operator, and keeps the CRDs as the chart does by default.
+pub(crate) fn the_chart_goes_back_to_the_last_two_releases_and_returns(images: &Images) {
+    let third = requirements::release("third", images.third.as_ref());
+    let previous = requirements::release("previous", images.previous.as_ref());
+    let python = requirements::image("ledger", images.ledger.as_deref());
+    team::require_library();
+    let installed = Installation::of_commit("return", images, THIRD, &["crds.keep=true", &third.values()]);
+    skip_without_definition(&installed);
+    let team = Team::new(&installed, 'b');
+    let values = format!(
+        "crds.keep=true,watchNamespaces={{{},{}}}",
+        installed.namespace(),
+        team.namespace()
+    );
+    installed.set_commit(PREVIOUS, &[&values, &previous.values()]);
+    installed.set(&[&values]);
+    let [of_third, of_previous, of_current] = ["1", "2", "3"];
+    until_operator(&installed, &images.operator);
+
+    let archive = OldArchive::create(&installed);
+    let mut rule = team.rule();
+    rule["prefixes"] = json!(["orders/"]);
+    let mut spec = archive.erasing_spec();
+    spec["tls"] = json!({"clients": "Require"});
+    spec["access"] = json!({"prefixRules": [rule]});
+    let cluster = RaftCluster::create(&installed, "events", &spec);
+    team.create_account();
+    team.create_secret();
+    team.start_endpoint(python, "none");
+    cluster.until_ready(1);
+    team.apply_consumer(installed.namespace(), "events");
+    team.until("Ready", true, "Running");
+    let state = || {
+        (
+            cluster.object().unwrap()["spec"].take(),
+            cluster.until("Restored", true),
+        )
+    };
+    let before = state();
+
+    for (revision, operator) in [(of_previous, &previous.operator), (of_current, &images.operator)] {
+        rollback(&installed, revision).unwrap();
+        until_operator(&installed, operator);
+        // A write makes any pruning permanent, and only this operator can report on the new generation.
+        cluster.patch(&json!({"paused": true}));
+        cluster.patch(&json!({"paused": false}));
+        cluster.until_ready(1);
+        cluster.until("Degraded", false);
+        assert_eq!(state(), before, "revision {revision}");
+        team.kubectl(&["rollout", "status", "deployment/hook-consumer", "--timeout=3m"]);
+        append(&cluster, revision);
+        until_delivered(&team, revision);
+    }
+
+    rollback(&installed, of_third).unwrap();
+    until_operator(&installed, &third.operator);
+    until_deliveries_stop_unnoticed(&cluster, &team);
+    append(&cluster, "held-up");
+
+    // As the chart's README says, Helm may refuse the first rollback to a CRD that it has kept.
+    if let Err(refusal) = rollback(&installed, of_current) {
+        assert!(
+            refusal.contains("no CustomResourceDefinition with the name"),
+            "{refusal}"
+        );
+        rollback(&installed, of_current).unwrap();
+    }
+    let stalled = cluster.until_reason("Stalled", true, "FieldsLost");
+    assert!(stalled.message.contains("spec.access.prefixRules"), "{stalled:?}");
+    RaftCluster::create(&installed, "events", &spec).until_ready(1);
+    cluster.until("Degraded", false);
+    assert_eq!(state(), before);
+    until_delivered(&team, "held-up");
+}
+
+/// The effect of 0.2.0 of which the chart's README warns.
+fn until_deliveries_stop_unnoticed(cluster: &RaftCluster<'_>, team: &Team) {
+    until_pruned(cluster, "/access/prefixRules");
+    until_pruned(cluster, "/bootstrap/archive/erase");
+    cluster
+        .installation()
+        .kubectl(&["label", "raft", cluster.name(), "written=yes"]);
+    eventually("the worker to be refused", || {
+        match team.raftctl(&["consumer", "show", &team.consumer()]) {
+            Err(refusal) if refusal.contains("FORBIDDEN") || refusal.contains("UNAUTHENTICATED") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    cluster.until_ready(1);
+    assert!(team.condition("Ready").unwrap().is);
+}
+
 /// The old operator has no replica, so that the pods show what the current operator does after the rollback.
 pub(crate) fn fields_that_helm_rollback_prunes_stall_their_cluster(images: &Images) {
     let installed = Installation::of_commit("rollback", images, SECOND, &["replicas=0"]);
@@ -66,19 +200,12 @@ pub(crate) fn fields_that_helm_rollback_prunes_stall_their_cluster(images: &Imag
     let pods = || [events.pod_uids(), hooks.pod_uids()];
     let (pods_before, template_before) = (pods(), template(&hooks));
 
-    let rollback = |revision| {
-        let namespace = installed.namespace();
-        run(
-            "helm",
-            &["rollback", RELEASE, revision, "--namespace", namespace, "--wait"],
-        );
-    };
-    rollback("1");
+    rollback(&installed, "1").unwrap();
     until_pruned(&events, "/replicator/retention/all");
     // Any write makes the loss permanent, and an edit also changes the generation.
     installed.kubectl(&["label", "raft", "events", "written=yes"]);
     hooks.patch(&json!({"log": {"level": "debug"}}));
-    rollback("2");
+    rollback(&installed, "2").unwrap();
     let stalled = events.until_reason("Stalled", true, "FieldsLost");
     assert!(
         stalled.message.contains("spec.replicator.retention.all"),

@@ -151,16 +151,7 @@ fn upgrade_event_store(installed: &Installation, images: &Images, reason: &str) 
 
 /// Installs the chart of a release with its images.
 fn install(test: &str, images: &Images, commit: &str, release: &Release) -> Installation {
-    let Release {
-        operator,
-        node,
-        replicator,
-    } = release;
-    let (repository, tag) = operator.rsplit_once(':').unwrap();
-    let values = format!(
-        "image.repository={repository},image.tag={tag},defaultImages.node={node},defaultImages.replicator={replicator}"
-    );
-    Installation::of_commit(test, images, commit, &[&values])
+    Installation::of_commit(test, images, commit, &[&release.values()])
 }
 
 /// Waits until only the delay keeps the cluster at level 1.

@@ -711,7 +711,7 @@ fn a_wrong_time_of_the_log_is_reported_by_its_direction_and_size() {
     ] {
         let mut world = ready_world(3);
         world.status(1, |status| {
-            status.log_time_offset_micros = Some(seconds * 1_000_000)
+            status.log_time_offset_micros = Some(seconds * 1_000_000);
         });
         let degraded = find(&world, &Failures::default(), "Degraded");
         assert_eq!((degraded.is, &*degraded.reason), (Some(is_degraded), reason));

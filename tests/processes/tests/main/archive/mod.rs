@@ -6,7 +6,9 @@ mod delivery;
 mod erasure;
 mod flags;
 mod level_3;
+mod many_headers;
 mod repairs;
+mod rewinds;
 
 use processes::cluster::{Cluster, Options};
 use processes::machines::{Kind, Machines};

@@ -1,0 +1,157 @@
+//! A manifest that still has `bootstrap` is applied again, after its cluster has moved on.
+
+use std::fs;
+
+use kubernetes_tests::installation::Installation;
+use kubernetes_tests::machines::Machines;
+use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::requirements::Images;
+use kubernetes_tests::terminal::Terminal;
+use kubernetes_tests::wait::eventually;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use test_support::requirements;
+
+use crate::archives::{BINARY, KEY, PORT, SECRET, Server, until_archived};
+
+/// An S3 server with the archive of a deleted cluster, which has two operations.
+pub(crate) struct OldArchive {
+    endpoint: String,
+    _server: Server,
+    _directory: TempDir,
+}
+
+impl OldArchive {
+    pub(crate) fn create(installed: &Installation) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("backups")).unwrap();
+        // Other tests use the same port on the first and the last Kubernetes node.
+        let machine = &installed.objects("nodes", "").unwrap()[1];
+        let name = machine["metadata"]["name"].as_str().unwrap();
+        let mut addresses = machine["status"]["addresses"].as_array().unwrap().iter();
+        let internal = addresses.find(|address| address["type"] == "InternalIP").unwrap();
+        let archive = Self {
+            endpoint: format!("http://{}:{PORT}", internal["address"].as_str().unwrap()),
+            _server: Server::start(
+                &Machines::given(),
+                name,
+                &requirements::go_binary(BINARY),
+                directory.path(),
+            ),
+            _directory: directory,
+        };
+        create_secret(installed, "s3", SECRET);
+        let mut spec = small(1);
+        spec["archive"] = archive.written_at("old");
+        let old = RaftCluster::create(installed, "old", &spec);
+        append(&old, 1..=2);
+        old.until_event("SnapshotArchived", "after operation");
+        old.delete();
+        archive
+    }
+
+    fn at(&self, prefix: &str) -> Value {
+        json!({"url": format!("s3://backups/{prefix}"), "endpoint": self.endpoint, "secretName": "s3"})
+    }
+
+    fn written_at(&self, prefix: &str) -> Value {
+        let mut archive = self.at(prefix);
+        archive["flushInterval"] = json!("1s");
+        archive
+    }
+
+    /// The spec of a cluster that begins with this archive, and erases its first operation.
+    pub(crate) fn erasing_spec(&self) -> Value {
+        let mut spec = small(1);
+        spec["bootstrap"] = json!({"archive": self.at("old")});
+        spec["bootstrap"]["archive"]["erase"] = json!({"indexes": [1]});
+        spec
+    }
+}
+
+fn create_secret(installed: &Installation, name: &str, secret: &str) {
+    let id = format!("--from-literal=AWS_ACCESS_KEY_ID={KEY}");
+    let secret = format!("--from-literal=AWS_SECRET_ACCESS_KEY={secret}");
+    installed.kubectl(&["create", "secret", "generic", name, &id, &secret]);
+}
+
+/// Appends the operations with these indexes, and waits until they are archived.
+fn append(cluster: &RaftCluster<'_>, indexes: std::ops::RangeInclusive<u64>) {
+    cluster.until_ready(1);
+    for index in indexes.clone() {
+        cluster.raftctl(1, &["submit", &index.to_string()]).unwrap();
+    }
+    until_archived(cluster, *indexes.end());
+}
+
+fn until_refused(cluster: &RaftCluster<'_>, part: &str) -> String {
+    eventually(&format!("a refusal with '{part}'"), || {
+        let restored = cluster.condition("Restored")?;
+        assert!(!restored.is, "{restored:?}");
+        let stalled = cluster.condition("Stalled")?;
+        let is_refused = stalled.is && stalled.reason == "RestoreFailed" && stalled.message.contains(part);
+        is_refused
+            .then(|| stalled.message.clone())
+            .ok_or_else(|| format!("{stalled:?}"))
+    })
+}
+
+fn until_restored(cluster: &RaftCluster<'_>, index: u64) {
+    let restored = cluster.until("Restored", true);
+    assert!(
+        restored.message.contains(&format!("up to operation {index}")),
+        "{restored:?}"
+    );
+}
+
+fn delete_with_volume(cluster: &RaftCluster<'_>) {
+    cluster.delete();
+    cluster
+        .installation()
+        .kubectl(&["delete", "pvc", &format!("data-{}", cluster.pod(1))]);
+}
+
+pub(crate) fn bootstrap_goes_behind_newer_operations_only_with_a_confirmation(images: &Images) {
+    let installed = Installation::new("rewind", images);
+    let archive = OldArchive::create(&installed);
+    let mut spec = archive.erasing_spec();
+    spec["archive"] = archive.written_at("new");
+    spec["storage"]["retention"]["whenDeleted"] = json!("Retain");
+    let apply = |spec: &Value| RaftCluster::create(&installed, "demo", spec);
+    let cluster = apply(&spec);
+    append(&cluster, 3..=5);
+    cluster.until_event("SnapshotArchived", "after operation");
+    let descendant = cluster.text("/status/clusterId").unwrap();
+
+    cluster.delete();
+    let skipped = apply(&spec).until_degraded("RestoreSkipped").message;
+    let (before_advice, _) = skipped.split_once("delete").unwrap();
+    assert!(
+        before_advice.contains("would lose") && !skipped.contains("nothing was erased"),
+        "{skipped}"
+    );
+
+    delete_with_volume(&cluster);
+    let refusal = until_refused(&apply(&spec), "would lose the newer operations 3 to 5");
+    assert!(refusal.contains(&descendant), "{refusal}");
+
+    // The check uses the credentials of `spec.archive`.
+    create_secret(&installed, "wrong", "another-secret");
+    cluster.patch(&json!({"archive": {"secretName": "wrong"}}));
+    until_refused(&cluster, "cannot be read");
+
+    // A target confirms its first restore, and no later one.
+    spec["bootstrap"]["archive"]["targetIndex"] = json!(2);
+    until_restored(&apply(&spec), 2);
+    append(&cluster, 3..=3);
+    delete_with_volume(&cluster);
+    let refusal = until_refused(&apply(&spec), "would lose the newer operations 3 to 3");
+
+    // The message offers two ways: to give the operations up, and to keep them.
+    let (_, confirm) = refusal.rsplit_once(" run ").unwrap();
+    Terminal::open(&installed, &[]).run(confirm).unwrap();
+    spec["bootstrap"]["archive"] = archive.at("new");
+    spec["bootstrap"]["archive"]["clusterId"] = json!(descendant);
+    until_restored(&RaftCluster::create(&installed, "kept", &spec), 5);
+    until_restored(&cluster, 2);
+}
