@@ -254,7 +254,9 @@ impl Model {
             .leases
             .extract_if(.., |_, lease| lease.number == number)
             .next();
-        let is_repeat = action == LeaseAction::Ack && self.acknowledged.contains(&number);
+        let acknowledges =
+            action == LeaseAction::Ack || (action == LeaseAction::Release && ack.done_through > 0);
+        let is_repeat = acknowledges && self.acknowledged.contains(&number);
         // A lease without operations may end with its queue.
         let is_right = current.as_ref().map_or(is_lost != is_repeat, |(_, it)| {
             !is_lost || it.operations.is_empty()
@@ -268,10 +270,14 @@ impl Model {
             return Ok(false);
         };
         let is_done = |index: &mut u64| action == LeaseAction::Ack || *index <= ack.done_through;
-        self.finish(log, &lease.operations.extract_if(.., is_done).collect::<Vec<_>>());
+        let done: Vec<_> = lease.operations.extract_if(.., is_done).collect();
+        self.finish(log, &done);
         let had_expired = std::mem::replace(&mut lease.until, now + LEASE_TIMEOUT) <= now;
         match action {
             LeaseAction::Ack => _ = self.acknowledged.insert(number),
+            LeaseAction::Release if !done.is_empty() && lease.operations.is_empty() => {
+                _ = self.acknowledged.insert(number)
+            }
             LeaseAction::Extend => _ = self.leases.insert(queue, lease),
             _ => {}
         }
