@@ -30,8 +30,10 @@ impl Consumer {
     /// Has the position pass the committed operations that do not match. A consumer without workers rarely causes a checkpoint by that.
     pub(crate) fn follow_commit(&mut self, now: Time, commit: OperationIndex) {
         self.scan_through(commit);
-        if self.is_active() || now >= self.stored_at + IDLE_POSITION_INTERVAL {
+        if self.is_active() {
             self.store_position_through(commit);
+        } else if now >= self.stored_at + IDLE_POSITION_INTERVAL {
+            self.store_position_through(self.ahead.position());
         }
     }
 
