@@ -397,3 +397,15 @@ async fn an_executed_operation_is_not_unknown_while_the_replicator_is_refilled()
     let (repeated, ()) = tokio::join!(cause_at(address, ("a", "good")), refill);
     assert_eq!(repeated, None);
 }
+
+#[test_support::test]
+async fn explain_asks_the_followers_while_the_leaders_replicator_cannot_tell() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(options(2, directory.path(), "leader")).await;
+    let leader = cluster.leader().await;
+    assert_eq!(cause(&cluster, leader, ("a", "good")).await, None);
+    cluster.wait_until_executed(1).await;
+    cluster.replicator(leader).kill().await;
+    let explained = cluster.raftctl(&["explain", "1"]).await.text();
+    assert!(explained.contains("is committed and executed"), "{explained}");
+}
