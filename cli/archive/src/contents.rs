@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 
 use crate::{
     delivery::Progress,
-    level::Reached,
+    level,
     names::{self, LogName, Named, Sighting, SnapshotName, TableName},
     object::Format,
 };
@@ -62,7 +62,7 @@ pub struct Contents {
     /// The newest record of the executor `http` or `exec`.
     pub progress: Option<Progress>,
     /// The records of feature levels.
-    pub levels: Vec<Reached>,
+    pub levels: Vec<level::Record>,
     /// The cluster has run with `--retain-all`.
     pub retains_all: bool,
     /// Length of all objects.
@@ -85,7 +85,7 @@ impl Contents {
                 },
                 // Earlier archivers saved snapshots of empty clusters, which cannot be read.
                 Some(Named::Manifest(name)) if name.index > 0 => contents.snapshots.push(name),
-                Some(Named::Level(reached)) => contents.levels.push(reached),
+                Some(Named::Level(record)) => contents.levels.push(record),
                 Some(Named::RetainAll) => contents.retains_all = true,
                 Some(Named::Table(name, 0)) => contents.tables.push(name),
                 Some(Named::Sighting(table, sighting)) => _ = contents.sightings.insert(table, sighting),

@@ -76,7 +76,7 @@ impl<'a> Descendants<'a> {
             forks: BTreeMap::new(),
             ends: BTreeMap::new(),
         };
-        let is_origin = store.url() == origin.url();
+        let is_origin = store.is_same_as(origin);
         let clusters = store.clusters().await?;
         if clusters.is_empty() || (is_origin && clusters == [restore.cluster]) {
             return Ok(found);

@@ -5,11 +5,15 @@
 
 use raftlog_raft::feature::FeatureLevel;
 
-use crate::{contents::Contents, error::Error};
+use crate::{
+    contents::Contents,
+    error::Error,
+    restore::{MICROS_PER_MILLISECOND, Target},
+};
 
 /// The content of each record.
 pub(crate) const TEXT: &str =
-    "The name of this object has an operation, and the feature level of the cluster after it.\n";
+    "The name of this object has an operation, a time, and the feature level of the cluster by then.\n";
 /// Levels up to this one need no record.
 pub(crate) const IMPLIED_MAX: FeatureLevel = FeatureLevel::CONSUMERS;
 
@@ -22,19 +26,48 @@ pub struct Reached {
     pub level: FeatureLevel,
 }
 
-/// The highest level that is recorded up to the operation `index`, and at least [`IMPLIED_MAX`].
-pub(crate) fn recorded(contents: &Contents, index: u64) -> FeatureLevel {
-    let earlier = contents.levels.iter().filter(|reached| reached.index <= index);
-    earlier.map(|reached| reached.level).fold(IMPLIED_MAX, Ord::max)
+/// The first time that the archiver saw a level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Record {
+    /// That level.
+    pub reached: Reached,
+    /// In milliseconds since 1970.
+    pub time: i64,
+}
+
+impl Record {
+    /// Whether the raise is known to precede the target, whose last operation is `index`. In doubt it does not: a command can raise the
+    /// level of a restored cluster, but nothing lowers it.
+    fn precedes(self, target: Target, index: u64) -> bool {
+        match target {
+            Target::Last => true,
+            Target::Index(_) => self.reached.index < index,
+            Target::Time(micros) => {
+                self.reached.index < index || self.time <= micros / MICROS_PER_MILLISECOND
+            }
+        }
+    }
+}
+
+/// The highest level in these records, and at least [`IMPLIED_MAX`].
+pub(crate) fn highest<'a>(records: impl Iterator<Item = &'a Record>) -> FeatureLevel {
+    records
+        .map(|record| record.reached.level)
+        .fold(IMPLIED_MAX, Ord::max)
 }
 
 /// The level above [`IMPLIED_MAX`] of a cluster that is restored to the operation `index`, whose nearest snapshot has the level `of_snapshot`.
 pub(crate) fn at(
     contents: &Contents,
+    target: Target,
     index: u64,
     of_snapshot: FeatureLevel,
 ) -> Result<Option<FeatureLevel>, Error> {
-    let level = recorded(contents, index).max(of_snapshot);
+    let earlier = contents
+        .levels
+        .iter()
+        .filter(|record| record.precedes(target, index));
+    let level = highest(earlier).max(of_snapshot);
     if level > FeatureLevel::LATEST {
         return Err(Error::lasting(format!(
             "the cluster had feature level {level} at operation {index}, which this version does not support: use a newer raftctl"

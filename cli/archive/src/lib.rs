@@ -11,7 +11,7 @@
 //! | `CLUSTER/consumers/LAST-REVISION-CRC-PART` | the table of [`consumers`] when operation `LAST` was committed, in parts of 8 MiB |
 //! | `CLUSTER/consumer-times/LAST-REVISION-CRC-...` | by its name, when the cluster got that table: see [`names::Sighting`] |
 //! | `CLUSTER/executor/EXECUTED-PARKED-KIND` | by its name, the progress of the executor `http` or `exec`: see [`delivery`] |
-//! | `CLUSTER/feature-level/LAST-LEVEL` | by its name, the feature [`level`] when operation `LAST` was committed |
+//! | `CLUSTER/feature-level/LAST-LEVEL-TIME` | by its name, the feature [`level`] when operation `LAST` was committed |
 //! | `CLUSTER/retain-all` | shows that the cluster has run with `--retain-all` |
 //! | `CLUSTER/snapshots/LAST-CRC/OFFSET` | data of a snapshot after operation `LAST`, in parts of 8 MiB |
 //! | `CLUSTER/snapshots/LAST-CRC/manifest` | describes the snapshot; written last |

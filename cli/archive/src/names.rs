@@ -4,7 +4,7 @@ use raftlog_raft::feature::FeatureLevel;
 
 use crate::{
     delivery::{Executor, Progress},
-    level::Reached,
+    level::{Reached, Record},
     object::Format,
 };
 
@@ -38,8 +38,8 @@ pub enum Named {
     Sighting(TableName, Sighting),
     /// See [`progress`].
     Progress(Progress),
-    /// See [`level`].
-    Level(Reached),
+    /// See [`level()`].
+    Level(Record),
 }
 
 /// The name of a table of consumers. Later tables have higher names.
@@ -171,8 +171,9 @@ pub fn progress(cluster: u64, progress: Progress) -> String {
 }
 
 /// The object that records a feature level.
-pub fn level(cluster: u64, Reached { index, level }: Reached) -> String {
-    format!("{cluster:016x}/{FEATURE_LEVEL}/{index:020}-{level}")
+pub fn level(cluster: u64, Record { reached, time }: Record) -> String {
+    let Reached { index, level } = reached;
+    format!("{cluster:016x}/{FEATURE_LEVEL}/{index:020}-{level}-{time}")
 }
 
 /// The plain segment, or gap, that begins with this operation.
@@ -220,11 +221,13 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
             })
         }
         (FEATURE_LEVEL, Some(record), None) => {
-            let (index, level) = record.split_once('-')?;
-            Named::Level(Reached {
-                index: index.parse().ok()?,
-                level: FeatureLevel::new(level.parse().ok()?)?,
-            })
+            let mut fields = record.split('-');
+            let reached = Reached {
+                index: fields.next()?.parse().ok()?,
+                level: FeatureLevel::new(fields.next()?.parse().ok()?)?,
+            };
+            let time = fields.next()?.parse().ok()?;
+            Named::Level(Record { reached, time })
         }
         (SNAPSHOTS, Some(snapshot), Some(part)) => {
             let (index, crc) = snapshot.split_once('-')?;
@@ -248,7 +251,7 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
         Named::Table(table, part) => name == table.path(cluster, part),
         Named::Sighting(table, sighting) => name == sighting.path(cluster, table),
         Named::Progress(record) => name == progress(cluster, record),
-        Named::Level(reached) => name == level(cluster, reached),
+        Named::Level(record) => name == level(cluster, record),
         Named::Data(_) => parts.next().is_none(),
     };
     is_canonical.then_some(named)

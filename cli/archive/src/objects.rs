@@ -24,6 +24,11 @@ pub trait Objects: Debug + Send + Sync {
     /// The URL, for messages.
     fn url(&self) -> &str;
 
+    /// The server, if the URL does not determine it.
+    fn server(&self) -> Option<&str> {
+        None
+    }
+
     /// Creates an object, unless it exists. It is either complete or absent, and durable after the answer.
     fn create<'a>(&'a self, name: &'a str, object: Bytes) -> Answer<'a, Created>;
 

@@ -34,6 +34,11 @@ impl Store {
         self.objects.url()
     }
 
+    /// Whether both are one archive. A mirror on another server may have the same URL.
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        self.url() == other.url() && self.objects.server() == other.objects.server()
+    }
+
     /// Creates an object, unless it exists.
     pub async fn create(&self, name: &str, object: Bytes) -> Result<Created, Error> {
         self.objects.create(name, object).await

@@ -98,8 +98,10 @@ impl<S: Source> Session<'_, S> {
         // A cluster without operations gets no objects, as nothing could be restored from them.
         if let Some(reached) = reached.filter(|reached| reached.level > self.level.get() && reached.index > 0)
         {
+            let time = (self.wall)();
+            let record = level::Record { reached, time };
             self.store
-                .create(&names::level(self.cluster, reached), level::TEXT.into())
+                .create(&names::level(self.cluster, record), level::TEXT.into())
                 .await?;
             self.level.set(reached.level);
             self.set_size(self.bytes.get().saturating_add(level::TEXT.len() as u64));

@@ -298,7 +298,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
                     }),
             ),
             progress: Cell::new(contents.progress),
-            level: Cell::new(level::recorded(&contents, u64::MAX)),
+            level: Cell::new(level::highest(contents.levels.iter())),
             table_fails: Cell::new(false),
             arrived: Notify::new(),
             archived: watch::Sender::new(end.index),

@@ -59,7 +59,7 @@ pub(super) struct Bucket<S> {
 }
 
 impl<S: ObjectStore> Bucket<S> {
-    /// `server` is for messages.
+    /// `server` is for messages, and tells a bucket from its mirror.
     pub(super) fn new(
         store: S,
         location: &BucketLocation,
@@ -160,6 +160,10 @@ impl<S: ObjectStore> Objects for Bucket<S> {
         &self.url
     }
 
+    fn server(&self) -> Option<&str> {
+        Some(&self.server)
+    }
+
     fn create<'a>(&'a self, name: &'a str, object: Bytes) -> Answer<'a, Created> {
         Box::pin(async move {
             match self.put(&self.path(name), object).await {
@@ -226,5 +230,25 @@ impl<S: ObjectStore> Objects for Bucket<S> {
                 .filter_map(|directory| self.name(directory))
                 .collect())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mirror_on_another_server_is_another_archive() {
+        let Ok(crate::Location::Bucket(location)) = crate::Location::parse("s3://backups") else {
+            panic!("this is a bucket");
+        };
+        let at = |server| {
+            let objects = object_store::memory::InMemory::new();
+            crate::Store::new(std::sync::Arc::new(
+                Bucket::new(objects, &location, server, |_, _| None).unwrap(),
+            ))
+        };
+        assert!(at("a").is_same_as(&at("a")));
+        assert!(!at("a").is_same_as(&at("b")));
     }
 }

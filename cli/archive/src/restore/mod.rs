@@ -60,6 +60,8 @@ use tables::Search;
 use target::Choice;
 pub use target::Target;
 
+pub(crate) const MICROS_PER_MILLISECOND: i64 = 1000;
+
 /// A restore that was prepared, and has changed nothing yet.
 #[derive(Debug)]
 pub struct Restore<'a> {
@@ -105,7 +107,7 @@ pub struct Restore<'a> {
     /// The cluster retains all operations, and gets all that the archive has.
     retains_all: bool,
     /// The feature level at the target, unless operations and consumers imply it.
-    level: Option<FeatureLevel>,
+    pub level: Option<FeatureLevel>,
     /// The first operation with attributes, if the archive shows it.
     attributes_from: Option<u64>,
     /// The operations in plain segments that had attributes, or may have had them if `attributes_from` is not known.
@@ -240,7 +242,7 @@ impl<'a> Restore<'a> {
             has_history: true,
             plain: survey.plain_from(doubtful_from).collect(),
             retains_all: contents.retains_all,
-            level: level::at(contents, index, nearest.state.feature_level)?,
+            level: level::at(contents, target, index, nearest.state.feature_level)?,
             contents: survey.contents,
             cluster,
             target: position,

@@ -4,7 +4,7 @@
 //! shows that all are later. So its progress never counts. If it has a consumer that is new or was reset, that may have happened before the
 //! target, and the consumer goes back to its start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_application::table::GROUPS_MAX;
@@ -12,6 +12,7 @@ use raftlog_consumers::stored::Stored;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_raft::ids::OperationIndex;
 
+use super::MICROS_PER_MILLISECOND;
 use super::target::{Choice, Target};
 use crate::{
     consumers::{self, Consumers, Exported},
@@ -19,8 +20,6 @@ use crate::{
     error::Error,
     store::Store,
 };
-
-const MICROS_PER_MILLISECOND: i64 = 1000;
 
 /// The search for the consumers at a target.
 pub(super) struct Search<'a> {
@@ -39,6 +38,8 @@ pub(super) struct Chosen {
     pub(super) consumers: Option<Consumers>,
     /// See [`Doubts::lacks_tables`].
     lacks_tables: bool,
+    /// See [`Doubts::other_filters`].
+    other_filters: BTreeSet<Arc<str>>,
     /// The positions to which consumers go back, because the archive does not show their progress.
     rewinds: BTreeMap<Arc<str>, u64>,
     /// The revision of the last table that was taken into account.
@@ -52,6 +53,8 @@ pub(super) struct Chosen {
 pub struct Doubts {
     /// The consumers that go back to their start, because the archive does not show their progress.
     pub rewound: Vec<Arc<str>>,
+    /// The consumers whose filter has changed around the target. They have the earlier filter.
+    pub other_filters: BTreeSet<Arc<str>>,
     /// Tables from around the target were deleted, or are corrupt.
     pub lacks_tables: bool,
 }
@@ -156,6 +159,12 @@ impl Search<'_> {
     async fn take_starts(&self, table: Consumers, chosen: &mut Chosen) -> Result<(), Error> {
         let all = chosen.consumers.get_or_insert_default();
         for (name, later) in table {
+            if all
+                .get(&name)
+                .is_some_and(|known| known.settings.selection() != later.settings.selection())
+            {
+                chosen.other_filters.insert(Arc::clone(&name));
+            }
             let is_news = all
                 .get(&name)
                 .map_or(all.len() < GROUPS_MAX, |known| was_reset(known, &later));
@@ -224,6 +233,7 @@ impl Chosen {
         }
         Doubts {
             rewound,
+            other_filters: self.other_filters.clone(),
             lacks_tables: self.lacks_tables,
         }
     }

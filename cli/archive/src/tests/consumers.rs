@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use prost::Message as _;
 use raftlog_application::table::{Change, Changes, Table};
 use raftlog_consumers::stored::{self, Row, Stored};
-use raftlog_proto::v1::{ConsumerSettings, ConsumerStart, consumer_start::At};
+use raftlog_proto::v1::{ConsumerFilter, ConsumerSettings, ConsumerStart, consumer_start::At};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
@@ -32,6 +32,10 @@ fn started(at: At, position: u64, parked: Option<u64>) -> Stored {
         start: Some(ConsumerStart { at: Some(at) }),
         ..Default::default()
     };
+    with_settings(&settings, position, parked)
+}
+
+fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>) -> Stored {
     let values = [
         ("s", settings.encode_to_vec()),
         ("p", position.to_le_bytes().to_vec()),
@@ -295,4 +299,41 @@ async fn a_whole_history_keeps_a_table_of_each_day_and_all_within_the_retention_
     assert_eq!(position_at(&store, Target::Time(35 * HOUR * 1000)).await, 25);
     assert_eq!(position_at(&store, Target::Index(20)).await, 16);
     assert!(prepare(&store, Target::Index(20)).await.doubts.lacks_tables);
+}
+
+#[tokio::test]
+async fn a_filter_that_has_changed_around_the_target_is_reported() {
+    let store = history(&[(10, 1, FIRST, 7)]).await;
+    let settings = ConsumerSettings {
+        start: Some(ConsumerStart { at: Some(FIRST) }),
+        filter: Some(ConsumerFilter {
+            prefixes: vec!["payments/".into()],
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let table = Exported {
+        index: 30,
+        revision: 2,
+        consumers: [("c".into(), with_settings(&settings, 30, None))].into(),
+    };
+    let sighting = Sighting {
+        time: 2 * HOUR,
+        previous: Observed::default(),
+    };
+    consumers::write(&store, CLUSTER, table, sighting).await.unwrap();
+    assert!(
+        prepare(&store, Target::Index(20))
+            .await
+            .doubts
+            .other_filters
+            .contains("c")
+    );
+    assert!(
+        prepare(&store, Target::Last)
+            .await
+            .doubts
+            .other_filters
+            .is_empty()
+    );
 }

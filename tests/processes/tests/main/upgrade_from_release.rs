@@ -177,6 +177,7 @@ async fn restored_cluster_has_the_level_that_its_source_had_at_the_target() {
         &["submit", "before"][..],
         &archive,
         &["feature-level", "raise"],
+        &archive,
         &["submit", "after"],
         &archive,
     ] {

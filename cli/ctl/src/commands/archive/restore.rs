@@ -227,6 +227,12 @@ fn warnings(restore: &Restore<'_>) -> Vec<String> {
              if you know a later start, run 'raftctl consumer reset {name} --start INDEX' before its workers start"
         )
     });
+    let filters = restore.doubts.other_filters.iter().map(|name| {
+        format!(
+            "the filter of consumer {name} has changed around the target, and it gets the earlier one: check 'raftctl consumer show {name}', \
+             and reset it after you widen its filter, or it skips the restored operations of the added subjects"
+        )
+    });
     let tables = restore.doubts.lacks_tables.then(|| {
         "tables of consumers from around the target were deleted or are corrupt, so a consumer or a reset from that time may be missing: \
          check 'raftctl consumer list' before workers start"
@@ -241,6 +247,7 @@ fn warnings(restore: &Restore<'_>) -> Vec<String> {
         .flatten()
         .chain(behind)
         .chain(rewound)
+        .chain(filters)
         .chain(unmatched)
         .collect()
 }
@@ -298,6 +305,10 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
         " The new cluster starts without parked operations: any that were parked count as executed too, and are not delivered. \
          Only a replicator with --execute-on every-node that continues with its data directory keeps its own."
     };
+    let level = restore
+        .level
+        .map(|level| format!("The new cluster has feature level {level}.\n"));
+    let level = level.unwrap_or_default();
     let delivery = delivery::summary(restore).map(|summary| format!("Delivery: {summary}.\n"));
     let delivery = delivery.unwrap_or_default();
     let erasure = restore.erased.as_ref().map(|erased| {
@@ -315,7 +326,7 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
          Forgotten: all sessions, and all idempotency keys unless a state machine starts from a snapshot that has them; an operation that a client submits again may be appended twice.\n\
          {execution}{parked}\n\
          {erasure}\
-         {delivery}\
+         {delivery}{level}\
          {consumers}\
          Never start nodes of the old cluster with their old data again: they would continue as the old cluster, next to the new cluster.\n\
          To be done: {} becomes the data directory of node {}, at {} and for clients at {}, the only voter of a new cluster, which \
