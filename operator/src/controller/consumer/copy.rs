@@ -13,7 +13,7 @@ use crate::resources::{Kind, Resource};
 /// The argument of a Deployment with the name of the consumer in its cluster.
 const NAME: &str = "/spec/template/spec/containers/0/args/1";
 
-/// The original, if this RaftConsumer was copied out of the namespace of its cluster, and still names that namespace.
+/// The original, if this RaftConsumer is a copy that names a cluster in another namespace. That may be the original's cluster.
 pub(super) fn original(consumer: &RaftConsumer, observed: &Observed) -> Option<Home> {
     let (namespace, _) = cluster_of(consumer);
     if namespace == home::of(consumer).namespace || observed.has_leftover(consumer) {
@@ -22,7 +22,7 @@ pub(super) fn original(consumer: &RaftConsumer, observed: &Observed) -> Option<H
     let objects = observed.deployment.iter().chain(&observed.config_map);
     objects
         .filter_map(made_for)
-        .find(|home| home.namespace == namespace)
+        .find(|home| *home != home::of(consumer))
 }
 
 fn made_for(object: &Value) -> Option<Home> {

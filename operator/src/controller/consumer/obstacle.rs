@@ -90,8 +90,8 @@ impl<'a> Context<'a> {
     fn of_copy(self) -> Option<Obstacle> {
         let original = copy::original(self.consumer, self.observed)?;
         let message = format!(
-            "this is a copy of RaftConsumer {original}, and stays stopped because it still names {}: create it again without \
-             clusterRef.namespace, and with a URL of its own",
+            "this is a copy of RaftConsumer {original}, and stays stopped so that it does not deliver the operations of {} once more: \
+             delete it, and create it again with a URL of its own, and with a clusterRef that names the copy of the cluster",
             self.cluster()
         );
         Some(stalls("CopyOfAnotherConsumer", message))

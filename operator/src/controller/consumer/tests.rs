@@ -437,8 +437,9 @@ fn an_answer_outlasts_an_election_and_then_expires() {
 }
 
 #[test]
-fn a_copy_stays_stopped_if_it_names_the_namespace_that_it_was_copied_from() {
-    for (copied_from, replicas) in [("shop", 0), ("another-team", 1)] {
+fn a_copy_stays_stopped_if_it_names_a_cluster_in_another_namespace() {
+    let own = World::new("replicas: 1").consumer.metadata.namespace.unwrap();
+    for (copied_from, replicas) in [("shop", 0), ("another-team", 0), (own.as_str(), 1)] {
         let mut world = World::new("replicas: 1");
         let mut original = world.consumer.clone();
         original.metadata.namespace = Some(copied_from.into());

@@ -27,17 +27,23 @@ pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) 
         .collect();
     let is_remembered = chores.is_empty();
     // Velero fills the volumes of a pod while an init container waits. Without the pod, they would stay incomplete.
-    let is_being_restored = observed.pods.values().any(|pod| pod.initializing);
+    let initializing = observed.pods.values().find(|pod| pod.initializing);
     plan.objects.retain(|object| match object.kind {
         // The StatefulSet and the record may be the only signs of a copy.
-        Kind::StatefulSet => is_remembered && !is_being_restored,
+        Kind::StatefulSet => is_remembered && initializing.is_none(),
         Kind::ConfigMap => is_remembered,
         _ => true,
     });
     plan.objects.iter_mut().for_each(home::stop);
     let Home { namespace, name } = &here;
+    let exception = initializing.map_or_else(String::new, |pod| {
+        format!(
+            " Its pods run until the init containers of {} have ended.",
+            pod.name
+        )
+    });
     let message = format!(
-        "this is a copy of RaftCluster {original}, and stays stopped so that it cannot disturb the original. To make it a cluster of its \
+        "this is a copy of RaftCluster {original}, and stays stopped so that it cannot disturb the original.{exception} To make it a cluster of its \
          own with a new ID, change the archive and the URLs that it shares with the original, make {namespace} your current namespace, \
          and run `deploy/recover inspect {name}` and then `deploy/recover keep {name} PVC` with the PVC that the first names; see \
          docs/operating/copies.md"
