@@ -49,10 +49,17 @@ function hasIndex(value: unknown): boolean {
   return value instanceof Map || [value].flat().some((it) => isIndex(it) || givenEntries(it).some(isCondition));
 }
 
+/** Tells an operation's `conditions: { "orders/1": 0 }` from an application's `conditions: { temperature: 21 }`. */
+function namesSubject(value: unknown, operations: readonly NewOperation[]): boolean {
+  const isSubject = (key: string): boolean => key === "subject" || key.includes("/") || operations.some(({ subject }) => subject === key);
+  return [value].flat().flatMap(givenEntries).some(([key]) => isSubject(key) || resembles(key, "unchangedSince"));
+}
+
 function strayCondition(operations: readonly NewOperation[], options: AppendOptions, surplus: readonly unknown[]): string | undefined {
   const guarded = Object.keys(options.unchangedSince ?? {});
   const nested = [options, ...operations].map((holder) => (holder as { options?: unknown }).options);
-  for (const [key, value] of [options, ...operations, ...nested, ...surplus].flatMap(givenEntries)) {
+  const inOperations = operations.flatMap(givenEntries).filter(([key, value]) => !/^conditions?$/.test(key) || namesSubject(value, operations));
+  for (const [key, value] of [...inOperations, ...[options, ...nested, ...surplus].flatMap(givenEntries)]) {
     const isCondition = resembles(key, "unchangedSince") || (OTHER_CONDITIONS.test(letters(key)) && hasIndex(value));
     if (!isCondition) continue;
     // The application may have made the real condition from this key.
@@ -72,9 +79,11 @@ export function appendMistake(operations: readonly NewOperation[], options: Appe
   if (!isRecord(unchangedSince)) return 'unchangedSince is not an object such as { "orders/1": 0 }';
   if (!operations.every(({ headers }) => isRecord(headers ?? {}))) return 'headers is not an object such as { type: "paid" }';
   const withoutSubject = operations.filter(({ subject }) => subject === undefined);
+  // The row of an outbox may have a column such as `idempotency_key`.
+  const withKey = operations.filter((operation) => Object.hasOwn(operation, "idempotencyKey"));
   return (
     strayCondition(operations, options, surplus) ??
-    (idempotencyKey === undefined ? strayKey("idempotencyKey", "the second argument", [options, ...operations, ...surplus]) : undefined) ??
+    (idempotencyKey === undefined ? strayKey("idempotencyKey", "the second argument", [options, ...withKey, ...surplus]) : undefined) ??
     (withoutSubject.length > 0 ? strayKey("subject", "each operation", [options, ...withoutSubject]) : undefined)
   );
 }

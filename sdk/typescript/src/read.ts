@@ -75,7 +75,8 @@ export function checkFilter(filter: Filter, options: object): void {
     throw new TypeError("the filter is empty: give a subject or a prefix, or omit both lists for all operations");
   }
   if (subjects || prefixes) return;
-  const mistake = strayKey("subjects", "the filter", [filter, options]) ?? strayKey("prefixes", "the filter", [filter, options]);
+  const holders = [filter, options, (filter as { filter?: unknown }).filter];
+  const mistake = strayKey("subjects", "the selection or the settings", holders) ?? strayKey("prefixes", "the selection or the settings", holders);
   if (mistake) throw new TypeError(mistake);
 }
 

@@ -19,6 +19,7 @@ await test("without types", async (t) => {
       ...names.map((name) => [placed, { [name]: isNew }]),
       [placed, { conditions: [{ subject: "a", unchanged_since: 0 }] }],
       [placed, { expectedVersion: 0 }],
+      [{ ...placed, conditions: isNew }],
       [placed, isNew],
       [placed, 0],
       [placed, {}, { unchangedSince: isNew }],
@@ -42,12 +43,14 @@ await test("without types", async (t) => {
     await append(command, command);
     await append({ ...placed, id: 7, version: 2, condition: "used", conditions: ["rain"], unchanged_since: undefined }, { retries: 3 });
     await append({ subject: "c", data: "placed", expectedVersion: 0 }, { unchangedSince: { c: 0 } });
+    await append({ ...placed, condition: 3, conditions: { temperature: 21 }, idempotency_key: "row-7" });
     await Promise.all([placed].map(append));
-    assert.equal((await client.read({ from: operations[0]?.index })).operations.length, 6);
+    assert.equal((await client.read({ from: operations[0]?.index })).operations.length, 7);
   });
 
   await t.test("a filter or resume token that would be ignored is refused", async () => {
     await assert.rejects(client.read({ prefixs: ["a"] } as never), /prefixs would be ignored/);
+    await assert.rejects(client.read({ filter: { subjects: ["a"] } } as never), /subjects would be ignored/);
     await assert.rejects(client.read({}, { subjects: ["a"] } as never), /subjects would be ignored/);
     await assert.rejects(client.follow({ resumeToken: "a" } as never).next(), /resumeToken would be ignored/);
   });
