@@ -1,6 +1,7 @@
 //! The requests below `/v1/consumers`. Each is one call of the service `Consumers`: `requests` reads it, and `answers` writes its response.
 
 mod answers;
+mod filter;
 mod requests;
 mod values;
 
@@ -174,9 +175,12 @@ async fn answer(
         .unwrap_or_else(|status| Err(status.into()));
     let is_change = route.method != Method::GET && !is_pull;
     let (answer, _share) = answer.map_err(|problem| if is_change { problem.of_change() } else { problem })?;
-    Ok(read::held(&shared.consumers_budgets, answer.encoded_len(), || {
-        answers::response(&answer)
-    })
+    Ok(read::held(
+        &shared.consumers_budgets,
+        pass.client(&request),
+        answer.encoded_len(),
+        || answers::response(&answer),
+    )
     .await)
 }
 

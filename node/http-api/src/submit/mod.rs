@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use raftlog_proto::{MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, reason, v1};
 
 use crate::backend::Client;
@@ -21,7 +21,11 @@ use crate::problem::Problem;
 use crate::shared::{Shared, address};
 
 const RPC: &str = "/raftlog.v1.Operations/Append";
-pub(crate) const OPERATION_PARAMETERS: &[&str] = &["subject", "unchanged_since", "wait", "timeout"];
+/// The API's document has this parameter only in a description. Generated clients always send the same content type, and another
+/// parameter would change the signature of their method.
+pub(crate) const KEEP_CONTENT_TYPE: &str = "keep_content_type";
+pub(crate) const OPERATION_PARAMETERS: &[&str] =
+    &["subject", "unchanged_since", "wait", "timeout", KEEP_CONTENT_TYPE];
 pub(crate) const SUBMISSION_PARAMETERS: &[&str] = &["wait", "timeout"];
 
 /// What the body of a request is.
@@ -69,13 +73,16 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
     let subject = parameters.text("subject")?.unwrap_or_default();
     let condition = condition(&parameters, subject)?;
     // An event has its own key and headers. A request that `raftctl deliver` has made has these too.
-    let (mut idempotency_key, headers) = match form {
+    let (mut idempotency_key, mut headers) = match form {
         Form::CloudEvent => Default::default(),
         _ => (
             headers::idempotency_key(&request.headers)?,
             headers::of_operation(&request.headers)?,
         ),
     };
+    if parameters.flag(KEEP_CONTENT_TYPE)? {
+        headers::keep_content_type(&request.headers, &mut headers)?;
+    }
     if form == Form::Document && !headers.is_empty() {
         return Err(Problem::invalid(
             "Raftlog-Header-NAME is for POST /v1/operations: give each operation of a submission its \"headers\"",
@@ -124,7 +131,20 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
         Ok::<_, Problem>((outcome, count))
     };
     let (outcome, count) = pass.while_valid(pin!(appending)).await??;
-    answer::response(&shared.budgets, outcome, form, count, wait_for).await
+    let index = outcome.first_index;
+    let response = answer::response(
+        &shared.budgets,
+        pass.client(&request),
+        outcome,
+        form,
+        count,
+        wait_for,
+    )
+    .await?;
+    if form == Form::CloudEvent && cloud_event::expects_reply(&request.headers) {
+        return Ok((response.status(), [("raftlog-index", index)]).into_response());
+    }
+    Ok(response)
 }
 
 fn wait_for(parameters: &Parameters<'_>) -> Result<v1::WaitFor, Problem> {
