@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use raftlog_proto::v1::StateResults;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 
+/// The ID of a state that is older than the process of its replicator.
+const INHERITED_STATE: u64 = 0;
+
 /// The knowledge that a member keeps from round to round.
 #[derive(Debug, Default)]
 pub struct ResultComparison {
@@ -28,7 +31,8 @@ struct Seen {
 #[derive(Debug, Clone, Copy)]
 struct Outvoted {
     index: u64,
-    state_id: u64,
+    /// The state was restored or rebuilt since.
+    is_replaced: bool,
 }
 
 impl Seen {
@@ -73,6 +77,9 @@ impl ResultComparison {
     /// Takes the results from [`Self::next_index`] through the last of `own`. `members` also counts this member and the silent ones.
     pub fn round(&mut self, own: &StateResults, others: &BTreeMap<MemberId, StateResults>, members: usize) {
         let from = self.next_index();
+        if let Some(outvoted) = &mut self.outvoted {
+            outvoted.is_replaced |= ![self.own.state_id, INHERITED_STATE].contains(&own.state_id);
+        }
         self.own = self.own.after_round(own, from, own.applied_index);
         self.others.retain(|id, _| others.contains_key(id));
         for (id, state) in others {
@@ -87,7 +94,6 @@ impl ResultComparison {
     }
 
     fn vote(&mut self, own: &StateResults, others: &BTreeMap<MemberId, StateResults>, members: usize) {
-        let state_id = own.state_id;
         let results = own
             .results
             .iter()
@@ -103,9 +109,12 @@ impl ResultComparison {
             };
             // Later results of the same state prove nothing: they need not depend on the part that differs.
             self.outvoted
-                .take_if(|old| index == old.index || index > old.index && old.state_id != state_id);
+                .take_if(|old| index == old.index || index > old.index && old.is_replaced);
             if winner != hash && self.outvoted.is_none_or(|old| index < old.index) {
-                self.outvoted = Some(Outvoted { index, state_id });
+                self.outvoted = Some(Outvoted {
+                    index,
+                    is_replaced: false,
+                });
             }
         }
     }
@@ -146,7 +155,7 @@ mod tests {
     fn member_is_in_the_minority_until_its_state_or_the_majority_changes() {
         const OUTVOTED: &str = "1:ax 1:ab 1:ab";
         // The states that answer in a cluster of three, the own state first.
-        let cases: [(&str, &[&str], Option<u64>); 13] = [
+        let cases: [(&str, &[&str], Option<u64>); 15] = [
             ("equal", &["1:ab 1:ab 1:ab"], None),
             ("in the majority", &["1:ab 1:ax 1:ab"], None),
             ("no majority", &["1:ax 1:ay 1:az"], None),
@@ -158,6 +167,12 @@ mod tests {
             ("rebuilt alike", &[OUTVOTED, "2:axc 1:abc 1:abc"], Some(2)),
             ("forgotten", &[OUTVOTED, "2:?? 1:ab 1:ab"], Some(2)),
             ("restored", &[OUTVOTED, "2:??c 1:abc 1:abc"], None),
+            ("new replicator", &[OUTVOTED, "0:??c 1:abc 1:abc"], Some(2)),
+            (
+                "restored, then a new replicator",
+                &[OUTVOTED, "2:?? 1:ab 1:ab", "0:??c 1:abc 1:abc"],
+                None,
+            ),
             ("repaired", &[OUTVOTED, "2:ab 1:ab 1:ab"], None),
             ("the majority follows", &[OUTVOTED, "1:ax 2:ax 1:ab"], None),
         ];

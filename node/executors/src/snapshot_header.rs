@@ -7,9 +7,7 @@ use anyhow::{anyhow, bail};
 use bytes::Bytes;
 use clap::ValueEnum;
 use raftlog_application::parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED};
-
-/// Size of the header before the executor's own state: `version u8, executor u8`.
-pub const STATE_HEADER_BYTES: usize = 2;
+pub use replicate_log::STATE_HEADER_BYTES;
 
 const VERSION: u8 = STATE_WITHOUT_PARKED;
 

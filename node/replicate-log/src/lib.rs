@@ -21,7 +21,7 @@ pub use from_replicator::{
     FromReplicator, OperationResult, Position, Progress, QueryRefused, SnapshotChunk, WhyRefused,
 };
 pub use hello::{Hello, PROTOCOL_VERSION, StreamId};
-pub use operation::{Operation, OperationPosition, StateSnapshot};
+pub use operation::{Operation, OperationPosition, STATE_HEADER_BYTES, StateSnapshot};
 pub use outputs::Outputs;
 pub use packed::{ACCEPTS_PACKED_FEED, PackedOperations, unpack_feed};
 pub use parking::{Cause, CommittedParking, ParkingReport};

@@ -36,6 +36,9 @@ pub struct OperationPosition {
     pub attributes_hash: u64,
 }
 
+/// Size of the header before the executor's own state: `version u8, executor u8`.
+pub const STATE_HEADER_BYTES: usize = 2;
+
 /// The description of an executor's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateSnapshot {

@@ -94,7 +94,7 @@ func (m *memory[S]) WakeAt() time.Time {
 
 func (m *memory[S]) LastOutput() uint64 { return m.timers.outputs.last() }
 
-func (m *memory[S]) DifferingOutput() uint64 { return m.timers.outputs.differingIndex }
+func (m *memory[S]) DifferingOutput() uint64 { return m.timers.outputs.DifferingIndex }
 
 func (m *memory[S]) droppedFields() []string { return m.dropped }
 
@@ -129,7 +129,7 @@ func (m *memory[S]) Snapshot() (func(io.Writer) error, error) {
 	}
 	var outputs *outputQueue
 	if m.LastOutput() > 0 {
-		outputs = &outputQueue{Appended: m.timers.outputs.Appended, Queue: append([]*Output{}, m.timers.outputs.Queue...)}
+		outputs = m.timers.outputs.saved()
 	}
 	dropped := m.dropped
 	return func(w io.Writer) error {
@@ -179,9 +179,6 @@ func (m *memory[S]) Restore(position Position, r io.Reader) error {
 	for _, timer := range snapshot.Timers {
 		m.timers.set(timer.Key, timer.AtMicros)
 	}
-	m.timers.outputs.Appended = outputs.Appended
-	for _, output := range outputs.Queue {
-		m.timers.outputs.push(output)
-	}
+	m.timers.outputs = outputs.restored()
 	return nil
 }

@@ -127,10 +127,10 @@ type outputQueue struct {
 	Queue    []*Output `json:"queue"`
 	// bytes is the size of Queue.
 	bytes int
-	// passed is the number of outputs at the front of Queue that the log has passed over.
-	passed int
-	// differingIndex is the first operation that was not the head of Queue.
-	differingIndex uint64
+	// Passed is the number of outputs at the front of Queue that the log has passed over.
+	Passed int `json:"passed,omitempty"`
+	// DifferingIndex is the first operation that was not the head of Queue.
+	DifferingIndex uint64 `json:"differing_index,omitempty"`
 }
 
 func (q *outputQueue) last() uint64 { return q.Appended + uint64(len(q.Queue)) }
@@ -140,12 +140,33 @@ func (q *outputQueue) push(output *Output) {
 	q.bytes += output.size()
 }
 
+// saved returns a copy for a snapshot.
+func (q *outputQueue) saved() *outputQueue {
+	saved := &outputQueue{Appended: q.Appended, Queue: append([]*Output{}, q.Queue...), Passed: q.Passed}
+	if q.Passed > 0 {
+		saved.DifferingIndex = q.DifferingIndex
+	}
+	return saved
+}
+
+// restored completes a queue from a snapshot. Its difference counts only while it has outputs that the log has passed over.
+func (q *outputQueue) restored() outputQueue {
+	restored := outputQueue{Appended: q.Appended, Passed: min(max(q.Passed, 0), len(q.Queue))}
+	for _, output := range q.Queue {
+		restored.push(output)
+	}
+	if restored.Passed > 0 && q.DifferingIndex > acceptedThrough() {
+		restored.DifferingIndex = q.DifferingIndex
+	}
+	return restored
+}
+
 // remove takes an output of the log from the queue. It counts even if the queue is empty, so that later numbers are those of the log.
 func (q *outputQueue) remove(logged Operation) {
 	q.Appended++
 	isHead := len(q.Queue) > 0 && q.Queue[0].equals(logged)
-	if !isHead && q.differingIndex == 0 && logged.Index > acceptedThrough() {
-		q.differingIndex = logged.Index
+	if !isHead && q.DifferingIndex == 0 && logged.Index > acceptedThrough() {
+		q.DifferingIndex = logged.Index
 		slog.Warn("the log has another output than this version emits: change outputs only for new operations", "index", logged.Index)
 	}
 	if len(q.Queue) == 0 {
@@ -156,7 +177,7 @@ func (q *outputQueue) remove(logged Operation) {
 		at = q.counterpart(logged)
 	}
 	q.bytes -= q.Queue[at].size()
-	q.passed = max(at, q.passed-1)
+	q.Passed = max(at, q.Passed-1)
 	if at == 0 {
 		q.Queue[0] = nil
 		q.Queue = q.Queue[1:]
@@ -176,7 +197,7 @@ func acceptedThrough() uint64 {
 
 // counterpart finds the place of an output of another version. If an added output were removed instead, the log would get this one again.
 func (q *outputQueue) counterpart(logged Operation) int {
-	searched := q.Queue[q.passed:min(len(q.Queue), q.passed+searchedMax)]
+	searched := q.Queue[q.Passed:min(len(q.Queue), q.Passed+searchedMax)]
 	if len(searched) == 0 {
 		return 0
 	}
@@ -184,7 +205,7 @@ func (q *outputQueue) counterpart(logged Operation) int {
 	if at < 0 {
 		at = slices.IndexFunc(searched, func(o *Output) bool { return o.Subject == logged.Subject })
 	}
-	return q.passed + max(at, 0)
+	return q.Passed + max(at, 0)
 }
 
 func (o *Output) equals(logged Operation) bool {

@@ -39,7 +39,7 @@ func TestUpgradeCasesOfAllSDKs(t *testing.T) {
 		for _, output := range queue.Queue {
 			left = append(left, output.Subject+"="+string(output.Data))
 		}
-		equal(t, fmt.Sprint(it.Name, left, queue.differingIndex), fmt.Sprint(it.Name, it.Left, it.Differing))
+		equal(t, fmt.Sprint(it.Name, left, queue.DifferingIndex), fmt.Sprint(it.Name, it.Left, it.Differing))
 	}
 }
 
@@ -68,4 +68,26 @@ func TestDroppedValueIsReportedUntilItIsAccepted(t *testing.T) {
 	t.Setenv(acceptVariable, "Owner, Balance")
 	equal(t, reported(machine, later), "[]")
 	equal(t, snapshotOf(machine), `{"state":{"Fired":"a"},"timers":[]}`)
+}
+
+func TestPassedOutputsSurviveASnapshot(t *testing.T) {
+	// The log has passed over the first output, so the next one in the log stands for the second.
+	const queue = `{"state":{"Fired":""},"timers":[],"outputs":{"appended":%d,"queue":[{"subject":"a","data":"eA=="}%s],"passed":%d,"differing_index":7}}`
+	machine := InMemory(&alarms{})
+	restore := func(passed int) uint64 {
+		snapshot := fmt.Sprintf(queue, 1, `,{"subject":"a","data":"eQ=="}`, passed)
+		must(0, machine.Restore(Position{Index: 7, Cluster: 1}, strings.NewReader(snapshot)))
+		return machine.(OutputComparer).DifferingOutput()
+	}
+	logged := Batch{Operations: []Operation{{Index: 8, Subject: "a", Submitter: "state-machine"}}}
+	equal(t, restore(1), 7)
+	must(machine.Apply(logged))
+	equal(t, snapshotOf(machine), fmt.Sprintf(queue, 2, "", 1))
+	equal(t, restore(0), 0)
+	for _, impossible := range []int{-1, 999} {
+		restore(impossible)
+		must(machine.Apply(logged))
+	}
+	t.Setenv("STATE_MACHINE_ACCEPT_OUTPUTS_THROUGH", "7")
+	equal(t, restore(1), 0)
 }

@@ -11,7 +11,7 @@ from unittest import mock
 import raftlog
 from raftlog._dropped import ACCEPT_VARIABLE, dropped_fields, unaccepted
 from raftlog._in_memory import Adapter
-from raftlog._outputs import Outputs
+from raftlog._outputs import SEARCHED_MAX, Outputs
 
 CASES = json.loads((Path(__file__).parents[2] / "upgrades.json").read_text())
 
@@ -71,3 +71,18 @@ class UpgradeTests(unittest.TestCase):
         self.assertEqual(restored(AcceptingFunds({}), later).dropped_fields, ["owner"])
         with mock.patch.dict(os.environ, {ACCEPT_VARIABLE: "owner, balance"}):
             self.assertEqual(restored(Funds({}), later).snapshot(), b'{"state":{"funds":0},"timers":[]}')
+
+    def test_passed_outputs_survive_a_snapshot(self) -> None:
+        outputs = Outputs()
+        for index in range(1, SEARCHED_MAX + 2):
+            outputs.emit("added", "x", None)
+            outputs.emit("old", "x", None)
+            outputs.remove(raftlog.Operation(index, 1, b"x", "old", {}, 0, "state-machine", False))
+            outputs = Outputs.from_json(outputs.to_json())
+        saved = outputs.to_json()
+        self.assertEqual({output["subject"] for output in saved["queue"]}, {"added"})
+        self.assertEqual((saved["passed"], saved["differing_index"]), (SEARCHED_MAX + 1, 1))
+        self.assertEqual(Outputs.from_json({**saved, "passed": 0}).differing_index, 0)
+        self.assertRaises(ValueError, Outputs.from_json, {**saved, "passed": -1})
+        with mock.patch.dict(os.environ, STATE_MACHINE_ACCEPT_OUTPUTS_THROUGH="1"):
+            self.assertEqual(Outputs.from_json(saved).differing_index, 0)

@@ -51,9 +51,11 @@ fn dropped_values(situation: &Situation<'_>) -> Option<Finding> {
         impact: Impact::Execution,
         cause: format!("{} dropped stored values of {fields} from a snapshot", machines_of(&nodes)),
         nodes,
-        consequence: "The state there lacks these values, and they are lost once every member has taken a snapshot without them".to_owned(),
+        consequence: "The state there lacks these values. Such a member postpones its snapshots while another is sound; otherwise its \
+                      next snapshot loses them".to_owned(),
         next: format!(
-            "run a version of the state machine that reads them; to accept the loss, start it with STATE_MACHINE_ACCEPT_DROPPED={fields}"
+            "run a version of the state machine that reads them, and replace the member if the report stays while another has \
+             the values; to accept the loss, start it with STATE_MACHINE_ACCEPT_DROPPED={fields}"
         ),
     })
 }

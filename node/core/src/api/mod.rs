@@ -240,7 +240,7 @@ pub enum ReplicatorEvent {
 pub struct Compared {
     /// An operation for which a majority agrees on another result.
     pub minority_at: Option<OperationIndex>,
-    /// Every other member has said that its state machine is not [`Soundness::Sound`].
+    /// When this member last reached a quorum, no other state machine was [`Soundness::Sound`], and none has been since.
     pub no_other_is_sound: bool,
 }
 

@@ -310,9 +310,10 @@ impl ClusterMember {
         has_more |= self.replicator.poll_mark(now, &mut self.raft);
         // Before the tick, which an output makes unnecessary.
         let link = &mut self.replicator;
+        let soundness = link.soundness();
         has_more |= link
             .output_requests
-            .poll(now, &link.feed, &mut self.raft, outputs);
+            .poll(now, &link.feed, soundness, &mut self.raft, outputs);
         has_more |= self.replicator.poll_tick(now, &mut self.raft);
         self.queries.poll(self.replicator.feed.executed_by_now(), outputs);
         has_more |= self.poll_builder(now, store, outputs);

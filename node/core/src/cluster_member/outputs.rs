@@ -11,7 +11,7 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::Time;
 use replicate_log::Outputs;
 
-use crate::api::{Output, ToReplicator};
+use crate::api::{Output, Soundness, ToReplicator};
 use crate::feed::Feed;
 use crate::notice::Notice;
 
@@ -62,10 +62,13 @@ impl OutputRequests {
         &mut self,
         now: Time,
         feed: &Feed,
+        soundness: Soundness,
         raft: &mut Replica,
         outputs: &mut Vec<Output>,
     ) -> bool {
-        let Some(after) = raft.appends_outputs_after() else {
+        // A wrong output would stay in the log for good.
+        let awaits_successor = soundness == Soundness::Differs && has_successor(now, raft);
+        let Some(after) = raft.appends_outputs_after().filter(|_| !awaits_successor) else {
             (self.asked, self.answer, self.retry) = (None, None, None);
             return false;
         };
@@ -131,4 +134,14 @@ impl OutputRequests {
             }));
         }
     }
+}
+
+/// Whether another voter can take over with a state machine that works. Right after an election, voters have some time to answer.
+fn has_successor(now: Time, raft: &Replica) -> bool {
+    raft.progress().any(|(id, follower)| {
+        let is_voter = raft.configuration().is_voter(id);
+        let is_alive = now < follower.acknowledged_at + raft.config().election_timeout_max;
+        let keeps_up = raft.is_caught_up(now, id) || !follower.has_answered();
+        is_voter && is_alive && keeps_up && !follower.execution_fails && !raft.has_full_log(id)
+    })
 }

@@ -6,6 +6,7 @@ use raftlog_application::Replica;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
 use raftlog_time::{Time, UnixMicros};
+use replicate_log::STATE_HEADER_BYTES;
 
 use super::log_io::{ReadPurpose, ReadRange};
 use super::replicator::newest_contents;
@@ -18,8 +19,7 @@ use crate::notice::Notice;
 use crate::snapshot::builder::{Progress, Step};
 use crate::store::Store;
 
-/// The size of the state in a snapshot of an executor without its own state, which is only a header.
-const STATELESS_BYTES: u64 = 2;
+const STATE_DIFFERS: &str = "this node's state machine has dropped values or differs while another member is sound (see raftctl health)";
 
 impl ClusterMember {
     /// Takes a request for a snapshot of everything that is executed now.
@@ -124,12 +124,17 @@ impl ClusterMember {
         self.replicator.soundness().answers()
             && !self.replicator.has_saved_state
             && !self.raft.config().retain_all
-            && newest_contents(store).is_some_and(|(_, contents)| contents.state_bytes == STATELESS_BYTES)
+            && newest_contents(store)
+                .is_some_and(|(_, contents)| contents.state_bytes == STATE_HEADER_BYTES as u64)
     }
 
     /// Continues the snapshot that is being built, or begins a snapshot; whether entries were read from memory, so that there may be more
     /// to do.
     pub(super) fn poll_builder(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
+        let would_spoil = self.replicator.machine.spoils_snapshots(&self.replicator.feed);
+        if would_spoil {
+            self.snapshot_builder.refuse_requests(STATE_DIFFERS);
+        }
         let responses = self.snapshot_builder.responses(&store.snapshots);
         outputs.extend(
             responses
@@ -141,10 +146,10 @@ impl ClusterMember {
         }
         let is_nearly_full = self.log_retention.is_nearly_full();
         let is_needed = is_nearly_full || self.is_snapshot_wanted(now);
-        let would_spoil = self.replicator.machine.spoils_snapshots(&self.replicator.feed);
+        let can_wait = !is_needed && self.log_retention.has_space_for_checkpoints();
         let progress = Progress {
             only_requested: self.would_displace_sent_snapshot(store) && !is_nearly_full
-                || would_spoil && !is_needed,
+                || would_spoil && can_wait,
             is_needed,
             lacks_state: self.lacks_state(store),
             ..builder_progress(&self.raft, &self.log_retention.size, &self.replicator.feed)

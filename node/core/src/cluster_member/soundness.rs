@@ -23,12 +23,16 @@ fn state_machine(feed: &Feed) -> Option<&ExecutorStatus> {
         .filter(|executor| executor.kind == "state-machine")
 }
 
+fn has_flaw(machine: &ExecutorStatus) -> bool {
+    !machine.dropped_fields.is_empty() || machine.differing_output_index > 0
+}
+
 impl MachineWatch {
     pub(super) fn soundness(&self, feed: &Feed) -> Soundness {
         let Some(machine) = state_machine(feed) else {
             return Soundness::NoStateMachine;
         };
-        let has_flaw = !machine.dropped_fields.is_empty() || machine.differing_output_index > 0;
+        let has_flaw = has_flaw(machine);
         if !feed.is_fed() || !machine.connected || machine.failure.is_some() {
             Soundness::Absent
         } else if self.compared.minority_at.is_some() || has_flaw && !self.compared.no_other_is_sound {
@@ -51,10 +55,11 @@ impl MachineWatch {
             || self.soundness(feed) == Soundness::Differs
     }
 
-    /// Whether a new snapshot would replace the one from which the previous version could rebuild the right state.
+    /// Whether a new snapshot would replace the one from which the previous version could rebuild the right state. That counts only while
+    /// another member can provide backups: a version that all members run has to keep working.
     pub(super) fn spoils_snapshots(&self, feed: &Feed) -> bool {
-        let has_dropped = state_machine(feed).is_some_and(|machine| !machine.dropped_fields.is_empty());
-        has_dropped || self.soundness(feed) == Soundness::Differs
+        let is_wrong = |machine| has_flaw(machine) || self.compared.minority_at.is_some();
+        state_machine(feed).is_some_and(is_wrong) && !self.compared.no_other_is_sound
     }
 
     /// The replicator as it reports itself, with the result of the comparison.

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use raftlog_proto::v1::StateMachineOutput;
+use raftlog_proto::v1::{ExecutorStatus, StateMachineOutput};
 use raftlog_raft::feature::Supports;
 use replicate_log::Outputs;
 
 use super::node::{TestNode, config, empty_disk, executed_through, proposal};
-use crate::{FromReplicator, Input, NodeConfig, Progress, Request, ToReplicator};
+use super::pair::{Pair, raft};
+use crate::{
+    Change, FromReplicator, Input, MembershipChange, NodeConfig, Progress, ReplicatorEvent, Request,
+    ToReplicator,
+};
 
 /// The only voter of its cluster, with one operation.
 fn leader(config: NodeConfig) -> TestNode {
@@ -136,4 +140,54 @@ fn outputs_wait_until_a_new_state_machine_has_applied_those_of_the_log() {
         }));
         assert_eq!(requests(&mut node), expected);
     }
+}
+
+fn report_machine(node: &mut TestNode, differing_output_index: u64) {
+    let status = ExecutorStatus {
+        kind: "state-machine".to_owned(),
+        connected: true,
+        differing_output_index,
+        ..ExecutorStatus::default()
+    };
+    node.replicator_message(FromReplicator::Executor(status.into()));
+}
+
+#[test]
+fn leader_that_differs_appends_outputs_only_without_a_successor() {
+    let mut pair = Pair::new(1);
+    pair.add_learner();
+    pair.run(Duration::from_secs(5));
+    pair.leader.handle(Input::ChangeMembership(MembershipChange {
+        id: 1_001,
+        expected_version: raft(&pair.leader).configuration().version,
+        changes: vec![Change::Promote(pair.learner.id())],
+        force: true,
+        dry_run: false,
+    }));
+    // A member that has joined ends its first stream once it knows that the leader has no snapshot.
+    pair.learner.connect_replicator(false);
+    pair.run(Duration::from_secs(5));
+    for node in [&mut pair.leader, &mut pair.learner] {
+        node.connect_replicator(false);
+        report_machine(node, 0);
+        node.replicator_message(FromReplicator::Progress(Progress {
+            last_output: 1,
+            ..executed_through(5, None)
+        }));
+    }
+    pair.run(Duration::from_secs(2));
+    assert_eq!(requests(&mut pair.leader), [0]);
+    let status = pair.leader.status();
+    assert!(status.configuration.is_voter(pair.learner.id()));
+    assert!(!status.progress[0].execution_fails);
+
+    report_machine(&mut pair.leader, 1);
+    answer(&mut pair.leader, 0, 1);
+    assert_eq!(raft(&pair.leader).appends_outputs_after(), Some(0));
+
+    pair.learner.replicator_event(ReplicatorEvent::Closed);
+    pair.run(Duration::from_secs(2));
+    assert_eq!(requests(&mut pair.leader), [0]);
+    answer(&mut pair.leader, 0, 1);
+    assert_eq!(raft(&pair.leader).appends_outputs_after(), Some(1));
 }

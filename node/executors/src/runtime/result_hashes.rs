@@ -63,7 +63,7 @@ struct RecentHashes {
     /// The cluster of the operations.
     cluster: Option<ClusterId>,
     may_differ: bool,
-    /// Random, and new whenever the state is replaced or goes back.
+    /// Random, and new whenever the state is replaced or goes back. It is 0 for a state that is older than this process.
     state_id: u64,
     /// The last operation that the state includes. Later hashes belong to a state that was lost, and are only
     /// kept to be compared when those operations are applied again.
@@ -80,7 +80,8 @@ struct RecentHashes {
 impl RecentHashes {
     fn attach(&mut self, attached: Attached) {
         let is_unrelated = attached.is_foreign || self.cluster != Some(attached.cluster);
-        if is_unrelated || attached.applied < self.applied {
+        let is_inherited = self.cluster.is_none() && attached.applied > OperationIndex(0);
+        if is_unrelated && !is_inherited || attached.applied < self.applied {
             self.state_id = rand::random();
         }
         if is_unrelated {
@@ -308,6 +309,18 @@ mod tests {
 
     fn hashed(results: &[&str]) -> Vec<u64> {
         results.iter().map(|result| xxh3_64(result.as_bytes())).collect()
+    }
+
+    #[test]
+    fn state_that_outlives_its_replicator_gets_no_new_id() {
+        let hashes = ResultHashes::default();
+        hashes.attach(Attached {
+            is_foreign: true,
+            ..attached(OperationIndex(4))
+        });
+        assert_eq!(hashes.kept().state_id, 0);
+        hashes.attach(attached(OperationIndex(0)));
+        assert_ne!(hashes.kept().state_id, 0);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use raftlog_process::clock;
 use raftlog_proto::v1::{QueryRequest, QueryResponse};
 use raftlog_proto::{QUERY_BYTES_MAX, error, reason};
+use raftlog_raft::ids::OperationIndex;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
@@ -19,7 +20,7 @@ use raftlog_core::{Query, QueryResult, Soundness};
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);
 /// Longest timeout of a query: a query takes up space until then, even if the caller has disconnected.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// A state machine that takes longer may hang or rebuild its state, so other members are asked too.
+/// A state machine that lags behind the log for longer may hang or rebuild its state, so other members are asked too.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl OperationsService {
@@ -43,25 +44,20 @@ impl OperationsService {
     ) -> Result<QueryResponse, Status> {
         check(&request.query)?;
         let until = deadline(timeout);
-        let soundness = self.core.published().soundness;
-        if soundness == Soundness::NoStateMachine {
-            return self.query_executor(request, until).await;
-        }
-        let mut forwarding = Box::pin(self.queries.forward(request, until));
+        let arrival = self.core.published();
         let mut own = pin!(self.query_executor(request, until));
+        if arrival.soundness == Soundness::NoStateMachine {
+            return own.await;
+        }
         let mut own_answer = None;
-        if soundness.answers() {
-            let patience = PATIENCE.min(until.saturating_duration_since(Instant::now()) / 2);
+        if arrival.soundness.answers() {
             let other = async {
-                sleep(patience).await;
-                (&mut forwarding).await
+                self.wait_for_own_machine(arrival.commit_index, until).await;
+                self.forward_query(request, until).await
             };
             let answer = tokio::select! {
                 answer = &mut own => answer,
-                forwarded = other => return match forwarded {
-                    Forwarded::Answered(answer) => answer,
-                    Forwarded::Failed(_) | Forwarded::NoSoundMember => own.await,
-                },
+                Forwarded::Answered(answer) = other => return answer,
             };
             // The state machine may have gone, or have turned out to differ, in the meantime.
             if self.core.published().soundness.answers() && !answer.as_ref().is_err_and(is_busy) {
@@ -69,11 +65,34 @@ impl OperationsService {
             }
             own_answer = Some(answer);
         }
-        match (forwarding.await, own_answer) {
-            (Forwarded::Answered(answer), _) | (Forwarded::NoSoundMember, Some(answer)) => answer,
-            (Forwarded::Failed(status), _) => Err(status),
-            (Forwarded::NoSoundMember, None) => own.await,
+        match self.forward_query(request, until).await {
+            Forwarded::Answered(answer) => answer,
+            Forwarded::Failed(status) => Err(status),
+            Forwarded::Unreachable if self.core.published().soundness == Soundness::Differs => {
+                let message = "this node's state machine differs from the others, which it cannot reach; query another node";
+                Err(error::status(Code::Unavailable, reason::NO_REPLICATOR, message))
+            }
+            Forwarded::Unreachable | Forwarded::NoSoundMember => match own_answer {
+                Some(answer) => answer,
+                None => own.await,
+            },
         }
+    }
+
+    /// Ends when other members should be asked too. A state machine that has applied `committed` may be working on a slow query. It may
+    /// also hang, so the others get the second half of the time.
+    async fn wait_for_own_machine(&self, committed: OperationIndex, until: Instant) {
+        let half = until.saturating_duration_since(Instant::now()) / 2;
+        sleep(PATIENCE.min(half)).await;
+        let own = self.core.published();
+        if own.soundness.answers() && own.replicator.progress.executed_index >= committed {
+            sleep(half.saturating_sub(PATIENCE)).await;
+        }
+    }
+
+    /// The future is large, and few queries need it.
+    async fn forward_query(&self, request: &QueryRequest, until: Instant) -> Forwarded {
+        Box::pin(self.queries.forward(request, until)).await
     }
 
     /// Answers a query that another member has forwarded.

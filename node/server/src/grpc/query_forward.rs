@@ -31,6 +31,8 @@ pub(super) enum Forwarded {
     Answered(Result<QueryResponse, Status>),
     /// A sound member may exist, but it cannot answer now.
     Failed(Status),
+    /// Too few members can be reached to tell whether one is sound.
+    Unreachable,
     NoSoundMember,
 }
 
@@ -59,7 +61,8 @@ impl QueryForwarder {
             .collect();
         // The leader is alive, and would hand over if it were not sound.
         others.sort_by_key(|member| Some(member.id) == leader);
-        let mut outcome = Forwarded::NoSoundMember;
+        let mut failure = None;
+        let mut unsound = vec![own.member_id];
         while let Some(member) = others.pop() {
             let left = until.saturating_duration_since(Instant::now());
             // A silent member leaves half of the time to the rest.
@@ -70,11 +73,16 @@ impl QueryForwarder {
                     self.metrics.queries_forwarded.inc();
                     return answered;
                 }
-                failed @ Forwarded::Failed(_) => outcome = failed,
-                Forwarded::NoSoundMember => {}
+                Forwarded::Failed(status) => failure = Some(status),
+                Forwarded::Unreachable => {}
+                Forwarded::NoSoundMember => unsound.push(member.id),
             }
         }
-        outcome
+        match failure {
+            Some(status) => Forwarded::Failed(status),
+            None if own.configuration.is_quorum(|id| unsound.contains(&id)) => Forwarded::NoSoundMember,
+            None => Forwarded::Unreachable,
+        }
     }
 
     async fn ask(
@@ -85,7 +93,7 @@ impl QueryForwarder {
         limit: Duration,
     ) -> Forwarded {
         let Some((channel, header)) = self.connections.for_call(own, member) else {
-            return Forwarded::NoSoundMember;
+            return Forwarded::Unreachable;
         };
         let mut request = Request::new(ForwardQueryRequest {
             header: Some(header),
@@ -119,7 +127,7 @@ impl QueryForwarder {
                 self.connections.forget(member.id);
                 match status.code() {
                     Code::Cancelled | Code::DeadlineExceeded => Forwarded::Failed(late(member)),
-                    _ => Forwarded::NoSoundMember,
+                    _ => Forwarded::Unreachable,
                 }
             }
         }

@@ -65,7 +65,7 @@ impl Comparer {
                 sleep(IDLE_PAUSE).await;
                 continue;
             }
-            if let Some(compared) = self.round(&own, &mut comparison).await
+            if let Some(compared) = self.round(&own, told, &mut comparison).await
                 && compared != told
             {
                 if let Some(index) = compared.minority_at.filter(|_| told.minority_at.is_none()) {
@@ -93,7 +93,12 @@ impl Comparer {
     }
 
     /// `None` if this node's replicator does not answer.
-    async fn round(&self, own: &Status, comparison: &mut ResultComparison) -> Option<Compared> {
+    async fn round(
+        &self,
+        own: &Status,
+        before: Compared,
+        comparison: &mut ResultComparison,
+    ) -> Option<Compared> {
         let from_index = comparison.next_index();
         let state = self.own_results(from_index, u64::MAX).await?;
         let members = own.configuration.members();
@@ -106,13 +111,19 @@ impl Comparer {
             .map(|member| self.ask(own, member, from_index, state.applied_index))
             .collect();
         let answers = join_all(calls).await;
-        let no_other_is_sound = answers
-            .iter()
-            .all(|answer| answer.as_ref().is_some_and(|answer| !answer.flawless));
-        let states: BTreeMap<_, _> = others
+        let answers: BTreeMap<_, _> = others
             .iter()
             .zip(answers)
-            .filter_map(|(member, answer)| Some((member.id, answer?.state?)))
+            .filter_map(|(member, answer)| Some((member.id, answer?)))
+            .collect();
+        let has_quorum = own
+            .configuration
+            .is_quorum(|id| id == own.member_id || answers.contains_key(&id));
+        let no_other_is_sound =
+            (has_quorum || before.no_other_is_sound) && !answers.values().any(|answer| answer.flawless);
+        let states = answers
+            .into_iter()
+            .filter_map(|(id, answer)| Some((id, answer.state?)))
             .collect();
         comparison.round(&state, &states, members.len());
         Some(Compared {
@@ -136,7 +147,13 @@ impl Comparer {
         };
         match timeout(ANSWER_MAX, RaftClient::new(channel).read_results(request)).await {
             Ok(Ok(answer)) => return Some(answer.into_inner()),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {}
+            // Nothing is known against a member of version 0.3.0.
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                return Some(v1::ReadResultsResponse {
+                    state: None,
+                    flawless: true,
+                });
+            }
             // Another node may answer at its old address, and only a new connection resolves the name again.
             _ => self.connections.forget(member.id),
         }

@@ -36,7 +36,7 @@ pub(super) fn pause(chosen: &mut Chosen, cluster: &RaftCluster, observed: &Obser
     }
 }
 
-/// The loss, and both ways out.
+/// The loss, and the ways out.
 pub fn describe(cluster: &RaftCluster, pod: &PodView, fields: &[String]) -> String {
     let earlier = cluster
         .annotations()
@@ -48,7 +48,9 @@ pub fn describe(cluster: &RaftCluster, pod: &PodView, fields: &[String]) -> Stri
         .chain(fields.iter().map(String::as_str))
         .collect();
     format!(
-        "the state machine of {} has dropped stored values of {} from its snapshot: deploy a version that reads them; to lose them for \
+        "the state machine of {} has dropped stored values of {} from its snapshot: deploy a version that reads them. If the report \
+         stays, its snapshot lacks them: replace this member by deleting its pod and PVC, which loses its copy of log and state, while a \
+         member without the report leads, or else restore a backup. To lose the values for \
          good, accept that in the program, or run kubectl annotate raft {} --overwrite raftlog.io/accept-dropped={}",
         pod.name,
         fields.join(", "),

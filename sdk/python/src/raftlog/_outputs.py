@@ -95,16 +95,21 @@ class Outputs:
             }
             for subject, data, headers in self._queue
         ]
-        return {"appended": self._appended, "queue": queue}
+        passed = {"passed": self._passed} if self._passed else {}
+        differing = {"differing_index": self.differing_index} if passed and self.differing_index else {}
+        return {"appended": self._appended, "queue": queue, **passed, **differing}
 
     @classmethod
     def from_json(cls, value: Any) -> Outputs:
         """Raises `ValueError`, `KeyError` or `TypeError` for another value than that of `to_json`."""
-        if type(value["appended"]) is not int or not 0 <= value["appended"] < 2**63:
-            raise ValueError("the number of outputs is invalid")
-        outputs = cls(value["appended"])
+        outputs = cls(_number(value["appended"]))
         for saved in value["queue"]:
             outputs.emit(saved["subject"], base64.b64decode(saved["data"], validate=True), saved.get("headers"))
+        outputs._passed = min(_number(value.get("passed", 0)), len(outputs._queue))
+        differing_index = _number(value.get("differing_index", 0))
+        # The difference counts only while the queue has outputs that the log has passed over.
+        if outputs._passed and differing_index > _accepted_through():
+            outputs.differing_index = differing_index
         return outputs
 
 
@@ -119,6 +124,12 @@ def sendable(output: Output) -> Output:
         return output if size(output) <= OPERATION_BYTES_MAX else Output("", b"")
     except UnicodeEncodeError:
         return Output("\0", b"")
+
+
+def _number(value: object) -> int:
+    if type(value) is not int or not 0 <= value < 2**63:
+        raise ValueError("the number of outputs is invalid")
+    return value
 
 
 def _accepted_through() -> int:

@@ -112,7 +112,7 @@ impl<S: State> StateMachine for InMemory<S> {
         let contents = Contents {
             state: &self.state,
             timers: self.timers.save(),
-            outputs: Some(&self.timers.outputs).filter(|outputs| outputs.last() > 0),
+            outputs: Some(self.timers.outputs.saved()).filter(|outputs| outputs.last() > 0),
             dropped: self.dropped.clone(),
         };
         let json = serde_json::to_vec(&contents)

@@ -118,10 +118,10 @@ pub(crate) struct Outputs {
     #[serde(skip)]
     bytes: usize,
     /// The number of outputs at the front of `queue` that the log has passed over.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     passed: usize,
     /// The first operation that was not the head of `queue`.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     differing_index: Option<u64>,
 }
 
@@ -177,11 +177,32 @@ impl Outputs {
         self.differing_index
     }
 
-    /// Completes a queue from a snapshot.
-    pub(crate) fn measured(self) -> Self {
-        let bytes = self.queue.iter().map(Output::bytes).sum();
-        Self { bytes, ..self }
+    /// A copy for a snapshot.
+    pub(crate) fn saved(&self) -> Self {
+        Self {
+            differing_index: self.differing_index.filter(|_| self.passed > 0),
+            ..self.clone()
+        }
     }
+
+    /// Completes a queue from a snapshot. Its difference counts only while it has outputs that the log has passed over.
+    pub(crate) fn restored(self) -> Self {
+        let bytes = self.queue.iter().map(Output::bytes).sum();
+        let passed = self.passed.min(self.queue.len());
+        let differing_index = self
+            .differing_index
+            .filter(|&index| passed > 0 && index > accepted_through());
+        Self {
+            bytes,
+            passed,
+            differing_index,
+            ..self
+        }
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The last operation whose output may differ without a report. An invalid value accepts nothing.
@@ -269,6 +290,25 @@ mod tests {
     }
 
     #[test]
+    fn passed_outputs_survive_a_snapshot() {
+        let mut outputs = Outputs::default();
+        let mut saved = String::new();
+        for index in (1..).take(SEARCHED_MAX + 1) {
+            outputs.push(Output::new("added", "x")).unwrap();
+            outputs.push(Output::new("", "old")).unwrap();
+            outputs.remove(&AppliedOperation {
+                index,
+                ..AppliedOperation::new("old", 0)
+            });
+            saved = serde_json::to_string(&outputs.saved()).unwrap();
+            outputs = serde_json::from_str::<Outputs>(&saved).unwrap().restored();
+        }
+        assert!(outputs.queue.iter().all(|output| output.subject == "added"));
+        assert!(saved.ends_with(r#""passed":257,"differing_index":1}"#));
+        assert_eq!(Outputs { passed: 0, ..outputs }.restored().differing_index, None);
+    }
+
+    #[test]
     fn output_that_is_too_long_is_sent_empty() {
         let sent = |bytes: usize| Output::new("", vec![0_u8; bytes]).into_message().data.len();
         assert_eq!((sent(1 << 20), sent(9 << 20)), (1 << 20, 0));
@@ -280,7 +320,7 @@ mod tests {
         for _ in 0..64 {
             outputs.push(large.clone()).unwrap();
         }
-        let mut outputs = Outputs { bytes: 0, ..outputs }.measured();
+        let mut outputs = Outputs { bytes: 0, ..outputs }.restored();
         assert_eq!(outputs.push(Output::new("", "x")), Err(EmitError::QueueFull));
         outputs.remove(&AppliedOperation::default());
         assert_eq!((outputs.push(large), outputs.last()), (Ok(()), 65));

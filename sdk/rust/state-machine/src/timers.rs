@@ -115,7 +115,7 @@ impl Timers {
 
     pub(crate) fn load(saved: Vec<Saved<String>>, outputs: Outputs) -> Self {
         let mut timers = Self {
-            outputs: outputs.measured(),
+            outputs: outputs.restored(),
             ..Self::default()
         };
         for Saved { key, at_micros } in saved {

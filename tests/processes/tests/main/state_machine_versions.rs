@@ -1,11 +1,14 @@
 //! Versions of a state machine that do not fit the other members, the snapshots or the log.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use processes::api;
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
-use raftlog_proto::v1::QueryRequest;
+use raftlog_proto::v1::cluster_client::ClusterClient;
+use raftlog_proto::v1::{QueryRequest, TakeSnapshotRequest};
 use serde::{Deserialize, Serialize};
 use state_machine::{AppliedOperation, InMemory, QueryError, State, Timers};
 use tempfile::TempDir;
@@ -17,6 +20,10 @@ use crate::outputs;
 const FIRST: u8 = 0;
 const DOUBLES: u8 = 1;
 const AUDITS: u8 = 2;
+
+/// Longer than a node waits for a state machine that lags.
+const SLOW_QUERY: Duration = Duration::from_secs(3);
+static SLOW_QUERIES: AtomicUsize = AtomicUsize::new(0);
 
 /// Each operation deposits its length, and emits a mail.
 #[derive(Default, Serialize, Deserialize)]
@@ -34,7 +41,11 @@ impl<const VERSION: u8> State for Account<VERSION> {
         self.balance.to_string().into()
     }
 
-    fn query(&self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
+    fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
+        if query == b"slow" {
+            SLOW_QUERIES.fetch_add(1, Ordering::SeqCst);
+            std::thread::sleep(SLOW_QUERY);
+        }
         Ok(self.balance.to_string().into())
     }
 }
@@ -81,8 +92,12 @@ impl Members {
 
     /// With a balance of 3, and two mails.
     async fn start(nodes: u32) -> Self {
-        let mut members = Self::prepare(Options::quick().of(nodes)).await;
-        for node in 1..=nodes {
+        Self::start_with(Options::quick().of(nodes)).await
+    }
+
+    async fn start_with(options: Options) -> Self {
+        let mut members = Self::prepare(options).await;
+        for node in members.cluster.numbers() {
             members.run::<Account<FIRST>>(node);
         }
         members.cluster.start_all();
@@ -159,11 +174,14 @@ impl Members {
     }
 
     fn has_warned_of_history(&mut self) -> bool {
+        self.logged("emits outputs for the history") > 0
+    }
+
+    /// The number of lines of node 1 with these words.
+    fn logged(&mut self, words: &str) -> usize {
         let process = self.cluster.node(1).process();
         let lines = [process.stdout(), process.stderr()].concat();
-        lines
-            .iter()
-            .any(|line| line.contains("emits outputs for the history"))
+        lines.iter().filter(|line| line.contains(words)).count()
     }
 }
 
@@ -188,6 +206,18 @@ async fn member_that_is_absent_or_in_the_minority_forwards_queries_and_hands_ove
     .await;
     assert_eq!(members.answers(broken).await, ["3"; 2]);
 
+    // Members that it cannot reach may be sound.
+    let others = members.cluster.others(&[broken]);
+    for &node in &others {
+        members.cluster.node(node).kill().await;
+    }
+    for answer in members.answers(broken).await {
+        assert!(answer.contains("which it cannot reach"), "{answer}");
+    }
+    for node in others {
+        members.cluster.node(node).start();
+    }
+
     // Without a sound member, it answers itself.
     members.machines.retain(|node, _| *node == broken);
     members.until_answer(broken, "6").await;
@@ -210,9 +240,69 @@ async fn dropped_value_is_reported_and_not_served_until_the_program_accepts_it()
         .await
         .expect(1, &["node 2 has dropped"]);
     assert_eq!(members.answers(2).await, ["3"; 2]);
+
+    // A backup comes from the sound member.
+    let endpoints = [2, 1].map(|node| members.cluster.address(node));
+    let refused =
+        api::call(ClusterClient::new(api::channel(endpoints[0])).take_snapshot(TakeSnapshotRequest {})).await;
+    assert!(refused.unwrap_err().message().contains("another member is sound"));
+    let file = members.directory.path().join("backup");
+    let endpoints = format!("--endpoints={},{}", endpoints[0], endpoints[1]);
+    let arguments = [&endpoints, "snapshot", "save", file.to_str().unwrap()];
+    processes::process::run(processes::binaries::path("raftctl"), &arguments, &[])
+        .await
+        .expect(0, &[]);
+
     members.run::<Renamed<true>>(2);
     members.until_answer(2, "0").await;
     members.until_health(HEALTHY).await;
+}
+
+#[test_support::test]
+async fn version_that_drops_values_on_all_running_members_keeps_working() {
+    let options = Options::quick()
+        .of(3)
+        .with_node_flags(&["--snapshot-every-operations=2"]);
+    let mut members = Members::start_with(options).await;
+    members.cluster.node(3).kill().await;
+    for node in [1, 2] {
+        // An empty replicator restores the snapshot of its node.
+        members.cluster.replicator(node).terminate().await;
+        members.cluster.replicator(node).delete_directory();
+        members.run::<Renamed<false>>(node);
+        members.cluster.replicator(node).start();
+    }
+    members.until_health("dropped stored values of balance").await;
+    members.until_answer(1, "0").await;
+    let before = members.logged("took a snapshot");
+    eventually("a periodic snapshot", async || {
+        members
+            .cluster
+            .raftctl(&["submit", &"x".repeat(1000)])
+            .await
+            .expect(0, &[]);
+        (members.logged("took a snapshot") > before)
+            .then_some(())
+            .ok_or_else(String::new)
+    })
+    .await;
+    members.snapshot().await;
+}
+
+#[test_support::test]
+async fn slow_query_runs_on_one_member() {
+    let mut members = Members::start(1).await;
+    members.add_member::<Account<FIRST>>().await;
+    let mut request = tonic::Request::new(QueryRequest {
+        query: "slow".into(),
+        allow_stale: true,
+    });
+    request.set_timeout(Duration::from_secs(30));
+    api::operations(members.cluster.address(1))
+        .query(request)
+        .await
+        .unwrap();
+    assert_eq!(SLOW_QUERIES.load(Ordering::SeqCst), 1);
 }
 
 #[test_support::test]

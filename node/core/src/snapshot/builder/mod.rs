@@ -134,6 +134,10 @@ impl SnapshotBuilder {
         }
     }
 
+    pub(crate) fn refuse_requests(&mut self, why: &'static str) {
+        self.requests.refuse_all(why);
+    }
+
     /// The responses to requests that are due.
     pub(crate) fn responses(
         &mut self,

@@ -31,7 +31,8 @@ impl StateMachine {
             .send_if_modified(|status| std::mem::replace(&mut status.dropped_fields, names.clone()) != names);
         if is_new && !names.is_empty() {
             warn!(
-                "Node {0}: the state machine at {1} has dropped stored values of {2} from its snapshot: run a version that reads them, or \
+                "Node {0}: the state machine at {1} has dropped stored values of {2} from its snapshot. The node postpones its snapshots \
+                 while another member is sound; otherwise the next one loses these values: run a version that reads them, or \
                  accept the loss with STATE_MACHINE_ACCEPT_DROPPED={2} in its environment",
                 self.node,
                 self.url,

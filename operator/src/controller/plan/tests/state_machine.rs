@@ -161,6 +161,7 @@ fn a_rollout_pauses_at_dropped_values_until_a_template_reports_none() {
         let plan = world.plan();
         assert_eq!(plan.step, None);
         let message = plan.trouble.unwrap().message;
+        assert!(message.contains("replace this member"), "{message}");
         assert!(
             message.ends_with("raftlog.io/accept-dropped=Balance"),
             "{message}"
