@@ -57,6 +57,18 @@ impl Seen {
 }
 
 impl ResultComparison {
+    /// Continues with the last [`Self::minority_at`] of an earlier process.
+    pub fn resume(minority_at: Option<OperationIndex>) -> Self {
+        let outvoted = minority_at.map(|index| Outvoted {
+            index: index.0,
+            is_replaced: false,
+        });
+        Self {
+            outvoted,
+            ..Self::default()
+        }
+    }
+
     /// The first operation of the next round.
     pub fn next_index(&self) -> u64 {
         let behind = self.others.values().filter(|seen| seen.is_behind());

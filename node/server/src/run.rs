@@ -32,6 +32,7 @@ use tokio::task::JoinHandle as Task;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
+use crate::copy;
 use crate::driver::core_task::{Core, Edges};
 use crate::driver::disk_thread;
 use crate::driver::formation::Formation;
@@ -43,6 +44,7 @@ use crate::grpc::health::Health;
 use crate::grpc::limits::Limits;
 use crate::grpc::member_status::MemberStatuses;
 use crate::grpc::operations::OperationsService;
+use crate::grpc::query_forward::QueryForwarder;
 use crate::grpc::raft::{RaftService, VERIFICATIONS_MAX};
 use crate::grpc::serve::{self, Services};
 use crate::handle::{COMMANDS_MAX, Handle};
@@ -54,11 +56,13 @@ use crate::peers::connect::Dialer;
 use crate::peers::look_up;
 use crate::peers::outbox::Outbox;
 use crate::relay::{Relay, Upstream};
+use crate::replicator::comparison::Comparer;
 use crate::replicator::history::{Connected, History};
 use crate::replicator::link::ReplicatorLink;
 use crate::replicator::member_history::MemberHistory;
 use crate::replicator::results::Results;
 use crate::replicator::subjects::Subjects;
+use crate::replicator::verdict_file::VerdictFile;
 use crate::telemetry::lines::Stories;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::probe::NodeProbe;
@@ -87,7 +91,7 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()>
     let config = Arc::new(config);
     let (security, guard) = open_guard(&config)?;
     let (node, disk) = tokio::select! {
-        opened = open(Arc::clone(&config)) => opened?,
+        opened = open_original(&config, &security) => opened?,
         // Recovery only reads, and makes only repairs that the next start would repeat.
         _ = signals.next() => return Ok(()),
     };
@@ -173,6 +177,14 @@ fn bind(config: &Config, security: &Security, clients: TcpListener) -> anyhow::R
     })
 }
 
+/// Opens the node, unless its data are a copy.
+async fn open_original(config: &Arc<Config>, security: &Security) -> anyhow::Result<(Node, FileDisk)> {
+    let (node, mut disk) = open(Arc::clone(config)).await?;
+    let dialer = Dialer::new(security.clone());
+    copy::refuse(config, &node.status(clock::now()), &mut disk, &dialer).await?;
+    Ok((node, disk))
+}
+
 /// Opens the data directory and the node on a thread for blocking work: recovery reads the whole log.
 async fn open(config: Arc<Config>) -> anyhow::Result<(Node, FileDisk)> {
     let opening = tokio::task::spawn_blocking(move || {
@@ -210,7 +222,8 @@ fn open_directory(
 ) -> anyhow::Result<(Node, FileDisk)> {
     let cannot_move = |error| {
         anyhow!(
-            "cannot move the data of the removed member aside in {}: {error}; move it away by hand and start the node again",
+            "cannot move the data of the removed member aside in {}: {error}; it may be the only copy of some operations, so delete \
+             nothing: move it away by hand and start the node again",
             directory.display()
         )
     };
@@ -276,6 +289,7 @@ struct Shared {
     stories: Stories,
     upstream: Upstream,
     history: Arc<MemberHistory>,
+    comparer: Arc<Comparer>,
 }
 
 /// The core task and the disk thread.
@@ -309,6 +323,12 @@ fn start(
     let (connected, replicator) = watch::channel(None);
     let (engine, core) = start_engine(config, node, disk, &addresses, replicator, &metrics)?;
     let shared = Shared {
+        comparer: Comparer::new(
+            core.clone(),
+            guard.clone(),
+            addresses.dialer.clone(),
+            connected.subscribe(),
+        ),
         history: MemberHistory::new(
             core.clone(),
             guard.clone(),
@@ -365,6 +385,7 @@ fn start(
             config.replicator_name.clone(),
         )),
         tokio::spawn(shared.guard.clone().follow()),
+        tokio::spawn(Arc::clone(&shared.comparer).run(VerdictFile::within(&config.data_dir))),
         tokio::spawn(announcer(&shared).run()),
         tokio::spawn(look_up::run(shared.core.clone(), Arc::clone(&shared.addresses))),
         tokio::spawn(http::serve(listeners.http, probe)),
@@ -447,6 +468,7 @@ fn services(
         config,
         core,
         history,
+        comparer,
         addresses,
         lifecycle,
         metrics,
@@ -480,6 +502,12 @@ fn services(
             core.clone(),
             addresses.dialer.clone(),
             &metrics,
+        )),
+        queries: Arc::new(QueryForwarder::new(
+            core.clone(),
+            addresses.dialer.clone(),
+            timeout,
+            metrics.clone(),
         )),
         limits: Limits::new(&metrics),
         metrics: metrics.clone(),
@@ -515,6 +543,8 @@ fn services(
         timeout,
         verifications: Arc::new(Semaphore::new(VERIFICATIONS_MAX)),
         history,
+        comparer,
+        operations: operations.clone(),
     };
     Services {
         operations,

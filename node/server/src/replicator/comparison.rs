@@ -19,6 +19,7 @@ use crate::handle::Handle;
 use crate::peers::connect::Dialer;
 use crate::peers::connections::Connections;
 use crate::replicator::history::Connected;
+use crate::replicator::verdict_file::VerdictFile;
 
 /// The pause between two rounds. A state machine that differs answers queries for about this long.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -54,9 +55,14 @@ impl Comparer {
     }
 
     /// Runs until it is aborted.
-    pub(crate) async fn run(self: Arc<Self>) {
-        let mut comparison = ResultComparison::default();
-        let mut told = Compared::default();
+    pub(crate) async fn run(self: Arc<Self>, file: VerdictFile) {
+        let minority_at = file.load(self.core.published().cluster_id).await;
+        let mut comparison = ResultComparison::resume(minority_at);
+        let mut told = Compared {
+            minority_at,
+            ..Compared::default()
+        };
+        self.tell_core(told).await;
         let mut published = self.core.watch();
         let activity = |status: &Status| (status.soundness, status.replicator.progress.executed_index);
         loop {
@@ -76,10 +82,11 @@ impl Comparer {
                         own.node
                     );
                 }
+                if compared.minority_at != told.minority_at {
+                    file.store(own.cluster_id, compared.minority_at).await;
+                }
                 told = compared;
-                self.core
-                    .input(Input::Replicator(ReplicatorEvent::Compared(compared)))
-                    .await;
+                self.tell_core(compared).await;
             }
             sleep(PAUSE).await;
             if !comparison.is_behind() {
@@ -90,6 +97,11 @@ impl Comparer {
                 .await;
             }
         }
+    }
+
+    async fn tell_core(&self, compared: Compared) {
+        let event = ReplicatorEvent::Compared(compared);
+        self.core.input(Input::Replicator(event)).await;
     }
 
     /// `None` if this node's replicator does not answer.

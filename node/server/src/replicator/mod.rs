@@ -8,3 +8,4 @@ pub(crate) mod link;
 pub(crate) mod member_history;
 pub(crate) mod results;
 pub(crate) mod subjects;
+pub(crate) mod verdict_file;

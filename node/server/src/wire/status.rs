@@ -134,6 +134,7 @@ pub(crate) fn holdback_to_wire(holdback: Holdback) -> v1::FeatureLevelWait {
         Holdback::NoReplicator(_) => (Kind::NoReplicator, 0),
         Holdback::OldReplicator(_) => (Kind::OldReplicator, 0),
         Holdback::Delay(remaining) => (Kind::Delay, remaining.as_millis()),
+        Holdback::Command => (Kind::Command, 0),
         Holdback::Raising => (Kind::Raising, 0),
     };
     v1::FeatureLevelWait {

@@ -206,6 +206,13 @@ async fn member_that_is_absent_or_in_the_minority_forwards_queries_and_hands_ove
     .await;
     assert_eq!(members.answers(broken).await, ["3"; 2]);
 
+    // The wrong state outlives all hashes of its results.
+    members.cluster.node(broken).kill().await;
+    members.cluster.replicator(broken).kill().await;
+    members.cluster.start_all();
+    members.until_health("results-differ").await;
+    members.until_answer(broken, "3").await;
+
     // Members that it cannot reach may be sound.
     let others = members.cluster.others(&[broken]);
     for &node in &others {
