@@ -59,6 +59,15 @@ impl CallError {
         matches!(self.code(), Some(404 | 409)) || self.is_of_other_object()
     }
 
+    /// Whether the API server has refused an object because a required field below this path is missing.
+    pub fn lacks_field_below(&self, path: &str) -> bool {
+        let Self::Kube(kube::Error::Api(status)) = self else {
+            return false;
+        };
+        let mut causes = status.details.iter().flat_map(|details| &details.causes);
+        causes.any(|cause| cause.reason == "FieldValueRequired" && cause.field.starts_with(path))
+    }
+
     /// Whether another object has replaced the object with the UID in the request. For a patch, the API server reports this as an invalid
     /// change of an immutable field.
     fn is_of_other_object(&self) -> bool {

@@ -263,18 +263,31 @@ pub async fn apply_status(
         "status": status,
     }));
     let parameters = PatchParams::apply(MANAGER).force();
-    let written = call(api.patch_status(&key.name, &parameters, &patch)).await?;
-    // A tool that has restored the status owns its fields too, so an apply does not remove them.
-    let fields = written.data["status"].as_object().into_iter().flatten();
-    let outdated: serde_json::Map<String, Value> = fields
-        .filter(|(field, _)| status.get(field).is_none())
-        .map(|(field, _)| (field.clone(), Value::Null))
-        .collect();
-    if !outdated.is_empty() {
-        let removal = Patch::Merge(json!({"metadata": {"uid": uid}, "status": outdated}));
-        call(api.patch_status(&key.name, &PatchParams::default(), &removal)).await?;
+    // A tool that has restored the status owns its fields too, so an apply does not remove them. Of a former member, it may leave a part.
+    let outdated = match call(api.patch_status(&key.name, &parameters, &patch)).await {
+        Ok(written) => outdated_fields(&written.data["status"], &status),
+        Err(error) if error.lacks_field_below("status.members") => vec!["members".to_owned()],
+        Err(error) => return Err(error),
+    };
+    if outdated.is_empty() {
+        return Ok(());
     }
+    let nulls: Value = outdated.into_iter().map(|field| (field, Value::Null)).collect();
+    let removal = Patch::Merge(json!({"metadata": {"uid": uid}, "status": nulls}));
+    call(api.patch_status(&key.name, &PatchParams::default(), &removal)).await?;
+    call(api.patch_status(&key.name, &parameters, &patch)).await?;
     Ok(())
+}
+
+/// The fields of a stored status that the applied status lacks, and the members if there are more than it has.
+fn outdated_fields(stored: &Value, applied: &Value) -> Vec<String> {
+    let members = |status: &Value| status["members"].as_array().map_or(0, Vec::len);
+    let has_former_members = members(stored) > members(applied);
+    let fields = stored.as_object().into_iter().flat_map(|fields| fields.keys());
+    fields
+        .filter(|field| applied.get(field).is_none() || (*field == "members" && has_former_members))
+        .cloned()
+        .collect()
 }
 
 /// Records the result of [`apply_status`]; returns whether the status was written.
