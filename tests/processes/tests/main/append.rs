@@ -172,7 +172,7 @@ async fn submissions_are_atomic_conditional_and_appended_once() {
             status.attributes_from,
             status.attributes_hash
         ),
-        (4, 1, log[5].attributes_hash)
+        (5, 1, log[5].attributes_hash)
     );
     assert!(
         status

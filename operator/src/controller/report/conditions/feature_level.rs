@@ -61,7 +61,7 @@ impl Context<'_> {
             ),
             FeatureLevelWaitKind::Command => (
                 "AwaitsCommand",
-                "it keeps all operations, so the upgrade can be undone until you run raftctl feature-level raise".into(),
+                "it keeps all operations, so it waits for raftctl feature-level raise, and until then the upgrade can be undone".into(),
             ),
             FeatureLevelWaitKind::Raising => ("Raising", "the leader is raising it".into()),
             FeatureLevelWaitKind::Unspecified => ("HeldBack", excerpt(&wait.message)),

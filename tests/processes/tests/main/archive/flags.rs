@@ -70,5 +70,8 @@ async fn files_and_directories_follow_the_umask() {
             Err(_) => files += 1,
         }
     }
-    assert_eq!(files, 4, "the check, a segment, a manifest and its data");
+    assert_eq!(
+        files, 5,
+        "the check, a segment, the level, a manifest and its data"
+    );
 }
