@@ -33,7 +33,7 @@ impl VerdictFile {
         };
         if let Err(error) = stored {
             tracing::warn!(
-                "Cannot update {}: {error}; check the volume, and run raftctl verify before this node restarts",
+                "Cannot update {}: {error}; check the volume, or a restart may lose the outcome of the comparison",
                 self.0.display()
             );
         }
