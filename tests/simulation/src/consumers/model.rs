@@ -276,7 +276,7 @@ impl Model {
         match action {
             LeaseAction::Ack => _ = self.acknowledged.insert(number),
             LeaseAction::Release if !done.is_empty() && lease.operations.is_empty() => {
-                _ = self.acknowledged.insert(number)
+                self.acknowledged.insert(number);
             }
             LeaseAction::Extend => _ = self.leases.insert(queue, lease),
             _ => {}
