@@ -4871,7 +4871,8 @@ pub struct ReadOwnResultsRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StateResults {
-    /// Changes whenever the state is restored or rebuilt, and when the replicator restarts. 0 until a state machine has connected.
+    /// Changes whenever the state is restored or rebuilt. 0 until a state machine has connected, and for a state that is older than the
+    /// process of its replicator.
     #[prost(fixed64, tag = "1")]
     pub state_id: u64,
     /// The last operation that the state includes.

@@ -140,7 +140,8 @@ func (x *ReadOwnResultsRequest) GetToIndex() uint64 {
 
 type StateResults struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Changes whenever the state is restored or rebuilt, and when the replicator restarts. 0 until a state machine has connected.
+	// Changes whenever the state is restored or rebuilt. 0 until a state machine has connected, and for a state that is older than the
+	// process of its replicator.
 	StateId uint64 `protobuf:"fixed64,1,opt,name=state_id,json=stateId,proto3" json:"state_id,omitempty"`
 	// The last operation that the state includes.
 	AppliedIndex uint64 `protobuf:"varint,2,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`

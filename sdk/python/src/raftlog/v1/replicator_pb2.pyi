@@ -87,7 +87,9 @@ class StateResults(_message.Message):
     RESULTS_MAY_DIFFER_FIELD_NUMBER: _builtins.int
     RESULTS_FIELD_NUMBER: _builtins.int
     state_id: _builtins.int
-    """Changes whenever the state is restored or rebuilt, and when the replicator restarts. 0 until a state machine has connected."""
+    """Changes whenever the state is restored or rebuilt. 0 until a state machine has connected, and for a state that is older than the
+    process of its replicator.
+    """
     applied_index: _builtins.int
     """The last operation that the state includes."""
     results_may_differ: _builtins.bool
