@@ -174,7 +174,8 @@ mod tests {
 
     /// The names that follow comments, with these comments, in lines such as `NAME = 1;`.
     fn documented(source: &str, comment: &str, declaration: &str) -> Vec<(String, String)> {
-        let (mut all, mut text) = (Vec::new(), String::new());
+        let mut all = Vec::new();
+        let mut text = String::new();
         for line in source.lines().map(str::trim) {
             if let Some(more) = line.strip_prefix(comment) {
                 text += &more.replace('`', "");

@@ -131,7 +131,8 @@ impl Chain {
     /// Takes the next operation of the log at the time `now`, which may be that of any steady clock. Operations that the archive has
     /// already are ignored.
     pub fn take(&mut self, operation: Operation, now: Duration) -> Result<(), Mismatch> {
-        let (last, position) = (self.last(), operation.position);
+        let last = self.last();
+        let position = operation.position;
         if position.index < last.index {
             return Ok(());
         }
@@ -249,7 +250,8 @@ impl Chain {
         for operation in self.waiting.drain(..archived) {
             self.waiting_bytes -= operation.weight() + OPERATION_OVERHEAD;
         }
-        (self.end, self.end_seen) = (end, wall);
+        self.end = end;
+        self.end_seen = wall;
         Ok(())
     }
 

@@ -105,7 +105,8 @@ pub(crate) async fn write(
 
 /// Reads a table, and checks it.
 pub(crate) async fn read(store: &Store, cluster: u64, name: TableName) -> Result<Consumers, Error> {
-    let (path, mut encoded) = (name.path(cluster, 0), Vec::new());
+    let path = name.path(cluster, 0);
+    let mut encoded = Vec::new();
     for number in 0..PARTS_MAX {
         let part = store.read_existing(&name.path(cluster, number)).await?;
         encoded.extend_from_slice(&part);

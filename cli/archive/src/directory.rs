@@ -94,7 +94,8 @@ impl Objects for Directory {
     fn list<'a>(&'a self, directory: &'a str, _after: Option<&'a str>) -> Answer<'a, Vec<(String, u64)>> {
         let directory = directory.to_owned();
         self.run("list", None, move |path| {
-            let (mut found, mut directories) = (Vec::new(), vec![directory]);
+            let mut found = Vec::new();
+            let mut directories = vec![directory];
             while let Some(directory) = directories.pop() {
                 for (name, metadata) in entries(&path.join(&directory))? {
                     let name = format!("{directory}/{name}");

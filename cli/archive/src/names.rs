@@ -166,7 +166,9 @@ pub fn retain_all(cluster: u64) -> String {
 
 /// The object that records the progress of the executor.
 pub fn progress(cluster: u64, progress: Progress) -> String {
-    let (executed, parked, kind) = (progress.executed, progress.first_parked, progress.executor.kind());
+    let executed = progress.executed;
+    let parked = progress.first_parked;
+    let kind = progress.executor.kind();
     format!("{cluster:016x}/{EXECUTOR}/{executed:020}-{parked:020}-{kind}")
 }
 

@@ -253,7 +253,8 @@ impl Head {
             ));
         }
         check_crc(crc32fast::hash(fields), crc)?;
-        let (version, kind) = (from.get_u8(), from.get_u8());
+        let version = from.get_u8();
+        let kind = from.get_u8();
         let format = match version {
             _ if version == Format::Plain as u8 => Format::Plain,
             _ if version == Format::Attributes as u8 => Format::Attributes,
@@ -271,13 +272,17 @@ impl Head {
         from.advance(6);
         let kind =
             Kind::of(kind).ok_or_else(|| DecodeError::Corrupt(format!("it has the unknown kind {kind}")))?;
-        let (cluster, first, last) = (from.get_u64_le(), from.get_u64_le(), from.get_u64_le());
-        let (before, after) = (from.get_u64_le(), from.get_u64_le());
+        let cluster = from.get_u64_le();
+        let first = from.get_u64_le();
+        let last = from.get_u64_le();
+        let before = from.get_u64_le();
+        let after = from.get_u64_le();
         let times = Times {
             earliest: from.get_i64_le(),
             latest: from.get_i64_le(),
         };
-        let (body_bytes, body_crc) = (from.get_u64_le(), from.get_u32_le());
+        let body_bytes = from.get_u64_le();
+        let body_crc = from.get_u32_le();
         let before = ArchivePosition {
             index: first
                 .checked_sub(1)
@@ -338,7 +343,8 @@ fn fields_and_crc(object: &[u8], bytes: usize) -> Result<(&[u8], u32), DecodeErr
 
 /// Leaves out the first CRC-32: bytes that are followed by their own CRC all have the same CRC.
 fn second_crc(fields: &[u8]) -> u32 {
-    let (first, second) = (fields.split_at(HEAD_BYTES - 4).0, fields.split_at(HEAD_BYTES).1);
+    let first = fields.split_at(HEAD_BYTES - 4).0;
+    let second = fields.split_at(HEAD_BYTES).1;
     crc32fast::hash(&[first, second].concat())
 }
 

@@ -51,7 +51,8 @@ pub async fn read<E: From<Error>>(
     mut last: Option<ArchivePosition>,
     take: &mut impl FnMut(&Head, Vec<Operation>) -> Result<(), E>,
 ) -> Result<(), E> {
-    let (cluster, mut next) = (contents.cluster, *wanted.start());
+    let cluster = contents.cluster;
+    let mut next = *wanted.start();
     let log = contents.covering(&wanted);
     let mut segments = segments(store, cluster, log).zip(stream::iter(log));
     while next <= *wanted.end() {
@@ -72,7 +73,8 @@ pub async fn read<E: From<Error>>(
         }
         operations.retain(|operation| (next..=*wanted.end()).contains(&operation.position.index));
         take(&head, operations)?;
-        (next, last) = (head.after.index + 1, Some(head.after));
+        next = head.after.index + 1;
+        last = Some(head.after);
     }
     Ok(())
 }

@@ -59,7 +59,9 @@ async fn base(
     time: i64,
     needed: u64,
 ) -> Result<Option<(SnapshotName, Manifest)>, Error> {
-    let (cluster, mut old, mut unavailable) = (contents.cluster, Vec::new(), None);
+    let cluster = contents.cluster;
+    let mut old = Vec::new();
+    let mut unavailable = None;
     // Earlier runs have deleted most that is older, so few have to be read. After the first young snapshot, an old time is that of a clock
     // that was set back.
     for name in contents.snapshots.iter().take_while(|name| name.index < needed) {

@@ -150,7 +150,9 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
         .iter()
         .map(|operation| operation.weight() + NUMBERS_BYTES)
         .sum();
-    let (mut object, mut term, mut received) = (Vec::with_capacity(head_bytes + bytes), 0, 0);
+    let mut object = Vec::with_capacity(head_bytes + bytes);
+    let mut term = 0;
+    let mut received = 0;
     object.resize(head_bytes, 0);
     let mut previous = &Attributes::default();
     for operation in operations {
@@ -166,7 +168,8 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
             previous = attributes;
         }
         put_bytes(&operation.data, &mut object);
-        (term, received) = (operation.term, operation.received);
+        term = operation.term;
+        received = operation.received;
     }
     let (start, body) = object.split_at_mut(head_bytes);
     let head = Head {
@@ -200,10 +203,8 @@ fn own_times(operations: &[Operation]) -> (UnixMicros, UnixMicros) {
 }
 
 fn put_attributes(attributes: &Attributes, previous: &Attributes, out: &mut Vec<u8>) {
-    let (has_submitter, has_envelope) = (
-        attributes.submitter != previous.submitter,
-        !attributes.envelope.is_empty(),
-    );
+    let has_submitter = attributes.submitter != previous.submitter;
+    let has_envelope = !attributes.envelope.is_empty();
     let flag = |flag: u64, is_set: bool| if is_set { flag } else { 0 };
     encode_varint(attributes.time.0.wrapping_sub(previous.time.0), out);
     encode_varint(
@@ -407,7 +408,8 @@ pub(crate) mod tests {
                 hash: 0,
             };
             hash = attributes.expected_hash(hash);
-            (attributes.hash, operation.position.attributes_hash) = (hash, hash);
+            attributes.hash = hash;
+            operation.position.attributes_hash = hash;
             operation.attributes = Some(attributes);
         }
     }

@@ -97,7 +97,8 @@ impl Store {
         let (whole, body) = self.read_log(cluster, listed.name).await?;
         let mut operations = segment::decode_any(&whole, body)
             .map_err(|error| self.undecodable(&listed.name.path(cluster), &error))?;
-        let (first, last) = (listed.first, listed.through.min(whole.after.index));
+        let first = listed.first;
+        let last = listed.through.min(whole.after.index);
         if (first, last) == (whole.first(), whole.after.index) {
             return Ok((whole, operations));
         }
@@ -105,7 +106,8 @@ impl Store {
             return Err(self.missing(cluster, LogName { first, ..listed.name }));
         }
         let position = |index| position_at(&whole, &operations, index).unwrap_or(ArchivePosition::at(index));
-        let (before, after) = (position(first - 1), position(last));
+        let before = position(first - 1);
+        let after = position(last);
         operations.retain(|operation| (first..=last).contains(&operation.position.index));
         let times = segment::times(&operations).unwrap_or(whole.times);
         Ok((
@@ -179,7 +181,8 @@ impl Store {
             }
             .path(cluster)
         };
-        let (level_3, all) = (names::level_3(cluster), names::cluster(cluster));
+        let level_3 = names::level_3(cluster);
+        let all = names::cluster(cluster);
         let mut found = self
             .objects
             .list(&level_3, Some(&after(Format::Attributes)))

@@ -144,7 +144,8 @@ impl<'a> Walk<'a> {
 
     /// Checks the archive as a whole.
     fn finish(&mut self, survey: &Survey) {
-        let (chains, snapshots) = (survey.chains(), &survey.contents.snapshots);
+        let chains = survey.chains();
+        let snapshots = &survey.contents.snapshots;
         self.verified.snapshots += self.snapshots.len() as u64;
         let plain = survey.plain_from(survey.attributes_from().unwrap_or(u64::MAX));
         self.verified.without_attributes = plain.map(|range| range.end() - range.start() + 1).sum();

@@ -95,7 +95,8 @@ impl Directory<'_> {
     }
 
     fn write(&self, name: &str, pair: &Pair) -> anyhow::Result<()> {
-        let (certificate, key) = (self.certificate(name), self.key(name));
+        let certificate = self.certificate(name);
+        let key = self.key(name);
         for (file, text, mode) in [
             (key, &pair.key, PRIVATE),
             (certificate, &pair.certificate, PUBLIC),

@@ -149,11 +149,9 @@ fn incomplete(given: &str, missing: &str) -> Failure {
 /// The certificate of a node, from the variables of `raft-node`. With it, raftctl connects like the node itself.
 fn of_node(variable: impl Fn(&str) -> Option<OsString>) -> Option<Credentials> {
     let file = |name| variable(name).map(PathBuf::from).filter(|file| file.is_file());
-    let (authorities, certificate, key) = (
-        file("RAFT_TLS_CA")?,
-        file("RAFT_TLS_CERT")?,
-        file("RAFT_TLS_KEY")?,
-    );
+    let authorities = file("RAFT_TLS_CA")?;
+    let certificate = file("RAFT_TLS_CERT")?;
+    let key = file("RAFT_TLS_KEY")?;
     let mode = |name| Mode::from_str(variable(name)?.to_str()?, true).ok();
     let given = Modes {
         peers: mode("RAFT_TLS_PEERS"),

@@ -113,7 +113,9 @@ impl Parked {
     fn take_later_error(&mut self, other: Self) {
         let age = |it: &Self| (!it.error.is_empty(), it.error_term);
         if self.kind != ParkedState::Waiting && age(&other) > age(self) {
-            (self.attempts, self.error, self.error_term) = (other.attempts, other.error, other.error_term);
+            self.attempts = other.attempts;
+            self.error = other.error;
+            self.error_term = other.error_term;
         }
     }
 }
@@ -204,7 +206,8 @@ impl Targets {
         let answers = self
             .each(&self.nodes, |client, node| pages(client, node, selection.clone()))
             .await;
-        let (mut all, mut errors) = (Listing::default(), Vec::new());
+        let mut all = Listing::default();
+        let mut errors = Vec::new();
         for (node, answer) in answers {
             match answer {
                 Ok(listing) => {
@@ -270,7 +273,8 @@ impl Targets {
                     .await
             }
         };
-        let (mut effects, mut errors) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut errors = Vec::new();
         for (node, answer) in self.each(&self.nodes, send).await {
             match answer {
                 Ok(answer) => effects.push(Effect {

@@ -61,7 +61,8 @@ fn every_printed_command_is_valid() {
         let origin = format!("the help of {}", binary.get_name());
         texts.extend(help(&binary).into_iter().map(|text| (origin.clone(), text)));
     }
-    let (mut count, mut invalid) = (0, Vec::new());
+    let mut count = 0;
+    let mut invalid = Vec::new();
     for (origin, text) in texts {
         for command in commands(&text) {
             count += 1;
@@ -135,7 +136,8 @@ fn texts_of(file: &Path) -> Vec<String> {
 
 /// The string literals in Rust code.
 fn literals(source: &str) -> Vec<String> {
-    let (mut found, mut rest) = (Vec::new(), source);
+    let mut found = Vec::new();
+    let mut rest = source;
     while let Some(letter) = rest.chars().next() {
         let skipped = ["'\"'", "'\\\"'"]
             .into_iter()
@@ -190,7 +192,8 @@ fn commands(text: &str) -> Vec<String> {
         .fold(text, |text, (name, value)| text.replace(name, value));
     let starts = BINARIES.iter().flat_map(|binary| text.match_indices(binary));
     let command = |(at, binary): (usize, &str)| {
-        let (before, rest) = (&text[..at], &text[at + binary.len()..]);
+        let before = &text[..at];
+        let rest = &text[at + binary.len()..];
         // `ps -C raft-node` names a process, and the usage of `kubectl raft` is a pattern.
         if before.ends_with("-C ") || before.ends_with("Usage: ") {
             return None;

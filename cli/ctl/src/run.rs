@@ -63,7 +63,8 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>, forwarded: Option<
         }
         command => saved_clusters::resolve(common, chosen).and_then(|mut common| {
             if let Some(Forwarded { lacks_read }) = forwarded {
-                (common.origin, common.lacks_read) = (Origin::Forwarded, lacks_read);
+                common.origin = Origin::Forwarded;
+                common.lacks_read = lacks_read;
             }
             run_with_threads(&common, command)
         }),

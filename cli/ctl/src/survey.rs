@@ -97,7 +97,9 @@ impl Survey {
         };
         let mut requests = JoinSet::new();
         for member in silent.clone() {
-            let (client, through, timeout) = (self.client.clone(), through.clone(), self.timeout);
+            let client = self.client.clone();
+            let through = through.clone();
+            let timeout = self.timeout;
             requests.spawn(async move {
                 let answer = client.probe_member(&through, member.member_id, timeout).await;
                 (member.node, answer)

@@ -118,7 +118,8 @@ impl Server {
         for _ in 0..ECHOES_WARM_UP {
             caller.write(operation.clone()).await.map_err(echo_error)?;
         }
-        let (latencies, started) = (Latencies::new(), Instant::now());
+        let latencies = Latencies::new();
+        let started = Instant::now();
         while latencies.count() < ECHOES && started.elapsed() < ECHO_FOR {
             let sent = Instant::now();
             caller.write(operation.clone()).await.map_err(echo_error)?;

@@ -69,7 +69,8 @@ fn rounds(files: &[File]) -> io::Result<Latencies> {
         for file in files {
             let (order, rounds) = mpsc::channel::<u32>();
             orders.push(order);
-            let (done, barrier) = (done.clone(), &barrier);
+            let done = done.clone();
+            let barrier = &barrier;
             scope.spawn(move || {
                 for round in rounds {
                     barrier.wait();

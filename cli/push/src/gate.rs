@@ -37,7 +37,8 @@ impl Gate {
     /// Calls the core. The limit changes under the same lock, so an older one never replaces a newer one.
     pub(crate) fn with<T>(&self, call: impl FnOnce(&mut Probing, Instant) -> T) -> T {
         let mut probing = self.probing.lock().unwrap_or_else(PoisonError::into_inner);
-        let (now, before) = (Instant::now(), probing.endpoint());
+        let now = Instant::now();
+        let before = probing.endpoint();
         let result = call(&mut probing, now);
         let limit = probing.limit(now);
         if limit != self.concurrency.get() {

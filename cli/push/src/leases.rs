@@ -73,7 +73,8 @@ impl<E: Endpoint> Leases<E> {
 
     /// If this is dropped, so is the endpoint of its attempt, which closes the connection or kills the command.
     pub(crate) async fn deliver(self: Arc<Self>, lease: Lease) -> Outcome {
-        let (began, mut rest) = (Instant::now(), lease.operations.as_slice());
+        let began = Instant::now();
+        let mut rest = lease.operations.as_slice();
         while let Some(first) = rest.first() {
             let turn = self
                 .gate
@@ -178,7 +179,8 @@ mod tests {
 
     #[test]
     fn only_a_single_operation_that_is_rejected_parks_its_queue() {
-        let (zero, seconds) = (Duration::ZERO, Duration::from_secs(7));
+        let zero = Duration::ZERO;
+        let seconds = Duration::from_secs(7);
         for (kind, operations, blame, expected) in [
             (Kind::Never, 1, Blame::Queue, Next::Park),
             (Kind::Never, 2, Blame::Queue, Next::Retry(Some(zero))),

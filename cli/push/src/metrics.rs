@@ -35,7 +35,8 @@ impl Metrics {
     pub(crate) fn show(&self, status: &DeliverStatus) {
         self.ready.set(status.problem.is_none().into());
         self.down.set((status.endpoint == EndpointState::Down).into());
-        let (figures, consumer) = (status.figures.as_ref(), || ("consumer", status.consumer.clone()));
+        let figures = status.figures.as_ref();
+        let consumer = || ("consumer", status.consumer.clone());
         let pending = figures.and_then(|figures| figures.pending);
         let age = figures.and_then(|figures| figures.oldest_pending_seconds);
         set(&self.pending, &[consumer()], pending);

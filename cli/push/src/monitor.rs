@@ -41,7 +41,8 @@ struct State {
 impl Monitor {
     /// For the consumer with this name. The metrics include those of the log's `lines`.
     pub fn new(consumer: &str, lines: &Lines) -> Self {
-        let (metrics, mut registry) = (Metrics::default(), Registry::default());
+        let metrics = Metrics::default();
+        let mut registry = Registry::default();
         metrics.register(&mut registry);
         lines.register(&mut registry);
         raftlog_telemetry::process::register(&mut registry);
@@ -83,7 +84,8 @@ impl Monitor {
         if status.problem.as_ref().is_none_or(|known| known.reason != reason) {
             warn!("{message}; trying again");
         }
-        (status.problem, status.figures) = (Some(DeliverProblem { reason, message }), None);
+        status.problem = Some(DeliverProblem { reason, message });
+        status.figures = None;
     }
 
     pub(crate) fn declared(&self, consumer: Consumer, endpoint: &impl Display) {
@@ -145,7 +147,8 @@ impl Monitor {
     /// `index` is the first operation of the attempt.
     pub(crate) fn attempt_failed(&self, index: u64, failed: &Failed, next: Next) {
         self.metrics.failures.inc();
-        let (mut state, why) = (self.state(), &failed.why);
+        let mut state = self.state();
+        let why = &failed.why;
         state.status.last_failure = Some(failed.unquoted().to_owned());
         if next == Next::Park {
             let name = &state.status.consumer;
@@ -226,7 +229,8 @@ mod tests {
             (&json["last_failure"], &json["problem"]["reason"]),
             (&json!("422"), &json!("CONNECTING"))
         );
-        (json["problem"]["reason"], json["endpoint"]) = (json!("LATER"), json!("later"));
+        json["problem"]["reason"] = json!("LATER");
+        json["endpoint"] = json!("later");
         let read: DeliverStatus = serde_json::from_value(json).unwrap();
         assert_eq!(
             (read.problem.unwrap().reason, read.endpoint),

@@ -181,7 +181,8 @@ mod tests {
 
     #[test]
     fn it_takes_ten_different_queues_in_a_row() {
-        let (mut probing, now) = (Probing::new(16, SECOND, MINUTE), Instant::now());
+        let mut probing = Probing::new(16, SECOND, MINUTE);
+        let now = Instant::now();
         assert_eq!(probing.endpoint(), EndpointState::Unknown);
         fail(&mut probing, now, (0..9).cycle().take(100));
         assert_eq!(
@@ -198,7 +199,8 @@ mod tests {
 
     #[test]
     fn only_probes_lengthen_the_wait_and_any_other_answer_ends_them() {
-        let (mut probing, now) = (Probing::new(64, SECOND, 8 * SECOND), Instant::now());
+        let mut probing = Probing::new(64, SECOND, 8 * SECOND);
+        let now = Instant::now();
         for _ in 0..2 {
             fail(&mut probing, now, 0..10);
             for _ in 0..63 {
@@ -216,7 +218,8 @@ mod tests {
 
     #[test]
     fn probes_pass_each_failing_queue_once_in_an_outage() {
-        let (mut probing, now) = (Probing::new(16, SECOND, SECOND), Instant::now());
+        let mut probing = Probing::new(16, SECOND, SECOND);
+        let now = Instant::now();
         fail(&mut probing, now, [10, 11]);
         probing.answered("11");
         for _ in 0..2 {
@@ -231,7 +234,8 @@ mod tests {
 
     #[test]
     fn no_probe_comes_before_retry_after() {
-        let (mut probing, now) = (Probing::new(16, SECOND, SECOND), Instant::now());
+        let mut probing = Probing::new(16, SECOND, SECOND);
+        let now = Instant::now();
         fail(&mut probing, now, 0..9);
         for (turn, asked, wait) in [(Turn::Usual, 7, 7), (Turn::Usual, 2, 7), (Turn::Probe, 90, 90)] {
             probing.failed(now, turn, "a", asked * SECOND);
@@ -242,7 +246,8 @@ mod tests {
     #[test]
     fn the_shortest_backoff_leaves_fewer_than_100_requests_in_a_minute() {
         let shortest = Duration::from_millis(1);
-        let (mut probing, now) = (Probing::new(64, shortest, shortest), Instant::now());
+        let mut probing = Probing::new(64, shortest, shortest);
+        let now = Instant::now();
         fail(&mut probing, now, 0..10);
         let under_way = 63;
         assert!(10 + under_way + probe(&mut probing, now, now + MINUTE).len() < 100);

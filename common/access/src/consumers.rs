@@ -66,7 +66,8 @@ impl Guard {
                      pull again"
                 )));
             }
-            (operation.running_hash, operation.attributes_hash) = (0, 0);
+            operation.running_hash = 0;
+            operation.attributes_hash = 0;
         }
         Ok(())
     }

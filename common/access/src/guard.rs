@@ -210,10 +210,8 @@ impl Guard {
 
     /// Whether the log is shared by prefixes, and this client, or else an anonymous one, may not read all of it.
     pub fn hides_operations_from(&self, identity: Option<&Identity>) -> bool {
-        let (access, identity) = (
-            self.shared.access.borrow(),
-            identity.unwrap_or(&Identity::Anonymous),
-        );
+        let access = self.shared.access.borrow();
+        let identity = identity.unwrap_or(&Identity::Anonymous);
         let rules = access.rules.as_ref();
         rules.is_some_and(|rules| rules.have_prefixes() && !rules.of(identity).include(Permission::Read))
     }

@@ -73,7 +73,8 @@ where
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let guard = self.guard.clone();
         Box::pin(async move {
-            let (changed, changed_before_answer) = (guard.watch(), guard.watch());
+            let changed = guard.watch();
+            let changed_before_answer = guard.watch();
             let caller = request.extensions().get::<Caller>().cloned();
             let mut call = Call::new(request.uri().path(), request.headers(), caller);
             let identity = match guard.authorize(&mut call, request.headers()).await {

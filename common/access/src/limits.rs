@@ -77,7 +77,8 @@ impl Limits {
         if self.granted.covers(needed, text) {
             return Ok(());
         }
-        let (Self { identity, .. }, rule) = (self, self.granted.rule(&[needed], text));
+        let Self { identity, .. } = self;
+        let rule = self.granted.rule(&[needed], text);
         Err(forbidden(&format!(
             "{what} is outside the prefixes that {identity} may {needed}: the access rule {rule} would allow it"
         )))

@@ -38,7 +38,8 @@ impl Guard {
             caller.is_some(),
             "a call without a connection would count as that of a member"
         );
-        let (changed, mut call) = (self.watch(), Call::direct(path, request, caller.cloned()));
+        let changed = self.watch();
+        let mut call = Call::direct(path, request, caller.cloned());
         // Boxed, so that requests without a guard do not carry its size.
         let identity = Box::pin(self.authorize(&mut call, &request.headers)).await?;
         Ok(Pass(Some(Box::new(Checked {

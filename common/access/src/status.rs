@@ -12,7 +12,9 @@ pub const HIDDEN: &str =
 
 /// Removes these parts from the status of a node.
 pub fn hide_in_node(status: &mut NodeStatus) {
-    (status.running_hash, status.attributes_hash, status.commit_hash) = (0, 0, None);
+    status.running_hash = 0;
+    status.attributes_hash = 0;
+    status.commit_hash = None;
     if let Some(failure) = status
         .snapshot_failure
         .as_mut()

@@ -26,7 +26,8 @@ impl FromStr for Backoff {
         let (first, longest) = text
             .split_once("..")
             .ok_or_else(|| anyhow!("not of the form MIN..MAX; {EXAMPLE}"))?;
-        let (first, longest) = (quantity::duration(first)?, quantity::duration(longest)?);
+        let first = quantity::duration(first)?;
+        let longest = quantity::duration(longest)?;
         if first > longest {
             bail!("MIN is above MAX; {EXAMPLE}");
         }

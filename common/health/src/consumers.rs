@@ -102,7 +102,8 @@ impl ObservedConsumer {
 
     /// When a worker has last pulled: `now`, `5 seconds ago`, or `none in the last 5 seconds`.
     pub fn last_pull(&self) -> String {
-        let (status, quiet) = (self.status(), words::time(self.quiet_milliseconds()));
+        let status = self.status();
+        let quiet = words::time(self.quiet_milliseconds());
         match (status.waiting_pulls, status.last_pull_time_micros) {
             (1.., _) => "now".to_owned(),
             (0, 1..) => format!("{quiet} ago"),

@@ -315,7 +315,8 @@ impl<'a> Situation<'a> {
 
     /// Whether writes continue although some voters fail, as a sentence.
     pub(crate) fn reserve(&self) -> String {
-        let (working, majority) = (self.working_voters(), self.majority());
+        let working = self.working_voters();
+        let majority = self.majority();
         let obstacle = match self.writes() {
             Writes::Continue => None,
             Writes::Unknown => {

@@ -53,7 +53,8 @@ pub fn includes(own: SocketAddr, other: SocketAddr) -> bool {
 /// The address of this host for its own processes: `127.0.0.1`, or `::1` where IPv4 is missing.
 pub fn loopback() -> IpAddr {
     let exists = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
-    let (v4, v6) = (Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into());
+    let v4 = Ipv4Addr::LOCALHOST.into();
+    let v6 = Ipv6Addr::LOCALHOST.into();
     if !exists(v4) && exists(v6) { v6 } else { v4 }
 }
 

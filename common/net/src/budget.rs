@@ -214,7 +214,8 @@ mod tests {
     async fn share_is_evicted_only_when_it_is_old_and_wanted() {
         let second = Duration::from_secs(1);
         let budget = Budget::new(10, &Gauge::default(), &Counter::default());
-        let (mut slow, mut other) = (budget.share(), budget.share());
+        let mut slow = budget.share();
+        let mut other = budget.share();
         slow.grow(8).await;
         assert!(timeout(second, other.grow(3)).await.is_err());
         assert!(timeout(second, slow.evicted(Instant::now())).await.is_err());

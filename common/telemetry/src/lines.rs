@@ -217,7 +217,9 @@ impl<W: Write> Out<W> {
 
     /// Writes the buffer, and retries until that succeeds or the reader is gone; then the lines are discarded.
     fn flush(&mut self) {
-        let (mut done, mut attempts, mut backoff) = (0, 0_u64, Backoff::new(RETRY_FIRST, RETRY_LONGEST));
+        let mut done = 0;
+        let mut attempts = 0_u64;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LONGEST);
         loop {
             let before = done;
             let Err(error) = self.flush_from(&mut done) else {

@@ -70,7 +70,8 @@ impl<T: StoryLine + Send + 'static> Story<T> {
     pub fn say(&self, line: T) -> bool {
         let now = clock::now();
         let mut gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
-        let (held_before, suppressed_before) = (gate.due(now).is_some(), gate.suppressed());
+        let held_before = gate.due(now).is_some();
+        let suppressed_before = gate.suppressed();
         let passed = gate.offer(now, line);
         self.suppressed
             .lines

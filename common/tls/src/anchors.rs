@@ -39,7 +39,8 @@ impl Anchors {
             let added = roots.add(certificate.clone());
             added.map_err(|error| TlsError::UnusableCa(name, error))?;
         }
-        let (roots, provider) = (Arc::new(roots), provider());
+        let roots = Arc::new(roots);
+        let provider = provider();
         let algorithms = provider.signature_verification_algorithms;
         let of_clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider);
         Ok(Self {

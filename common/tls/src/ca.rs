@@ -117,10 +117,8 @@ impl Ca {
         let mut params = params(common_name, names, now)?;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        let (server, client) = (
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        );
+        let server = ExtendedKeyUsagePurpose::ServerAuth;
+        let client = ExtendedKeyUsagePurpose::ClientAuth;
         params.extended_key_usages = match purpose {
             Purpose::Member => vec![server, client],
             Purpose::Server => vec![server],

@@ -162,7 +162,8 @@ pub(crate) fn issuer(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, TlsErr
 /// Whether both certificates have the same public key, or the first has signed the second. Then trust in the first implies trust in the
 /// certificates of the second.
 pub(crate) fn vouches_for(first: &CertificateDer<'_>, second: &CertificateDer<'_>) -> Result<bool, TlsError> {
-    let (first, second) = (parse(first)?, parse(second)?);
+    let first = parse(first)?;
+    let second = parse(second)?;
     let has_same_key = first.public_key().raw == second.public_key().raw;
     let has_signed = first.subject().as_raw() == second.issuer().as_raw()
         && second.verify_signature(Some(first.public_key())).is_ok();

@@ -176,7 +176,8 @@ where
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let host = uri.host().unwrap_or_default().to_owned();
-        let (connecting, client) = (self.inner.call(uri), self.client.clone());
+        let connecting = self.inner.call(uri);
+        let client = self.client.clone();
         Box::pin(async move {
             let stream = connecting.await.map_err(Into::into)?.into_inner();
             Ok(TokioIo::new(match client {

@@ -89,7 +89,8 @@ impl Needs<'_> {
         new: &[CertificateDer<'_>],
         previous: &[CertificateDer<'_>],
     ) -> Option<Flaw> {
-        let (new, before) = (new.first()?, certificate::hosts(previous.first()?));
+        let new = new.first()?;
+        let before = certificate::hosts(previous.first()?);
         let now = certificate::hosts(new);
         let mut known = before.iter().chain(self.hosts);
         let is_known = known.any(|host| now.contains(host) || certificate::is_for(new, host));

@@ -142,7 +142,9 @@ impl Security {
 
     /// Reads unchanged files again if time may have changed their verdict: a certificate expires, or becomes valid.
     pub fn review(&self) {
-        let (files, latest, now) = (&self.shared.files, self.current(), UnixTime::now());
+        let files = &self.shared.files;
+        let latest = self.current();
+        let now = UnixTime::now();
         let has_expired = latest.material.any_expires.is_some_and(|end| end < seconds(now));
         if latest.problem.is_none() && !has_expired {
             return;

@@ -46,7 +46,8 @@ impl Serving {
         };
         let read: Vec<Option<Result<_, TlsError>>> = pairs.iter().enumerate().map(read).collect();
         let usable = read.iter().position(|pair| matches!(pair, Some(Ok(_))));
-        let (mut slots, mut wrong) = (Vec::new(), None);
+        let mut slots = Vec::new();
+        let mut wrong = None;
         for (slot, (pair, (certificate, _))) in read.into_iter().zip(pairs).enumerate() {
             slots.push(match pair.transpose() {
                 Ok(pair) => pair,

@@ -115,7 +115,8 @@ impl Material {
     ) -> Result<Self, TlsError> {
         let exists = |path: &&PathBuf| !may_lack || path.exists();
         let pair = |cert: &Option<PathBuf>, key: &Option<PathBuf>| {
-            let (cert, key) = (cert.as_ref().filter(exists), key.as_ref().filter(exists));
+            let cert = cert.as_ref().filter(exists);
+            let key = key.as_ref().filter(exists);
             let pair = cert.zip(key).map(|(cert, key)| key_pair(cert, key));
             pair.transpose().map(|pair| pair.map(Arc::new))
         };
@@ -126,7 +127,8 @@ impl Material {
         let peer = pair(&files.peer_cert, &files.peer_key)?;
         let serving: Vec<_> = files.serving_cert.iter().zip(&files.serving_key).collect();
         let serving = Serving::read(&serving, may_lack, &previous.serving, &files.client_hosts, now)?;
-        let (peer_ca, client_ca) = (roots(&files.peer_ca)?, roots(&files.client_ca)?);
+        let peer_ca = roots(&files.peer_ca)?;
+        let client_ca = roots(&files.client_ca)?;
         let trust = Trust::new(peer_ca.as_deref(), client_ca.as_deref())?.after(&previous.trust);
         let chains = || peer.iter().chain(serving.pairs()).map(|pair| &pair.cert);
         let expires = earliest_end(chains().filter_map(|chain| chain.first()));
@@ -169,7 +171,8 @@ impl Material {
 
     /// Why others would refuse the certificate of this member, if they had no such reason before. The cause may also be the peer CA.
     fn worsening(&self, files: &Files, previous: &Self, now: UnixTime) -> Option<String> {
-        let (new, before) = (&self.peer.as_ref()?.cert, &previous.peer.as_ref()?.cert);
+        let new = &self.peer.as_ref()?.cert;
+        let before = &previous.peer.as_ref()?.cert;
         let mut hosts = Vec::from_iter(files.peer_host.clone());
         if files.serving_cert.is_empty() {
             hosts.extend_from_slice(&files.client_hosts);

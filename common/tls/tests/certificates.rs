@@ -142,13 +142,12 @@ async fn connection(own: &Made) -> TcpStream {
 #[tokio::test]
 async fn chain_through_the_client_ca_is_never_a_member() {
     let root = authority("root", None);
-    let (members, policy) = (
-        authority("members", Some(&root)),
-        authority("policy", Some(&root)),
-    );
+    let members = authority("members", Some(&root));
+    let policy = authority("policy", Some(&root));
     let clients = authority("clients", Some(&policy));
     let below = authority("team", Some(&clients));
-    let (member, directory) = (leaf("node", &members), Directory::new());
+    let member = leaf("node", &members);
+    let directory = Directory::new();
     let security = start(directory.member(&member, &root, Some(&clients)));
     assert_eq!(
         (identify(&security, &member), security.problem()),
@@ -183,7 +182,8 @@ async fn chain_through_the_client_ca_is_never_a_member() {
 
 #[test]
 fn renewal_that_others_would_refuse_leaves_the_previous_certificate_in_force() {
-    let (peers, other) = (authority("peers", None), authority("other", None));
+    let peers = authority("peers", None);
+    let other = authority("other", None);
     let ended = make("ended", Some(&peers), |params| {
         as_authority(params);
         params.not_after = in_days(-1);
@@ -222,10 +222,8 @@ fn renewal_that_others_would_refuse_leaves_the_previous_certificate_in_force() {
     ];
     for (by, change, words, also_for_clients) in cases {
         let wrong = make("node", Some(by), change);
-        let (member, server) = (
-            start(directory.member(&good, &peers, None)),
-            start(directory.server(&good)),
-        );
+        let member = start(directory.member(&good, &peers, None));
+        let server = start(directory.server(&good));
         let before = member.current();
         let files = directory.member(&wrong, &peers, None);
         let error = member.load(None, None).unwrap_err().to_string();
@@ -264,7 +262,8 @@ fn renewal_that_others_would_refuse_leaves_the_previous_certificate_in_force() {
 
 #[test]
 fn replicator_keeps_a_name_as_it_does_not_know_which_its_node_uses() {
-    let (peers, directory) = (authority("peers", None), Directory::new());
+    let peers = authority("peers", None);
+    let directory = Directory::new();
     let security = start(Files {
         for_dialing: false,
         peer_host: None,
@@ -285,7 +284,8 @@ fn replicator_keeps_a_name_as_it_does_not_know_which_its_node_uses() {
 
 #[test]
 fn certificate_that_expires_in_use_is_reported() {
-    let (peers, directory) = (authority("peers", None), Directory::new());
+    let peers = authority("peers", None);
+    let directory = Directory::new();
     let brief = make("node", Some(&peers), |params| {
         params.not_after = in_days(0) + Duration::SECOND;
     });
@@ -303,12 +303,14 @@ fn certificate_that_expires_in_use_is_reported() {
 
 #[test]
 fn client_keeps_its_certificate_if_the_renewed_one_is_worse() {
-    let (clients, directory) = (authority("clients", None), Directory::new());
+    let clients = authority("clients", None);
+    let directory = Directory::new();
     let client = |change: Change| {
         let (certificate, key) = directory.pair("client", &make("shop", Some(&clients), change));
         Client::new(&[], Some(Arc::new(key_pair(&certificate, &key).unwrap()))).unwrap()
     };
-    let (good, expired) = (client(|_| {}), client(|params| params.not_after = in_days(-1)));
+    let good = client(|_| {});
+    let expired = client(|params| params.not_after = in_days(-1));
     assert!(good.may_replace(&expired) && client(elsewhere).may_replace(&good));
     assert!(!expired.may_replace(&good));
     assert!(!client(|params| params.extended_key_usages = vec![ServerAuth]).may_replace(&good));
@@ -324,10 +326,12 @@ fn expiry_metric_covers_intermediates_and_authorities() {
                 params.not_after = if name == brief { soon } else { in_days(900) };
             })
         };
-        let (root, clients) = (ca("root", None), ca("clients", None));
+        let root = ca("root", None);
+        let clients = ca("clients", None);
         let member = leaf("node", &ca("members", Some(&root)));
         let security = start(Directory::new().member(&member, &root, Some(&clients)));
-        let (mut registry, mut text) = (Registry::default(), String::new());
+        let mut registry = Registry::default();
+        let mut text = String::new();
         security.register(&mut registry);
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
         let line = format!("raftlog_certificate_expiry_seconds {}\n", soon.unix_timestamp());
@@ -342,7 +346,8 @@ fn expiry_metric_covers_intermediates_and_authorities() {
 
 #[test]
 fn bundles_and_pairs_are_read_however_they_were_saved() {
-    let (root, directory) = (authority("root", None), Directory::new());
+    let root = authority("root", None);
+    let directory = Directory::new();
     let member = leaf("node", &authority("members", Some(&root)));
     let (certificate, key) = directory.pair("plain", &member);
     let expected = ca_certificates(&certificate).unwrap();

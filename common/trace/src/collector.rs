@@ -105,7 +105,8 @@ impl Collector {
     }
 
     fn channel(&self, connector: HttpsConnector<HttpConnector>) -> Result<Channel, tonic::transport::Error> {
-        let (url, attempts) = (self.to.url.clone(), Arc::clone(&self.attempts));
+        let url = self.to.url.clone();
+        let attempts = Arc::clone(&self.attempts);
         let connector = connector
             .map_request(move |_| url.clone())
             .map_err(move |error| attempts.note(error));

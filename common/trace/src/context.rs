@@ -40,7 +40,10 @@ impl TraceContext {
         // The propagator of the SDK accepts IDs of the wrong length, and has no limit for the state, which is kept for each operation.
         let mut fields = traceparent.trim().split('-');
         let mut next = |digits| hexadecimal(fields.next()?, digits);
-        let (version, trace, span, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
+        let version = next(2)?;
+        let trace = next(32)?;
+        let span = next(16)?;
+        let flags = next(2)?;
         // Later versions may have more fields.
         if version == 0xff || version == 0 && fields.next().is_some() || trace == 0 || span == 0 {
             return None;

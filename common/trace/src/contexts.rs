@@ -45,7 +45,8 @@ impl Contexts {
     }
 
     pub(crate) fn insert(&self, first: Position, last_index: u64, context: TraceContext) {
-        let (mut all, last) = (self.all(), (first.0, last_index));
+        let mut all = self.all();
+        let last = (first.0, last_index);
         if let Err(at) = all.binary_search_by_key(&last, |traced| traced.last) {
             all.insert(at, Traced { first, last, context });
             if all.len() > CONTEXTS_MAX {
@@ -63,7 +64,9 @@ impl Contexts {
     }
 
     pub(crate) fn between(&self, first: Position, last: Position) -> Vec<OperationTrace> {
-        let (all, mut traces, mut bytes) = (self.all(), Vec::new(), 0);
+        let all = self.all();
+        let mut traces = Vec::new();
+        let mut bytes = 0;
         for traced in all.range(all.partition_point(|traced| traced.last < first)..) {
             if traced.first > last {
                 break;
@@ -121,7 +124,8 @@ mod tests {
 
     #[test]
     fn memory_and_messages_are_bounded() {
-        let (contexts, last) = (Contexts::default(), CONTEXTS_MAX as u64 + 1);
+        let contexts = Contexts::default();
+        let last = CONTEXTS_MAX as u64 + 1;
         (1..=last).for_each(|index| contexts.insert((1, index), index, context(index)));
         assert_eq!(usize::try_from(contexts.metrics.count.get()), Ok(CONTEXTS_MAX));
         assert_eq!(

@@ -178,7 +178,8 @@ impl Variables<'_> {
     }
 
     fn headers(&self) -> anyhow::Result<HeaderMap> {
-        let (name, mut headers) = (self.name_of("HEADERS"), HeaderMap::new());
+        let name = self.name_of("HEADERS");
+        let mut headers = HeaderMap::new();
         let invalid = || anyhow!("{name} is invalid: give names and values that HTTP allows");
         for (key, value) in self.pairs(&name)? {
             let key = HeaderName::from_str(&key).map_err(|_| invalid())?;

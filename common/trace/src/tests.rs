@@ -105,10 +105,12 @@ async fn collector(answers: &[Answer], tls: Option<TlsAcceptor>) -> (String, Req
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let scheme = if tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-    let (requests, answers) = (Requests::default(), Arc::<[_]>::from(answers));
+    let requests = Requests::default();
+    let answers = Arc::<[_]>::from(answers);
     let seen = Arc::clone(&requests);
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-        let (seen, answers) = (Arc::clone(&seen), Arc::clone(&answers));
+        let seen = Arc::clone(&seen);
+        let answers = Arc::clone(&answers);
         async move {
             let (head, body) = request.into_parts();
             let body = body.collect().await.unwrap().to_bytes();
@@ -218,7 +220,8 @@ async fn spans_can_be_exported_as_json() {
 
 #[tokio::test]
 async fn collector_and_client_verify_each_other() {
-    let (directory, now) = (tempfile::tempdir().unwrap(), SystemTime::now());
+    let directory = tempfile::tempdir().unwrap();
+    let now = SystemTime::now();
     let [ca, other] = ["ca", "other"].map(|name| Ca::create(name, now).unwrap());
     let pair = ca
         .issue("test", &["127.0.0.1".into()], Purpose::Member, now)

@@ -165,7 +165,8 @@ impl Clocks {
     fn of_log(&self, now: Time, medians: Medians) -> Offset {
         let trusted = self.trusted.unwrap_or(medians.lower);
         // A trusted clock that is ahead of the medians may have been wrong from the start. It counts only as far as the log has used it.
-        let (earliest, latest) = (trusted.min(medians.upper), trusted.max(medians.upper));
+        let earliest = trusted.min(medians.upper);
+        let latest = trusted.max(medians.upper);
         let (time, seen_at) = self.last_operation;
         if time == UnixMicros(0) {
             return earliest;
@@ -222,7 +223,8 @@ impl Clocks {
 
     /// The time for the next submission of `leader`, which is this member.
     pub(crate) fn next_time(&mut self, now: Time, leader: MemberId, term: Term, log: &Log) -> UnixMicros {
-        let (last, state) = (log.replicated_state().time, log.state());
+        let last = log.replicated_state().time;
+        let state = log.state();
         self.observe_log(now, last);
         self.estimate(now, leader, term, log);
         match self.in_term.medians {

@@ -292,12 +292,15 @@ mod tests {
 
     /// Offers so many new keys at the beginning of each step, and returns how many are accepted in each.
     fn accepted(offers: impl IntoIterator<Item = usize>) -> Vec<usize> {
-        let (mut keys, mut count, mut accepted) = (Keys::default(), 0, Vec::new());
+        let mut keys = Keys::default();
+        let mut count = 0;
+        let mut accepted = Vec::new();
         for (offered, step) in offers.into_iter().zip(0..) {
             let time = UnixMicros(step * MINUTE / u64::from(STEPS));
             let mut taken = 0;
             while taken < offered && keys.has_space(time, PACED_LIMIT) {
-                (taken, count) = (taken + 1, count + 1);
+                taken = taken + 1;
+                count = count + 1;
                 let used = KeyUse {
                     time,
                     ..used(count, count, 0)
@@ -338,13 +341,17 @@ mod tests {
     proptest! {
         #[test]
         fn every_change_is_undone_and_every_state_is_decoded(steps in prop::collection::vec((0..6u64, 0..900u64), 1..30)) {
-            let (mut keys, mut minute, mut history) = (Keys::default(), 0, Vec::new());
+            let mut keys = Keys::default();
+            let mut minute = 0;
+            let mut history = Vec::new();
             for ((key, later), first) in steps.into_iter().zip(1..) {
                 minute += later;
-                let (before, used) = (keys.clone(), used(key, first, minute));
+                let before = keys.clone();
+                let used = used(key, first, minute);
                 history.push((before, keys.apply(used.time, Some(used), LIMIT)));
                 prop_assert!(keys.len() <= LIMIT && keys.get(used.stamp.key).is_some_and(|found| found.is_alive(used.time)));
-                let (mut bytes, mut decoded) = (Vec::new(), Keys::default());
+                let mut bytes = Vec::new();
+                let mut decoded = Keys::default();
                 keys.encode_after(0, usize::MAX, &mut bytes);
                 let mut from = Bytes::from(bytes);
                 while !from.is_empty() {

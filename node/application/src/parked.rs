@@ -216,7 +216,8 @@ impl ParkedSet {
             parked: states.clone().filter(|(_, state)| state.is_parked()).collect(),
             closed: states.filter(|(_, state)| !state.is_parked()).collect(),
         };
-        let (parked, closed) = (set.parked.len(), set.closed.len());
+        let parked = set.parked.len();
+        let closed = set.closed.len();
         if parked > PARKED_MAX || closed > CLOSED_MAX || parked + closed != list.len() {
             return Err(DecodeError::Field("parked set"));
         }
@@ -246,10 +247,13 @@ impl Changes {
         if length > from.len() {
             return Err(DecodeError::Short);
         }
-        let (mut numbers, mut list, mut index) = (from.split_to(length), Vec::new(), OperationIndex(0));
+        let mut numbers = from.split_to(length);
+        let mut list = Vec::new();
+        let mut index = OperationIndex(0);
         while !numbers.is_empty() {
             let number = get_number(&mut numbers).ok_or(BAD)?;
-            let (distance, code) = (number >> STATE_BITS, number % (1 << STATE_BITS));
+            let distance = number >> STATE_BITS;
+            let code = number % (1 << STATE_BITS);
             let state = OperationState::ALL
                 .into_iter()
                 .find(|state| *state as u64 == code);
@@ -269,7 +273,8 @@ impl Changes {
 }
 
 fn encode(unknown_through: OperationIndex, list: impl Iterator<Item = Change>, out: &mut Vec<u8>) {
-    let (mut numbers, mut previous) = (Vec::new(), OperationIndex(0));
+    let mut numbers = Vec::new();
+    let mut previous = OperationIndex(0);
     for (index, state) in list {
         let mut number = (index - previous) << STATE_BITS | state.map_or(0, |state| state as u64);
         while number >= 0x80 {
@@ -302,7 +307,8 @@ fn join(
     first: impl Iterator<Item = (OperationIndex, OperationState)>,
     second: impl Iterator<Item = (OperationIndex, OperationState)>,
 ) -> impl Iterator<Item = (OperationIndex, Option<OperationState>, Option<OperationState>)> {
-    let (mut first, mut second) = (first.peekable(), second.peekable());
+    let mut first = first.peekable();
+    let mut second = second.peekable();
     std::iter::from_fn(move || {
         let heads = [first.peek(), second.peek()];
         let index = heads.into_iter().flatten().map(|(index, _)| *index).min()?;
@@ -398,10 +404,8 @@ mod tests {
 
     #[test]
     fn changes_beyond_a_limit_or_the_log_are_not_accepted() {
-        let (empty, full) = (
-            ParkedSet::default(),
-            filled(OperationState::Waiting, PARKED_MAX, 2),
-        );
+        let empty = ParkedSet::default();
+        let full = filled(OperationState::Waiting, PARKED_MAX, 2);
         let changes = empty.changes_to(&full).unwrap();
         assert!(empty.accepts(&changes, full.last()));
         assert!(!empty.accepts(&changes, full.last() - 1));

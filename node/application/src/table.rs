@@ -66,7 +66,8 @@ impl Table {
 
     /// As many of [`Table::groups_after`] as fit into `bytes_max`, but at least one if there is any. Also returns whether more follow.
     pub fn part_after(&self, after: &str, bytes_max: usize) -> (Changes, bool) {
-        let (mut part, mut bytes) = (Vec::new(), 0);
+        let mut part = Vec::new();
+        let mut bytes = 0;
         for (name, group) in self.range_after(after) {
             bytes += name_bytes(name) + group.bytes;
             if bytes > bytes_max && !part.is_empty() {
@@ -84,7 +85,8 @@ impl Table {
 
     /// Whether an entry may have these changes: there is at least one, each names another group, and the table stays within its limits.
     pub fn accepts(&self, changes: &Changes) -> bool {
-        let (mut names, mut groups) = (BTreeSet::new(), self.groups.len());
+        let mut names = BTreeSet::new();
+        let mut groups = self.groups.len();
         for change in &changes.0 {
             let before = self.groups.get(&change.name);
             let bytes = change.bytes_after(before);
@@ -250,9 +252,11 @@ impl Changes {
 
     /// Decodes the output of [`Changes::encode`].
     pub fn decode(from: &mut Bytes) -> Result<Self, DecodeError> {
-        let (mut changes, length) = (Vec::new(), from.len());
+        let mut changes = Vec::new();
+        let length = from.len();
         for _ in 0..get_u16(from)? {
-            let (name, clears) = (get_text(from)?.into(), get_flag(from, "clearing flag")?);
+            let name = get_text(from)?.into();
+            let clears = get_flag(from, "clearing flag")?;
             let mut values = BTreeMap::new();
             for _ in 0..get_u32(from)? {
                 let key = get_bytes(from)?;
@@ -298,7 +302,8 @@ mod tests {
 
     #[test]
     fn table_accepts_changes_within_its_limits() {
-        let (small, large) = (Some(Bytes::from_static(b"v")), Some(Bytes::from(vec![0; 60_000])));
+        let small = Some(Bytes::from_static(b"v"));
+        let large = Some(Bytes::from(vec![0; 60_000]));
         let mut table = Table::default();
         let groups = (1..GROUPS_MAX).map(|number| setting(&number.to_string(), 0..1, small.as_ref()));
         table.apply(&Changes(

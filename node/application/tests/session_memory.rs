@@ -36,7 +36,8 @@ fn finished_clients_take_little_memory() {
         }
     }
     let finished = usize::try_from(FINISHED).unwrap();
-    let (resident, reported) = (resident_bytes() - before, sessions.bytes());
+    let resident = resident_bytes() - before;
+    let reported = sessions.bytes();
     println!(
         "each finished client takes {} bytes, and {} are reported",
         resident / finished,

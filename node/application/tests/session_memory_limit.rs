@@ -53,10 +53,8 @@ fn finished_clients_reach_a_memory_limit() {
             before = resident_bytes();
         }
     }
-    let (resident, reported) = (
-        resident_bytes().saturating_sub(before),
-        log.state().session_bytes(),
-    );
+    let resident = resident_bytes().saturating_sub(before);
+    let reported = log.state().session_bytes();
     println!(
         "{SESSIONS_MAX} finished clients take {resident} bytes, and {reported} are reported; the limit is {bytes_max}"
     );

@@ -76,10 +76,8 @@ impl Settings {
             Err(_) => return Err(Refusal::Invalid("order is subject or log".into())),
         };
         let duration = |milliseconds: Option<u64>| milliseconds.map(Duration::from_millis);
-        let (min, max) = (
-            duration(given.backoff_min_milliseconds),
-            duration(given.backoff_max_milliseconds),
-        );
+        let min = duration(given.backoff_min_milliseconds);
+        let max = duration(given.backoff_max_milliseconds);
         let filter = given.filter.as_ref().map(sorted).transpose()?;
         let settings = Self {
             filter: filter.unwrap_or_else(|| Arc::clone(&self.filter)),
@@ -96,7 +94,8 @@ impl Settings {
             LEASE_TIMEOUTS.contains(&settings.lease_timeout),
             "lease_timeout is 1 second to 1 hour",
         )?;
-        let (min, max) = (settings.backoff_min, settings.backoff_max);
+        let min = settings.backoff_min;
+        let max = settings.backoff_max;
         require(
             BACKOFFS.contains(&min) && BACKOFFS.contains(&max) && min <= max,
             "backoff_min and backoff_max are 1 millisecond to 24 hours, and backoff_min is at most backoff_max",

@@ -133,7 +133,8 @@ impl Node {
                 Err(refusal) => Err(refusal),
             },
             State::Member(member) => {
-                let (own_cluster, bootstrap) = (member.cluster(), member.bootstrap().members());
+                let own_cluster = member.cluster();
+                let bootstrap = member.bootstrap().members();
                 if is_same_cluster(own_cluster, bootstrap, cluster, &members) {
                     Ok(())
                 } else {

@@ -104,7 +104,8 @@ impl Node {
 
     /// The consumers that this node knows to be committed; `None` while it belongs to no cluster.
     pub fn committed_table(&self) -> Option<CommittedTable> {
-        let (cluster, log) = (self.cluster_id()?, self.raft()?.log());
+        let cluster = self.cluster_id()?;
+        let log = self.raft()?.log();
         Some(CommittedTable {
             cluster,
             table: log.state().committed_table(),
@@ -172,7 +173,8 @@ impl Node {
         let State::Member(member) = &mut self.state else {
             return;
         };
-        let (store, outputs) = (&mut self.store, &mut self.outputs);
+        let store = &mut self.store;
+        let outputs = &mut self.outputs;
         let is_deferred = || !self.deferred.is_empty() || member.raft().proposals_wait_until(now).is_some();
         match input {
             Input::Submit(_) | Input::StreamClosed(_) if is_deferred() => {

@@ -45,7 +45,8 @@ impl LogSize {
     }
 
     pub(super) fn push(&mut self, entry: &Entry) {
-        let (index, bytes) = (entry.log_index, entry.weight() as u64);
+        let index = entry.log_index;
+        let bytes = entry.weight() as u64;
         self.total += bytes;
         if matches!(entry.payload, Payload::Table(_)) {
             self.last_checkpoint = LastCheckpoint { index, bytes };

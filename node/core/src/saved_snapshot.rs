@@ -191,7 +191,8 @@ fn unusable(file: &SnapshotFile, why: String) -> SavedSnapshotError {
 
 fn read_replicated_state(file: &SnapshotFile, contents: Contents) -> Result<Decoder, FileError> {
     let mut decoder = Decoder::new(file.manifest().index);
-    let (mut offset, end) = (contents.state_bytes, file.manifest().whole.bytes);
+    let mut offset = contents.state_bytes;
+    let end = file.manifest().whole.bytes;
     while offset < end {
         let data = file.read(offset)?;
         offset += data.len() as u64;

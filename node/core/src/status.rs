@@ -42,7 +42,8 @@ impl Node {
 
     /// The fields that the outline lacks are as for a node without a cluster.
     fn status_from(&self, outline: Outline) -> Status {
-        let (wal, standing) = (&self.store.wal, outline.standing);
+        let wal = &self.store.wal;
+        let standing = outline.standing;
         Status {
             cluster_id: standing.cluster_id,
             member_id: self.identity.member,

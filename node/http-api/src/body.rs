@@ -47,7 +47,8 @@ pub(crate) async fn receive(
 }
 
 async fn collect(mut body: Body, max: usize, budget: &Arc<Budget>) -> Result<Bytes, Problem> {
-    let (mut bytes, mut share) = (Vec::new(), budget.share());
+    let mut bytes = Vec::new();
+    let mut share = budget.share();
     let mut patient_until = Instant::now() + PATIENCE;
     loop {
         let frame = tokio::select! {
@@ -138,7 +139,8 @@ mod tests {
     async fn stalled_body_ends_after_its_time_or_when_its_share_is_needed() {
         let budget = Metrics::default().budget(8);
         let send = async |parts, end| {
-            let (began, body) = (Instant::now(), Body::new(Parts(parts, end)));
+            let began = Instant::now();
+            let body = Body::new(Parts(parts, end));
             let received = receive(&HeaderMap::new(), body, 7, &budget).await;
             (
                 received.map_err(|problem| problem.status.as_u16()),

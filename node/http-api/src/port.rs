@@ -41,7 +41,10 @@ impl Api {
         let (open, mut closed) = mpsc::channel::<Infallible>(1);
         while let Some(mut connection) = drain.run_until_cancelled(listener.accept()).await {
             // A token of its own, so that connections share no lock.
-            let (api, http2, drain, open) = (self.clone(), http2.clone(), drain.child_token(), open.clone());
+            let api = self.clone();
+            let http2 = http2.clone();
+            let drain = drain.child_token();
+            let open = open.clone();
             tokio::spawn(async move {
                 match drain.run_until_cancelled(connection.is_http1()).await {
                     Some(Ok(true)) => Box::pin(api.serve_http1(connection, drain)).await,

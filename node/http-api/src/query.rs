@@ -18,7 +18,8 @@ pub(crate) async fn query(State(shared): State<Arc<Shared>>, request: Request) -
     let (request, body) = request.into_parts();
     let pass = shared.admit(RPC, &request).await?;
     let parameters = Parameters::of(&request.uri, PARAMETERS)?;
-    let (allow_stale, timeout) = (parameters.flag("stale")?, parameters.timeout()?);
+    let allow_stale = parameters.flag("stale")?;
+    let timeout = parameters.timeout()?;
     let answering = async {
         let query = body::receive(&request.headers, body, QUERY_BYTES_MAX, &shared.arriving).await?;
         let query = v1::QueryRequest { query, allow_stale };

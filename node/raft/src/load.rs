@@ -23,7 +23,8 @@ impl Load {
     pub(crate) fn observe(&mut self, now: Time, last: OperationIndex) {
         let is_full = last >= self.start.1.saturating_add(OPERATIONS_MAX);
         if is_full || now >= self.start.0 + PERIOD {
-            (self.start, self.is_high) = ((now, last), is_full);
+            self.start = (now, last);
+            self.is_high = is_full;
         }
     }
 

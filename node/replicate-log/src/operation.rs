@@ -51,7 +51,8 @@ pub struct StateSnapshot {
 impl Operation {
     /// Appends the operations of an entry to `operations`.
     pub fn extend_from(operations: &mut Vec<Self>, entry: &Entry) {
-        let (last, term) = (entry.operation_index, entry.term);
+        let last = entry.operation_index;
+        let term = entry.term;
         match &entry.payload {
             Payload::Operation(operation) => operations.push(Self {
                 index: last,

@@ -83,7 +83,8 @@ fn without_stamps(entry: &Entry) -> Entry {
 
 /// The operations of a `PackedFeed`. They share its buffer.
 pub(crate) fn decode(mut entries: Bytes, first: OperationIndex) -> Result<Vec<Operation>, Malformed> {
-    let (mut operations, mut weight) = (Vec::with_capacity(packed::count(&entries)), 0);
+    let mut operations = Vec::with_capacity(packed::count(&entries));
+    let mut weight = 0;
     while !entries.is_empty() {
         let entry = packed::take(&mut entries, None).map_err(|_| Malformed("a packed entry is invalid"))?;
         if entry.operation_count() == 0 || entry.operation_index < first {
@@ -175,13 +176,15 @@ mod tests {
 
     #[test]
     fn replicators_of_both_versions_get_the_same_operations_from_any_index_on() {
-        let (log, mut all) = (log(), Vec::new());
+        let log = log();
+        let mut all = Vec::new();
         for entry in &log {
             Operation::extend_from(&mut all, entry);
         }
         assert_eq!(all.len(), 5);
         for (held, first) in (0..=5).zip(1..) {
-            let (expected, commit) = (&all[held..], OperationIndex(4));
+            let expected = &all[held..];
+            let commit = OperationIndex(4);
             let operations = PackedOperations::new(log.iter(), OperationIndex(first));
             let ends = expected.first().zip(expected.last());
             let ends = ends.map(|(first, last)| [first, last].map(|end| (end.term, end.index)));

@@ -147,7 +147,8 @@ fn compare() -> Result<()> {
     let text = std::fs::read_to_string(FILE).with_context(|| format!("cannot read {FILE}"))?;
     let file: Value = serde_json::from_str(&text).context(FILE)?;
     let field = |name: &str| file.get(name).and_then(Value::as_str).unwrap_or("unknown");
-    let (release, mut counts) = (field("release"), count_all()?);
+    let release = field("release");
+    let mut counts = count_all()?;
     let baseline = file.get("instructions").and_then(Value::as_object);
     println!("{:<44} {release:>10} {:>10}", "instructions", "now");
     let mut regressions = Vec::new();

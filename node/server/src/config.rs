@@ -288,7 +288,8 @@ fn parse_range(text: &str) -> anyhow::Result<(Duration, Duration)> {
     let parse = |part: &str| {
         humantime::parse_duration(part).map_err(|error| bad(&format!("has a bad duration ({error})")))
     };
-    let (min, max) = (parse(min)?, parse(max)?);
+    let min = parse(min)?;
+    let max = parse(max)?;
     if min >= max {
         return Err(bad("has a MIN that is not below its MAX"));
     }

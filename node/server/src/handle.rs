@@ -192,7 +192,8 @@ impl Handle {
         &self,
         input: impl FnOnce(RequestId) -> Input + Send + 'static,
     ) -> Option<Output> {
-        let ((answer, output), input) = (oneshot::channel(), Box::new(input));
+        let (answer, output) = oneshot::channel();
+        let input = Box::new(input);
         self.command(Command::Ask { input, answer }).await;
         output.await.ok()
     }

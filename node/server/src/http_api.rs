@@ -228,7 +228,8 @@ fn no_outcome() -> Status {
 
 /// The span of a request that may change something.
 fn span(client: Client<'_>) -> Option<Span> {
-    let (method, route) = (&client.request.method, client.route);
+    let method = &client.request.method;
+    let route = client.route;
     if !raftlog_trace::is_on() || method.is_safe() {
         return None;
     }

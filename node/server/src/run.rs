@@ -229,7 +229,8 @@ fn open_directory(
     };
     let lock = || {
         let waits = |error: &OpenError| {
-            let (seconds, error) = (IN_USE_MAX.as_secs(), error.logged());
+            let seconds = IN_USE_MAX.as_secs();
+            let error = error.logged();
             tracing::info!("Node {} waits {seconds} s at most: {error}", config.node);
         };
         FileDisk::open_within(directory, IN_USE_MAX, waits)
@@ -390,7 +391,8 @@ fn start(
         tokio::spawn(look_up::run(shared.core.clone(), Arc::clone(&shared.addresses))),
         tokio::spawn(http::serve(listeners.http, probe)),
         tokio::spawn({
-            let (config, status) = (Arc::clone(config), shared.core.watch());
+            let config = Arc::clone(config);
+            let status = shared.core.watch();
             async move { waiting::report(&config, status).await }
         }),
     ];

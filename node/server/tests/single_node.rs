@@ -80,7 +80,8 @@ fn command(directory: &Path, client_port: u16, http_port: u16) -> Command {
 
 impl Node {
     fn start(directory: &Path) -> Self {
-        let (client_port, http_port) = (port::reserve(), port::reserve());
+        let client_port = port::reserve();
+        let http_port = port::reserve();
         let mut process = command(directory, client_port, http_port).spawn().unwrap();
         let stdout = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = channel();

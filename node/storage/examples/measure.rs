@@ -110,10 +110,12 @@ fn opening(directory: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
         });
         drive(&mut wal, &mut disk)?;
     }
-    let (written, spent) = (wal.disk_bytes() >> 20, start.elapsed());
+    let written = wal.disk_bytes() >> 20;
+    let spent = start.elapsed();
     println!("{:20} {written} MiB in {spent:.2?}", "written");
     drop(wal);
-    let (start, mut records) = (Instant::now(), 0_u64);
+    let start = Instant::now();
+    let mut records = 0_u64;
     let (_, recovery) = Wal::<Entry>::open(&mut disk, WalOptions::new(1), &mut |visit| {
         records += u64::from(matches!(visit, Visit::Record(_)));
         Ok(())

@@ -217,7 +217,8 @@ pub(crate) mod tests {
 
     #[test]
     fn corrupt_certificates_and_keys_of_others_are_recognized() {
-        let (one, other) = (ca(NOW), ca(NOW));
+        let one = ca(NOW);
+        let other = ca(NOW);
         let parse = |certificate: &str, key: &str| {
             Certified::new(Pair {
                 certificate: certificate.into(),

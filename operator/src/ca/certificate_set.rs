@@ -239,7 +239,8 @@ mod tests {
         for on_demand in [false, true] {
             let mut world = World::new();
             let first = world.set.clone();
-            (world.trusts, world.uses) = (false, false);
+            world.trusts = false;
+            world.uses = false;
             if on_demand {
                 world.now = NOW + 10;
                 world.renew_before = Some(world.now);
@@ -287,7 +288,8 @@ mod tests {
     fn a_lost_ca_is_replaced_while_its_certificate_stays_in_use() {
         let mut world = World::new();
         let certificate = world.set.certificate.clone();
-        (world.trusts, world.uses) = (false, false);
+        world.trusts = false;
+        world.uses = false;
         world.set.current = None;
         assert_eq!(world.advance(), (true, true, false));
         assert_eq!(
@@ -312,7 +314,8 @@ mod tests {
         assert_eq!(world.advance(), (false, true, false));
         assert!(world.works());
         // Nothing but the trust is left.
-        (world.set.current, world.set.certificate) = (None, None);
+        world.set.current = None;
+        world.set.certificate = None;
         assert_eq!(world.advance(), (true, true, true));
         assert!(world.works());
     }
@@ -338,9 +341,11 @@ mod tests {
     #[test]
     fn repeated_losses_do_not_grow_the_list_of_trusted_cas_for_ever() {
         let mut world = World::new();
-        (world.trusts, world.uses) = (false, false);
+        world.trusts = false;
+        world.uses = false;
         for _ in 0..12 {
-            (world.set.current, world.set.next) = (None, None);
+            world.set.current = None;
+            world.set.next = None;
             world.advance();
         }
         assert_eq!(world.set.trusted.len(), TRUSTED_MAX);
@@ -350,7 +355,8 @@ mod tests {
     #[test]
     fn an_unverifiable_certificate_is_replaced_at_once() {
         let mut world = World::new();
-        (world.trusts, world.uses) = (false, false);
+        world.trusts = false;
+        world.uses = false;
         world.set.current = None;
         world.set.trusted.clear();
         assert_eq!(world.advance(), (true, true, true));

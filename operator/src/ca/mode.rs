@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn nodes_without_tls_can_be_upgraded_in_every_mode() {
-        let (old, new) = (None, Some(Require));
+        let old = None;
+        let new = Some(Require);
         for (nodes, expected) in [
             (vec![old, old, old], Allow),
             (vec![old], Allow),

@@ -82,7 +82,8 @@ fn missing(copy: &ConfigMap, caches: &[Arc<Cache>]) -> Option<String> {
 
 /// Returns whether it succeeded.
 async fn write(client: &Client, copy: &ConfigMap, cas: &str, metrics: &Metrics) -> bool {
-    let (namespace, name) = (copy.namespace().unwrap_or_default(), copy.name_any());
+    let namespace = copy.namespace().unwrap_or_default();
+    let name = copy.name_any();
     let api: Api<ConfigMap> = Api::namespaced(client.clone(), &namespace);
     let change = json!({"metadata": {"uid": copy.uid()}, "data": {CA: cas}});
     let Err(error) = call(api.patch(&name, &merge(), &Patch::Merge(&change))).await else {

@@ -79,7 +79,8 @@ pub async fn run(client: Client, options: Options, metrics: Metrics, watches: Wa
     let rollout_lock = RolloutLock::new(Instant::now());
     let events = Events::new(client.clone());
     let comparisons = Comparisons::new(metrics.comparisons.clone());
-    let (mut caches, mut of_consumers) = (Vec::new(), Vec::new());
+    let mut caches = Vec::new();
+    let mut of_consumers = Vec::new();
     for scope in &scopes {
         let supervisor = Arc::new(Supervisor::new(metrics.clusters.clone()));
         let consumers = Arc::new(Supervisor::new(metrics.consumers.clone()));

@@ -64,7 +64,8 @@ mod tests {
             namespace: "a".into(),
             name: name.into(),
         };
-        let (one, other) = (key("one"), key("other"));
+        let one = key("one");
+        let other = key("other");
         let start = Instant::now();
         let rollout_lock = RolloutLock::new(start);
         assert!(

@@ -65,7 +65,9 @@ impl<W: Work> Supervisor<W> {
     fn start(&self, work: &Arc<W>, key: Key, wake: Arc<Notify>) {
         let mut tasks = lock(&self.tasks);
         while tasks.try_join_next().is_some() {}
-        let (work, state, count) = (Arc::clone(work), Arc::clone(&self.state), self.count.clone());
+        let work = Arc::clone(work);
+        let state = Arc::clone(&self.state);
+        let count = self.count.clone();
         tasks.spawn(async move {
             count.inc();
             supervise(&*work, &key, &wake, &state).await;

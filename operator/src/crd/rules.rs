@@ -459,7 +459,8 @@ fn size_cannot_shrink_below_the_volumes_and_storage_class_can_change() {
 fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
     let target =
         |index: u32| format!("bootstrap: {{archive: {{url: 's3://backups', targetIndex: {index}}}}}");
-    let (wrong, right) = (target(99), target(3));
+    let wrong = target(99);
+    let right = target(3);
     let erasing = |index: u32| right.replace("url:", &format!("erase: {{indexes: [{index}]}}, url:"));
     for (before, after, formed_with, part) in [
         (&*wrong, &*right, None, ""),

@@ -76,13 +76,16 @@ impl RaftClusterStatus {
     /// The status without the fields that the CRD of 0.1.0 (93444da) lacks, and then without those that its first CRD (5b0c534) lacks.
     pub fn for_released_definitions(&self) -> [Self; 2] {
         let mut second = self.clone();
-        (second.first_index, second.feature_level) = (None, None);
+        second.first_index = None;
+        second.feature_level = None;
         for member in &mut second.members {
             member.first_index = None;
         }
         let mut first = second.clone();
-        (first.archive, first.tls) = (None, None);
-        (first.disk, first.volume_size) = (None, None);
+        first.archive = None;
+        first.tls = None;
+        first.disk = None;
+        first.volume_size = None;
         for member in &mut first.members {
             member.disk = None;
         }

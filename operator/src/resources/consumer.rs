@@ -180,7 +180,8 @@ fn url(consumer: &RaftConsumer) -> Value {
 
 /// They have every setting of the consumer that the spec can have: the cluster would keep the earlier value of an omitted one.
 fn arguments(consumer: &RaftConsumer) -> Vec<String> {
-    let (spec, http) = (&consumer.spec, &consumer.spec.http);
+    let spec = &consumer.spec;
+    let http = &consumer.spec.http;
     let mut arguments = vec![
         "deliver".to_owned(),
         name_in_cluster(consumer),

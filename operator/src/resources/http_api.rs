@@ -13,7 +13,8 @@ pub(super) fn variables(cluster: &RaftCluster) -> Vec<Value> {
     if spec.enabled == Some(false) {
         return vec![variable("RAFT_HTTP_API", "false")];
     }
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let name = cluster.name_any();
+    let namespace = cluster.namespace().unwrap_or_default();
     let services = [names::leader(&name), names::peers(&name), name];
     let hosts: Vec<String> = services
         .iter()

@@ -130,7 +130,8 @@ mod tests {
     #[test]
     fn clients_are_limited_to_the_namespaces_of_access_rules() {
         let rule = |who: &str| format!("{{who: {{{who}}}, may: [read]}}");
-        let (shop, bank) = (rule("serviceAccount: shop/a"), rule("serviceAccount: bank/b"));
+        let shop = rule("serviceAccount: shop/a");
+        let bank = rule("serviceAccount: bank/b");
         let by_name = rule("commonName: ops");
         let limited = "{who: {serviceAccount: acme/a}, may: [read], prefixes: [acme/]}";
         for (spec, expected) in [

@@ -263,7 +263,8 @@ fn set_arguments(container: &mut Value, cluster: &RaftCluster, mut flags: Vec<St
 }
 
 fn replicator(cluster: &RaftCluster, images: &Images, requests: Requests, kept: PinnedSettings) -> Value {
-    let (spec, listen) = (&cluster.spec, kept.listen());
+    let spec = &cluster.spec;
+    let listen = kept.listen();
     let mut environment = vec![
         variable("LOG_FORMAT", spec.log.format.name()),
         variable("REPLICATE_LISTEN", SOCKET),

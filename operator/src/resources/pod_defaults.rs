@@ -69,8 +69,10 @@ mod tests {
             "replicas: 3",
             "resources: {node: {limits: {cpu: 1, memory: 1Gi}}, replicator: {requests: {cpu: 1, memory: 1Gi}}}",
         ] {
-            let (cluster, images) = (cluster(spec), images());
-            let (first, second) = (first_template(&cluster, &images), template(&cluster, &images));
+            let cluster = cluster(spec);
+            let images = images();
+            let first = first_template(&cluster, &images);
+            let second = template(&cluster, &images);
             for (template, annotations, expected) in [
                 (&first, json!(null), PodDefaults::FIRST),
                 (&second, json!({}), PodDefaults::SECOND),

@@ -210,7 +210,8 @@ pub fn peer_names(cluster: &RaftCluster) -> Vec<String> {
 
 /// Names in the certificate for clients: those of Services and pods in all usual forms, and those of the spec.
 pub fn serving_names(cluster: &RaftCluster) -> Vec<String> {
-    let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+    let name = cluster.name_any();
+    let namespace = cluster.namespace().unwrap_or_default();
     let peers = names::peers(&name);
     let hosts = [
         name.clone(),

@@ -60,7 +60,8 @@ impl Cluster {
     /// Starts a node and its replicator.
     pub(crate) fn start_member(&mut self, member: u16) -> Result<()> {
         let servers = &self.servers;
-        let (node, replicator) = (format!("{NODE}{member}"), format!("{REPLICATOR}{member}"));
+        let node = format!("{NODE}{member}");
+        let replicator = format!("{REPLICATOR}{member}");
         let feed = servers.address(Port::Internal, member);
         let peers: Vec<String> = servers
             .members()
@@ -164,7 +165,8 @@ impl Cluster {
         payload: usize,
         subject: impl Fn(u64) -> Option<String>,
     ) -> Result<()> {
-        let (client, data) = (self.client()?, operation(payload));
+        let client = self.client()?;
+        let data = operation(payload);
         let new = |number| match subject(number) {
             Some(subject) => NewOperation::new(data.clone()).subject(subject),
             None => NewOperation::new(data.clone()),

@@ -65,7 +65,8 @@ fn file_system_in(mounts: &str, directory: &Path) -> Option<String> {
         .lines()
         .filter_map(|line| {
             let mut words = line.split(' ').skip(1);
-            let (path, kind) = (Path::new(words.next()?), words.next()?);
+            let path = Path::new(words.next()?);
+            let kind = words.next()?;
             directory
                 .starts_with(path)
                 .then(|| (path.components().count(), kind.to_owned()))

@@ -174,7 +174,8 @@ impl Servers {
     pub(crate) fn check(&mut self) -> Result<()> {
         for server in &mut self.running {
             if let Some(status) = server.child.try_wait()? {
-                let (name, lines) = (&server.name, server.last_log_lines());
+                let name = &server.name;
+                let lines = server.last_log_lines();
                 bail!("{name} ended ({status}); run with --keep and see its log, which ends with: {lines}");
             }
         }

@@ -15,8 +15,10 @@ impl Spread {
     pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = values.into_iter().collect();
         sorted.sort_by(f64::total_cmp);
-        let (min, max) = (*sorted.first()?, *sorted.last()?);
-        let (below, above) = (sorted.get((sorted.len() - 1) / 2)?, sorted.get(sorted.len() / 2)?);
+        let min = *sorted.first()?;
+        let max = *sorted.last()?;
+        let below = sorted.get((sorted.len() - 1) / 2)?;
+        let above = sorted.get(sorted.len() / 2)?;
         Some(Self {
             median: f64::midpoint(*below, *above),
             min,
@@ -28,7 +30,8 @@ impl Spread {
 /// `median (min..max)`, each with the given precision.
 impl fmt::Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self { median, min, max }, digits) = (self, f.precision().unwrap_or_default());
+        let Self { median, min, max } = self;
+        let digits = f.precision().unwrap_or_default();
         write!(f, "{median:.digits$} ({min:.digits$}..{max:.digits$})")
     }
 }

@@ -17,7 +17,8 @@ pub(crate) struct Usage {
 
 impl Usage {
     pub(crate) fn of_process(id: u32) -> Result<Self> {
-        let (stat, status) = (read(&format!("{id}/stat"))?, read(&format!("{id}/status"))?);
+        let stat = read(&format!("{id}/stat"))?;
+        let status = read(&format!("{id}/status"))?;
         let cpu = cpu_in(&stat, rustix::param::clock_ticks_per_second());
         Ok(Self {
             cpu: cpu.with_context(|| format!("/proc/{id}/stat contains no CPU time: {stat}"))?,

@@ -369,7 +369,8 @@ impl Rig {
     fn about_offered(&self, chunk: &Chunk) -> Option<Bytes> {
         let mut response = v1::InstallSnapshotResponse::decode(chunk.bytes.clone()).ok()?;
         if let Some(offered) = self.offered.filter(|_| chunk.kind & 0x80 == 0) {
-            (response.last_log_index, response.crc) = (offered.index.0, offered.crc);
+            response.last_log_index = offered.index.0;
+            response.crc = offered.crc;
         }
         Some(response.encode_to_vec().into())
     }
@@ -384,11 +385,9 @@ impl Rig {
     fn follows(&self, entry: Bytes) -> Option<Bytes> {
         use v1::entry::Kind;
         let raft = self.node.raft()?;
-        let (last, replicated_state, term) = (
-            raft.log().last(),
-            raft.log().replicated_state(),
-            self.leaders_term(raft),
-        );
+        let last = raft.log().last();
+        let replicated_state = raft.log().replicated_state();
+        let term = self.leaders_term(raft);
         let log_index = last.index.checked_add(1)?;
         let mut entry = v1::Entry {
             log_index: log_index.0,
@@ -418,11 +417,10 @@ impl Rig {
     }
 
     fn follows_packed(&self, entry: Bytes) -> Option<Bytes> {
-        let (raft, payload) = (self.node.raft()?, Entry::decode(entry).ok()?.payload);
-        let (log_index, term) = (
-            raft.log().last().index.checked_add(1)?,
-            Term(self.leaders_term(raft)),
-        );
+        let raft = self.node.raft()?;
+        let payload = Entry::decode(entry).ok()?.payload;
+        let log_index = raft.log().last().index.checked_add(1)?;
+        let term = Term(self.leaders_term(raft));
         let entry = raft.log().replicated_state().next_entry(log_index, term, payload);
         let request = v1::AppendEntriesRequest {
             packed_entries: packed(&[entry]),
@@ -459,7 +457,8 @@ impl Rig {
     fn snapshot(&self, chunk: &Chunk) -> Option<[v1::InstallSnapshotRequest; 2]> {
         use v1::install_snapshot_request::Part;
         let raft = self.node.raft()?;
-        let (term, ahead) = (self.leaders_term(raft), u64::from(first_byte(chunk)));
+        let term = self.leaders_term(raft);
+        let ahead = u64::from(first_byte(chunk));
         let state = chunk.bytes.slice(1.min(chunk.bytes.len())..);
         let index = raft.log().last().index.checked_add(ahead)?;
         let mut replicated_state = raft.log().replicated_state().clone();

@@ -170,7 +170,8 @@ impl Rig {
             kind::WAKE => Some(Event::Wake),
             kind::FETCH => {
                 let at = |place: usize| u64::from(bytes.get(place).copied().unwrap_or_default());
-                let (from, to) = (at(0).max(1), at(1));
+                let from = at(0).max(1);
+                let to = at(1);
                 let bytes_max = usize::try_from(at(2)).unwrap_or_default();
                 let id = FetchId(self.next_id);
                 Some(Event::Fetch {
@@ -197,7 +198,8 @@ impl Rig {
             return None;
         }
         let last = self.core.position().last;
-        let (index, term) = (last.index.saturating_add(1), last.term.max(Term(1)));
+        let index = last.index.saturating_add(1);
+        let term = last.term.max(Term(1));
         let operation = Operation {
             index,
             term,

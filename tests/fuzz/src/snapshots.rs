@@ -53,11 +53,11 @@ fn name(kind: u8) -> FileName {
 
 fn with_good_crcs(mut bytes: Bytes) -> Vec<u8> {
     let mut byte = || bytes.try_get_u8().unwrap_or_default();
-    let (index, term, metadata) = (LogIndex(byte().into()), Term(byte().into()), usize::from(byte()));
-    let (known, claimed) = (
-        byte(),
-        u64::from_le_bytes([byte(), byte(), byte(), 0, 0, 0, 0, 0]),
-    );
+    let index = LogIndex(byte().into());
+    let term = Term(byte().into());
+    let metadata = usize::from(byte());
+    let known = byte();
+    let claimed = u64::from_le_bytes([byte(), byte(), byte(), 0, 0, 0, 0, 0]);
     let metadata = bytes.split_to(metadata.min(bytes.len()));
     let whole = Whole {
         bytes: if known & 2 == 0 {

@@ -139,7 +139,8 @@ impl Installation {
 
     /// Runs a command of Helm for this namespace and the images under test.
     fn run_helm(&self, binary: &str, arguments: &[&str], values: &[&str]) {
-        let (images, namespace) = (&self.images, &self.namespace);
+        let images = &self.images;
+        let namespace = &self.namespace;
         let (repository, tag) = images.operator.rsplit_once(':').unwrap_or((&images.operator, ""));
         let own = [
             format!("image.repository={repository}"),

@@ -216,7 +216,8 @@ impl<'a> RaftCluster<'a> {
     pub fn until_ready(&self, replicas: u32) {
         eventually(&format!("{} Ready with {replicas} replicas", self.name), || {
             let object = self.object()?;
-            let (ready, progressing) = (condition(&object, "Ready")?, condition(&object, "Progressing")?);
+            let ready = condition(&object, "Ready")?;
+            let progressing = condition(&object, "Progressing")?;
             let pods = object.pointer("/status/replicas").and_then(Value::as_u64);
             let settled = ready.is && !progressing.is && pods == Some(u64::from(replicas));
             settled

@@ -135,13 +135,17 @@ pub fn binaries() -> String {
 /// The blocks of commands below a heading, up to the next heading.
 fn commands(page: &str, heading: &str) -> Vec<String> {
     let (begin, end) = FENCES;
-    let (mut in_section, mut in_commands, mut in_other) = (false, false, false);
-    let (mut blocks, mut commands) = (Vec::new(), String::new());
+    let mut in_section = false;
+    let mut in_commands = false;
+    let mut in_other = false;
+    let mut blocks = Vec::new();
+    let mut commands = String::new();
     for line in page.lines() {
         if in_commands || in_other {
             if line == end {
                 blocks.extend(in_commands.then(|| std::mem::take(&mut commands)));
-                (in_commands, in_other) = (false, false);
+                in_commands = false;
+                in_other = false;
             } else if in_commands {
                 commands.push_str(line);
                 commands.push('\n');

@@ -82,7 +82,8 @@ impl<'a> Toolbox<'a> {
 
     /// Returns the operations of a node's replicator, with their indexes.
     pub fn held(&self, cluster: &RaftCluster<'_>, node: u32) -> Vec<(u64, String)> {
-        let (pod, name) = (cluster.pod(node), cluster.name());
+        let pod = cluster.pod(node);
+        let name = cluster.name();
         let address = format!("{pod}.{name}-peers:6001");
         let watch = ["--replicators", &address, "--output", "json", "watch"];
         let lines = eventually(&format!("the operations of {pod}"), || self.raftctl(&watch));
@@ -91,7 +92,8 @@ impl<'a> Toolbox<'a> {
 
     /// Waits until the first `nodes` replicas have the same operations.
     pub fn until_verified(&self, cluster: &RaftCluster<'_>, nodes: u32) {
-        let (endpoints, replicators) = (cluster.endpoints(nodes), cluster.replicators(nodes));
+        let endpoints = cluster.endpoints(nodes);
+        let replicators = cluster.replicators(nodes);
         let flags = ["--endpoints", &endpoints, "--replicators", &replicators];
         eventually("raftctl verify", || {
             self.raftctl(&[&flags[..], &["verify"]].concat())
@@ -101,7 +103,8 @@ impl<'a> Toolbox<'a> {
 
 fn operation(line: &str) -> (u64, String) {
     let value: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("'{line}': {error}"));
-    let (index, operation) = (value["index"].as_u64(), value["operation"].as_str());
+    let index = value["index"].as_u64();
+    let operation = value["operation"].as_str();
     (
         index.unwrap_or_else(|| panic!("no index in '{line}'")),
         operation.unwrap_or_default().to_owned(),

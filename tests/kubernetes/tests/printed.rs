@@ -19,7 +19,8 @@ fn printed_commands_of_raftctl_and_the_plugin_exist() {
     let directory = tempfile::tempdir().unwrap();
     let plugin = directory.path().join("kubectl-raft");
     symlink(format!("{}/raftctl", terminal::binaries()), &plugin).unwrap();
-    let (mut direct, mut by_plugin) = (0, 0);
+    let mut direct = 0;
+    let mut by_plugin = 0;
     for words in printed::commands() {
         match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["raftctl", arguments @ ..] => {

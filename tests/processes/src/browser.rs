@@ -114,7 +114,8 @@ impl Browser {
 
     /// Changes how the page is shown.
     pub async fn show_on(&mut self, screen: Screen) {
-        let (width, height) = (screen.width, screen.height);
+        let width = screen.width;
+        let height = screen.height;
         let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", size).await;
         let scheme = if screen.is_dark { "dark" } else { "light" };

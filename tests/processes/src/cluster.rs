@@ -332,7 +332,8 @@ impl Cluster {
             })
             .collect();
         let peers = peers.join(",");
-        let (mut nodes, mut replicators) = (BTreeMap::new(), BTreeMap::new());
+        let mut nodes = BTreeMap::new();
+        let mut replicators = BTreeMap::new();
         for node in 1..=options.nodes {
             let location = options
                 .volumes
@@ -374,7 +375,8 @@ impl Cluster {
     /// Starts a new node and its replicator, which do not listen yet. Returns the node number.
     pub fn launch_new_node(&mut self) -> u32 {
         let node = self.nodes.keys().max().map_or(1, |last| last + 1);
-        let (location, options) = (self.directory.path(), &self.options);
+        let location = self.directory.path();
+        let options = &self.options;
         let host = options.hosts.get(&node);
         let address = reached_by_peers(host, self.port(node));
         let flags = ["--advertise", &address];
@@ -404,7 +406,8 @@ impl Cluster {
 
     /// Changes all ports from the next start on, as if each process had moved to another host with its data.
     pub fn move_to_new_ports(&mut self) {
-        let (before, after) = (std::mem::replace(&mut self.ports, Ports::claim()), &self.ports);
+        let before = std::mem::replace(&mut self.ports, Ports::claim());
+        let after = &self.ports;
         let moved = |argument: &str| {
             (0..BLOCK).fold(argument.to_owned(), |argument, offset| {
                 argument.replace(
@@ -879,7 +882,8 @@ fn node_program(
     ]);
     flags.extend(membership.map(str::to_owned));
     flags.extend(more.iter().cloned());
-    let (name, directory) = (format!("node{node}"), location.join(format!("node{node}")));
+    let name = format!("node{node}");
+    let directory = location.join(format!("node{node}"));
     Program::new(name, "raft-node", directory, flags).on(host)
 }
 
@@ -903,7 +907,8 @@ fn replicator_program(
     ]);
     let number = node.to_string();
     flags.extend(more.iter().map(|flag| flag.replace("{node}", &number)));
-    let (name, directory) = (format!("q4node{node}"), location.join(format!("q4node{node}")));
+    let name = format!("q4node{node}");
+    let directory = location.join(format!("q4node{node}"));
     Program::new(name, "raft-replicator", directory, flags).on(host)
 }
 

@@ -94,10 +94,8 @@ impl Containerd {
         stage_binaries(&stage);
         let workspace = binaries::workspace();
         let dockerfile = workspace.join("deploy/Dockerfile").display().to_string();
-        let (stage, base) = (
-            format!("build={}", stage.display()),
-            format!("BASE_IMAGE={}", self.base_image),
-        );
+        let stage = format!("build={}", stage.display());
+        let base = format!("BASE_IMAGE={}", self.base_image);
         let workspace = workspace.display().to_string();
         let flags = [
             "bud",
@@ -236,7 +234,8 @@ impl Tools {
 fn stage_binaries(stage: &Path) {
     fs::create_dir_all(stage).expect("the temporary directory can be written");
     for program in ["raft-replicator", "raftctl"] {
-        let (from, to) = (binaries::path(program), stage.join(program));
+        let from = binaries::path(program);
+        let to = stage.join(program);
         if !to.exists() {
             fs::copy(from, to).expect("binaries can be copied");
         }

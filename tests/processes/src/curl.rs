@@ -61,7 +61,8 @@ impl Curls {
     /// Starts the clients of these nodes, or skips the test. They pause for up to `pause_max` between operations. Times are relative to
     /// `began`.
     pub fn start(nodes: &[Address], began: Instant, seed: u64, pause_max: Duration) -> Self {
-        let (stop, mut clients) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+        let stop = Arc::new(AtomicBool::new(false));
+        let mut clients = JoinSet::new();
         for number in 1..=CLIENTS {
             let client = Client {
                 curl: requirements::binary("curl"),
@@ -142,10 +143,8 @@ impl Client {
         let url = format!("{node}/v1/operations?timeout={NODE_TIMEOUT}");
         // Unlike stdout, a file keeps only the answer to the last attempt.
         let body = tempfile::NamedTempFile::new().expect("a temporary file");
-        let (file, key) = (
-            body.path().display().to_string(),
-            format!("Idempotency-Key: {data}"),
-        );
+        let file = body.path().display().to_string();
+        let key = format!("Idempotency-Key: {data}");
         let mut arguments = vec!["--disable", "--silent", "--max-time", CURL_TIMEOUT_SECONDS];
         arguments.extend([
             "--output",

@@ -55,7 +55,8 @@ pub async fn read(
     request: ReadRequest,
 ) -> Result<(Vec<LoggedOperation>, Option<u64>), Status> {
     let mut stream = api::call(client.read(request)).await?;
-    let (mut operations, mut searched_through) = (Vec::new(), None);
+    let mut operations = Vec::new();
+    let mut searched_through = None;
     while let Some(message) = stream.message().await? {
         operations.extend(message.operations);
         searched_through = message.searched_through;

@@ -45,7 +45,8 @@ pub enum Violation {
 /// # Errors
 /// The first violation.
 pub fn check(node: u32, runs: &[Vec<String>], log: &[Logged]) -> Result<(), Violation> {
-    let (mut lowest, mut highest) = (1, 1);
+    let mut lowest = 1;
+    let mut highest = 1;
     for (run, lines) in runs.iter().enumerate() {
         let mut expected = None;
         for line in lines {
@@ -76,7 +77,8 @@ pub fn check(node: u32, runs: &[Vec<String>], log: &[Logged]) -> Result<(), Viol
         }
         highest = expected.unwrap_or(highest);
     }
-    let (last, expected) = (highest - 1, log.len() as u64);
+    let last = highest - 1;
+    let expected = log.len() as u64;
     if last == expected {
         Ok(())
     } else {

@@ -366,19 +366,19 @@ mod tests {
 
     #[test]
     fn two_indexes_for_a_sequence_are_found() {
-        let (one, other) = (acknowledged(1, "a", 1, (0, 1)), acknowledged(1, "b", 2, (0, 1)));
+        let one = acknowledged(1, "a", 1, (0, 1));
+        let other = acknowledged(1, "b", 2, (0, 1));
         let found = violation(&[one.clone(), other.clone()], &good_log());
         assert_eq!(found, Violation::AnsweredTwice(Box::new([one, other])));
     }
 
     #[test]
     fn an_operation_ahead_of_an_earlier_acknowledgement_is_found() {
-        let (earlier, later) = (
-            acknowledged(1, "b", 2, (0, 10)),
-            acknowledged(2, "a", 1, (11, 20)),
-        );
+        let earlier = acknowledged(1, "b", 2, (0, 10));
+        let later = acknowledged(2, "a", 1, (11, 20));
         let found = violation(&[later.clone(), earlier.clone()], &good_log());
-        let (earlier, later) = (Box::new(earlier), Box::new(later));
+        let earlier = Box::new(earlier);
+        let later = Box::new(later);
         assert_eq!(found, Violation::OutOfRealTimeOrder { earlier, later });
     }
 }

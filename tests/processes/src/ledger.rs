@@ -38,7 +38,8 @@ impl Commands for Transfers {
         let from = random.random_range(0..ACCOUNTS);
         let to = (from + random.random_range(1..ACCOUNTS)) % ACCOUNTS;
         let amount = random.random_range(1..=AMOUNT_MAX);
-        let (from, to) = (account(from), account(to));
+        let from = account(from);
+        let to = account(to);
         format!("transfer {client}.{sequence} {from} {to} {amount}").into()
     }
 
@@ -173,7 +174,8 @@ fn check_balances(journal: &[Entry], balances: &BTreeMap<String, u64>) -> Result
 
 fn move_money(balances: &mut BTreeMap<String, u64>, transfer: &str) -> Option<()> {
     let mut words = transfer.split(' ').skip(1);
-    let (from, to) = (words.next()?, words.next()?);
+    let from = words.next()?;
+    let to = words.next()?;
     let amount: u64 = words.next()?.parse().ok()?;
     let balance = balances.get_mut(from)?;
     *balance = balance.checked_sub(amount)?;

@@ -374,7 +374,8 @@ mod tests {
     }
 
     fn out_of_order(earlier: Seen, later: Seen) -> Violation {
-        let (earlier, later) = (Box::new(earlier), Box::new(later));
+        let earlier = Box::new(earlier);
+        let later = Box::new(later);
         Violation::OutOfRealTimeOrder { earlier, later }
     }
 
@@ -394,10 +395,8 @@ mod tests {
 
     #[test]
     fn a_read_that_returns_less_than_an_earlier_read_is_found() {
-        let (more, less) = (
-            read(2, vec![logged(2, "b")], (11, 12)),
-            read(1, vec![logged(1, "a")], (13, 14)),
-        );
+        let more = read(2, vec![logged(2, "b")], (11, 12));
+        let less = read(1, vec![logged(1, "a")], (13, 14));
         let found = violation(|history| history.reads = vec![less.clone(), more.clone()]);
         assert_eq!(found, out_of_order(Seen::Read(more), Seen::Read(less)));
     }
@@ -437,10 +436,12 @@ mod tests {
 
     #[test]
     fn two_leaders_in_a_term_and_decreasing_terms_are_found() {
-        let (one, other) = (view(1, 7, true, 0, (0, 1)), view(2, 7, true, 0, (90, 91)));
+        let one = view(1, 7, true, 0, (0, 1));
+        let other = view(2, 7, true, 0, (90, 91));
         let found = violation(|history| history.views = vec![one.clone(), other.clone()]);
         assert_eq!(found, Violation::TwoLeaders(Box::new([one, other])));
-        let (high, low) = (view(1, 7, false, 0, (0, 1)), view(1, 6, false, 0, (2, 3)));
+        let high = view(1, 7, false, 0, (0, 1));
+        let low = view(1, 6, false, 0, (2, 3));
         let found = violation(|history| history.views = vec![low.clone(), high.clone()]);
         assert_eq!(
             found,

@@ -60,7 +60,8 @@ impl Losses {
     pub fn rules(&self) -> String {
         let mut rules = "*filter\n:INPUT ACCEPT [0:0]\n".to_owned();
         for (&(from, to), &percent) in &self.percent {
-            let (source, destination) = (pod_address(from), peer_address(to));
+            let source = pod_address(from);
+            let destination = peer_address(to);
             let chance = match percent {
                 100 => String::new(),
                 _ => format!(" -m statistic --mode random --probability 0.{percent:02}"),

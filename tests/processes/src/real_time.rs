@@ -88,8 +88,10 @@ mod tests {
 
     #[test]
     fn a_position_that_contradicts_the_clock_is_found() {
-        let (first, then) = ((0, 10), (11, 20));
-        let (append, seen) = (append_position, seen_position);
+        let first = (0, 10);
+        let then = (11, 20);
+        let append = append_position;
+        let seen = seen_position;
         for (earlier, later, good) in [
             (append(1), append(2), true),
             (append(2), append(1), false),

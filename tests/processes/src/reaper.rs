@@ -76,7 +76,9 @@ mod tests {
             command.arg("3600").process_group(0);
             command.spawn().expect("sleep can be started")
         };
-        let (mut gone, mut registered, mut removed) = (sleeper(), sleeper(), sleeper());
+        let mut gone = sleeper();
+        let mut registered = sleeper();
+        let mut removed = sleeper();
         let mut shell = start();
         let mut pipe = shell.stdin.take().expect("its stdin is piped");
         for (change, child) in [

@@ -10,7 +10,8 @@ use crate::binaries::workspace;
 /// The command that runs a file of `sdk/typescript/test`, such as `driver`.
 pub fn command(name: &str) -> Command {
     static COMPILED: Once = Once::new();
-    let (node, package) = (requirements::binary("node"), workspace().join("sdk/typescript"));
+    let node = requirements::binary("node");
+    let package = workspace().join("sdk/typescript");
     let compiler = package.join("node_modules/typescript/bin/tsc");
     if !compiler.exists() {
         requirements::skip("the TypeScript SDK lacks its tools: run npm ci in sdk/typescript");

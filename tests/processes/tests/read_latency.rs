@@ -89,23 +89,27 @@ async fn measure(mut network: Network) {
     for link in between(&all, &all) {
         network.delays().set(link, DELAY);
     }
-    let (lease_nodes, round_nodes) = (begin(&mut lease).await, begin(&mut round).await);
+    let lease_nodes = begin(&mut lease).await;
+    let round_nodes = begin(&mut round).await;
     let nodes = lease_nodes.into_iter().zip(round_nodes);
     for (at, (mut lease, mut round)) in ["leader", "follower"].into_iter().zip(nodes) {
-        let (mut by_lease, mut by_round) = (Times::default(), Times::default());
+        let mut by_lease = Times::default();
+        let mut by_round = Times::default();
         for _ in 0..QUERIES {
             by_lease.take(&mut lease).await;
             by_round.take(&mut round).await;
         }
         println!("{QUERIES} queries through a {at}, nodes {DELAY:?} from each other");
         for percent in [50, 99] {
-            let (lease, round) = (by_lease.percentile(percent), by_round.percentile(percent));
+            let lease = by_lease.percentile(percent);
+            let round = by_round.percentile(percent);
             let ratio = round.as_secs_f64() / lease.as_secs_f64();
             println!(
                 "  p{percent}: {lease:.1?} by lease, {round:.1?} by round, which is {ratio:.1} times as long"
             );
         }
-        let (lease, round) = (by_lease.percentile(50), by_round.percentile(50));
+        let lease = by_lease.percentile(50);
+        let round = by_round.percentile(50);
         // Without a lease, a query waits for a round trip between nodes, which is twice the delay. Half of it is a
         // tolerance for other load.
         assert!(round > lease + DELAY, "{round:?} by round, {lease:?} by lease");

@@ -138,7 +138,9 @@ impl ForAll {
             follows_mark || continues
         };
         leading.next = Some(last + 1);
-        let (after, next, life) = (leading.after, leading.next, leading.life);
+        let after = leading.after;
+        let next = leading.next;
+        let life = leading.life;
         let term = leading.term;
         self.given.insert(node, LastHandedOver { term, life, last });
         demand(is_next, "execution continues after the mark", || {
@@ -193,7 +195,8 @@ impl ForAll {
         let of = |indexes: &BTreeMap<Term, OperationIndex>| {
             indexes.get(&term).copied().unwrap_or(OperationIndex(0))
         };
-        let (executed, durable) = (of(&self.executed), of(&self.durable));
+        let executed = of(&self.executed);
+        let durable = of(&self.durable);
         demand(
             through <= executed && through <= durable,
             "marked operations are durably executed",

@@ -389,8 +389,10 @@ impl Invariants {
     /// Log matching: if two logs contain an entry with the same index and term, they are identical up to that entry (Raft 5.3).
     pub fn appended(&mut self, member: MemberId, entry: &SeenEntry) -> Verdict {
         let log = self.logs.entry(member).or_default();
-        let (index, term) = (entry.index, entry.term);
-        let (last, previous) = (log.last(), log.terms.last().copied().unwrap_or(Term(0)));
+        let index = entry.index;
+        let term = entry.term;
+        let last = log.last();
+        let previous = log.terms.last().copied().unwrap_or(Term(0));
         log.terms.push(term);
         let follows = index == last + 1 && entry.previous_term == previous && term >= previous;
         demand(follows, "log matching", || {
@@ -698,7 +700,8 @@ impl Invariants {
         let emitted = before.map_or(0, |state| state.last_output);
         for (envelope, data) in submission.operations.iter() {
             self.outputs += 1;
-            let (number, expected) = (self.outputs, output(self.outputs));
+            let number = self.outputs;
+            let expected = output(self.outputs);
             let is_expected = if expected.subject.starts_with('$') {
                 envelope.subject() == "$invalid-output"
                     && data.starts_with(format!("output {number} ").as_bytes())
@@ -720,10 +723,8 @@ impl Invariants {
 
     /// A tick reaches a deadline that no earlier operation has reached, or one that remains after all of them.
     fn tick_is_needed(&self, index: OperationIndex) -> Verdict {
-        let (before, time) = (
-            self.submissions.time_of(index - 1),
-            self.submissions.time_of(index),
-        );
+        let before = self.submissions.time_of(index - 1);
+        let time = self.submissions.time_of(index);
         let needs_it = |state: &State| {
             let is_due = |at| at <= time && (before < at || state.applied + 1 == index);
             state.applied < index && state.wake_at().is_some_and(is_due)
@@ -823,7 +824,8 @@ impl Invariants {
                 .flatten()
             {
                 let index = next.applied + 1;
-                let (time, is_output) = (self.submissions.time_of(index), self.submissions.is_output(index));
+                let time = self.submissions.time_of(index);
+                let is_output = self.submissions.is_output(index);
                 next.apply(index, &operation.data, time, is_output);
             }
             self.states.push(next);
@@ -1473,7 +1475,8 @@ mod tests {
 
     #[test]
     fn early_raise_of_the_feature_level_is_detected() {
-        let (earlier, later) = (Supports::UNSTATED, Supports::default());
+        let earlier = Supports::UNSTATED;
+        let later = Supports::default();
         for (node, replicator) in [(earlier, later), (later, earlier)] {
             let mut seen = Invariants::default();
             let run = |seen: &mut Invariants, id, node, replicator: Supports| {
@@ -1533,7 +1536,8 @@ mod tests {
                 outputs: 0,
             }
         };
-        let (first, later) = (FeatureLevel::FIRST, FeatureLevel::LATEST);
+        let first = FeatureLevel::FIRST;
+        let later = FeatureLevel::LATEST;
         let mut seen = Invariants::default();
         seen.replicated_state(
             member(1),

@@ -54,7 +54,8 @@ fn range(text: &str) -> Result<Range<u64>, String> {
         .split_once("..")
         .ok_or("must be FIRST..END, such as 0..1000")?;
     let number = |text: &str| text.parse::<u64>().map_err(|error| format!("'{text}': {error}"));
-    let (first, end) = (number(first)?, number(end)?);
+    let first = number(first)?;
+    let end = number(end)?;
     if first < end {
         Ok(first..end)
     } else {
@@ -137,7 +138,8 @@ fn report_verdict(seed: u64, result: Result<Option<Violation>, Violation>) -> Ex
 
 fn run_range(flags: &Flags, variation: &Variation) -> ExitCode {
     const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-    let (started, last_report) = (Instant::now(), Mutex::new(Instant::now()));
+    let started = Instant::now();
+    let last_report = Mutex::new(Instant::now());
     let total = flags.seeds.end - flags.seeds.start;
     let summary = run_seeds(flags.seeds.clone(), variation, flags.threads, |summary| {
         let mut last_report = last_report

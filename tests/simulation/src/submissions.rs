@@ -254,7 +254,8 @@ impl Submissions {
 
     /// A key is appended again only after its life, and no key is evicted within a minute.
     fn use_key(&mut self, key: Digest, used: KeyUse) -> Verdict {
-        let (at, KeyUse { first, time }) = (self.key_uses.len(), used);
+        let at = self.key_uses.len();
+        let KeyUse { first, time } = used;
         self.key_uses.push(used);
         if let Some(before) = self.last_uses.insert(key, at) {
             let earlier = self.key_uses[before];
@@ -283,7 +284,8 @@ impl Submissions {
     /// An acknowledged submission is committed at the index and with the time of the answer, also if the attempt was a repeat.
     pub(crate) fn acknowledged(&mut self, number: SubmissionNumber, answer: &Committed) -> Verdict {
         self.sent[number].unanswered -= 1;
-        let (append, found) = (self.get(number), self.at(answer.operation_index));
+        let append = self.get(number);
+        let found = self.at(answer.operation_index);
         let is_right = found.is_some_and(|found| {
             // A session does not keep times, and its sequence may have been used for another submission.
             let is_unknown = append.session.is_some() && answer.time == UnixMicros(0);

@@ -97,7 +97,8 @@ impl Timed {
         if self.term != before.term {
             return Ok(());
         }
-        let (passed, advanced) = (self.at - before.at, self.time - before.time);
+        let passed = self.at - before.at;
+        let advanced = self.time - before.time;
         let describe = || format!("{self:?} follows {before:?}");
         demand(advanced >= passed * 8 / 10, "time never stands still", describe)?;
         let is_steady = advanced <= passed + TOLERANCE || !before.were_clocks_right;

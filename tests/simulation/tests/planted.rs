@@ -66,7 +66,8 @@ fn every_planted_bug_is_found() {
         })
         .collect();
     assert!(!bugs.is_empty(), "RAFT_TEST_BUGS names no bug: see --plant list");
-    let (next, missed) = (AtomicUsize::new(0), Mutex::new(String::new()));
+    let next = AtomicUsize::new(0);
+    let missed = Mutex::new(String::new());
     let work = || {
         while let Some(&bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let found = find(bug);

@@ -145,7 +145,8 @@ fn no_writer_is_refused_because_of_a_consumer() {
 fn equal_seeds_give_equal_runs() {
     let mut previous = None;
     for seed in 100..104 {
-        let (one, two) = (run(&Options::draw(seed)), run(&Options::draw(seed)));
+        let one = run(&Options::draw(seed));
+        let two = run(&Options::draw(seed));
         assert_eq!((one.trace, one.events), (two.trace, two.events), "seed {seed}");
         assert_eq!(one.story, two.story, "seed {seed}");
         assert_ne!(

@@ -117,7 +117,8 @@ impl<'a, S: Source> Copying<'a, S> {
 
     async fn take(&mut self, read: Vec<LoggedOperation>) -> Step {
         self.session.arrived.notify_one();
-        let (time, now) = ((self.session.wall)(), self.session.started.steady.elapsed());
+        let time = (self.session.wall)();
+        let now = self.session.started.steady.elapsed();
         for operation in read {
             if self.chain.is_full()
                 && let Some(ended) = self.flush().await?
@@ -240,7 +241,9 @@ impl<'a, S: Source> Copying<'a, S> {
     }
 
     fn report(&self, head: &Head) {
-        let (report, first, last) = (self.session.report, head.first(), head.after.index);
+        let report = self.session.report;
+        let first = head.first();
+        let last = head.after.index;
         if head.kind == Kind::Gap && first <= self.covered {
             report(Event::WithoutAttributes(first, last.min(self.covered)));
         }

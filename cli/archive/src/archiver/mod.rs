@@ -214,7 +214,8 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             () = &mut stop => return self.stopped(),
             checked = self.store.check_create_only() => checked?,
         }
-        let (mut backoff, patience) = (RETRIES, Patience::default());
+        let mut backoff = RETRIES;
+        let patience = Patience::default();
         loop {
             let begun = Instant::now();
             let ended = self.session(&mut stop, started, &patience, &report).await;

@@ -49,8 +49,11 @@ impl<S: Source> Session<'_, S> {
         if contents.log.is_empty() {
             self.snapshot_tried.notified().await;
         }
-        let (mut scope, mut widened) = (self.widest_scope(contents).await, Instant::now());
-        let (mut retries, mut snapshots, mut snapshot_due) = (RETRIES, SNAPSHOT_DELAYS, Instant::now());
+        let mut scope = self.widest_scope(contents).await;
+        let mut widened = Instant::now();
+        let mut retries = RETRIES;
+        let mut snapshots = SNAPSHOT_DELAYS;
+        let mut snapshot_due = Instant::now();
         let mut reported = None;
         let mut report = |event: Event| {
             if reported.as_ref() != Some(&event) {
@@ -61,7 +64,9 @@ impl<S: Source> Session<'_, S> {
             let pause = match self.repair(&mut scope, &mut report).await {
                 Ok(Verdict::Restorable) => {
                     report(Event::Restorable);
-                    (retries, snapshots, snapshot_due) = (RETRIES, SNAPSHOT_DELAYS, Instant::now());
+                    retries = RETRIES;
+                    snapshots = SNAPSHOT_DELAYS;
+                    snapshot_due = Instant::now();
                     INTERVAL
                 }
                 Ok(Verdict::Shortened(error)) => {
@@ -85,7 +90,8 @@ impl<S: Source> Session<'_, S> {
             if widened.elapsed() >= OLDER_INTERVAL
                 && let Ok(contents) = self.store.contents(self.cluster).await
             {
-                (scope, widened) = (self.widest_scope(&contents).await, Instant::now());
+                scope = self.widest_scope(&contents).await;
+                widened = Instant::now();
             }
         }
     }
@@ -163,7 +169,8 @@ impl<S: Source> Session<'_, S> {
 
     /// If the newest objects do not suffice for a restore, all are looked at: an older snapshot may serve.
     async fn survey(&self, scope: &mut Scope) -> Result<(), Error> {
-        let (store, cluster) = (self.store, self.cluster);
+        let store = self.store;
+        let cluster = self.cluster;
         scope.survey = scope.survey.since(store, cluster, scope.from).await?;
         if scope.from > 0 && !scope.survey.is_end_restorable() {
             scope.from = 0;

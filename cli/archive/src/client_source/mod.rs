@@ -174,10 +174,8 @@ impl Source for ClusterSource {
                 }));
             }
             // With the lowest revision, the next table has whatever has changed between the pages.
-            (table.index, table.revision) = (
-                table.index.max(page.commit_index),
-                table.revision.min(page.revision),
-            );
+            table.index = table.index.max(page.commit_index);
+            table.revision = table.revision.min(page.revision);
             let invalid = |why| {
                 Error::temporary(format!(
                     "a node has sent an invalid table of consumers ({why}): check its version"
@@ -208,7 +206,8 @@ impl Source for ClusterSource {
         let requests = endpoints
             .iter()
             .map(|node| self.client.status_of(node, STATUS_TIMEOUT));
-        let (mut answers, mut statuses) = (requests.collect::<FuturesUnordered<_>>(), Vec::new());
+        let mut answers = requests.collect::<FuturesUnordered<_>>();
+        let mut statuses = Vec::new();
         while let Some(answer) = answers.next().await {
             let Some(status) = answer.ok().filter(|status| status.cluster_id == cluster) else {
                 continue;

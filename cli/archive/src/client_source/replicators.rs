@@ -79,7 +79,8 @@ fn dropped(
     cluster: u64,
     next: u64,
 ) -> Dropped {
-    let (mut positions, mut doubt) = (Vec::new(), None);
+    let mut positions = Vec::new();
+    let mut doubt = None;
     for (replicator, answer) in answers {
         match answer {
             Err(why) => doubt = Some(format!("a replicator does not answer ({why})")),

@@ -173,7 +173,8 @@ fn with_application(
     let required = |name: &str| {
         variable(name).ok_or_else(|| Error::lasting(format!("{origin} is set, and {name} is not: set both")))
     };
-    let (client, tenant) = (required("AZURE_CLIENT_ID")?, required("AZURE_TENANT_ID")?);
+    let client = required("AZURE_CLIENT_ID")?;
+    let tenant = required("AZURE_TENANT_ID")?;
     if !tenant
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
@@ -277,7 +278,8 @@ mod tests {
                 "BlobEndpoint={url}/;QueueEndpoint=https://shop.queue.core.invalid/;SharedAccessSignature=sv=2022-11-02&ss=b&sig=a%2Bb%3D"
             );
             let variables = [(CONNECTION_STRING, text.as_str())];
-            let (options, variable) = (BucketOptions::default(), environment(&variables));
+            let options = BucketOptions::default();
+            let variable = environment(&variables);
             assert_eq!(
                 account(&options, &variable),
                 Ok((name.to_owned(), url.to_owned()))
@@ -298,7 +300,8 @@ mod tests {
             bucket: "backups".to_owned(),
             prefix: String::new(),
         };
-        let (secret, client) = (("AZURE_CLIENT_SECRET", "hush"), ("AZURE_CLIENT_ID", "id"));
+        let secret = ("AZURE_CLIENT_SECRET", "hush");
+        let client = ("AZURE_CLIENT_ID", "id");
         for (variables, expected) in [
             (&[][..], ACCOUNTS[0]),
             (&[(ACCOUNTS[1], "hush/==")], "AZURE_STORAGE_ACCOUNT does not"),

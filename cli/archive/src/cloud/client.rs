@@ -175,10 +175,8 @@ impl Http {
 
     /// Like [`Http::exchange`], but a refusal is an error, unless `object_store` interprets it.
     pub(super) async fn send(&self, request: HttpRequest) -> Result<(Parts, Bytes), HttpError> {
-        let (sent, host) = (
-            secrets_in(&request),
-            request.uri().host().unwrap_or_default().to_owned(),
-        );
+        let sent = secrets_in(&request);
+        let host = request.uri().host().unwrap_or_default().to_owned();
         let (parts, body) = self.exchange(request).await.map_err(|error| {
             if self.advice.is_none() {
                 return error;
@@ -352,7 +350,8 @@ mod tests {
                 });
             }
         });
-        let (http, start) = (Http::direct(Trust::SYSTEM).unwrap(), Instant::now());
+        let http = Http::direct(Trust::SYSTEM).unwrap();
+        let start = Instant::now();
         for (second, connection) in [(0, "1"), (29, "1"), (30, "2"), (59, "2")] {
             let client = http
                 .connections

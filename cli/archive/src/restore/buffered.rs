@@ -79,7 +79,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut disk = FileDisk::open(directory.path()).unwrap();
         let mut disk = Buffered::new(&mut disk);
-        let (file, missing) = (FileName::named("file"), FileName::named("missing"));
+        let file = FileName::named("file");
+        let missing = FileName::named("missing");
         let write = |file, offset, data: &'static str| Op::Write {
             file,
             offset,

@@ -48,7 +48,8 @@ impl Entries {
 
     /// Erases these of the next operations. `has_all_data` is false if the log begins with other hashes than the archived cluster had.
     pub(super) fn erase(&mut self, erasure: Erasure, has_all_data: bool) {
-        (self.erasure, self.has_all_data) = (erasure, has_all_data);
+        self.erasure = erasure;
+        self.has_all_data = has_all_data;
     }
 
     /// Keeps the entry that ends with this operation, and the state after it, for [`Entries::take_marked`].
@@ -109,7 +110,8 @@ impl Entries {
     pub(super) fn add(&mut self, operations: &[Operation]) -> Result<(), Error> {
         for submission in operations.split_inclusive(Operation::ends_submission) {
             let Some(last) = submission.last() else { continue };
-            let (term, position) = (Term(last.term), last.position);
+            let term = Term(last.term);
+            let position = last.position;
             if term < self.last.term {
                 return Err(Error::lasting(format!(
                     "operation {} has term {term} after an entry of term {}: the snapshot before it belongs to another log",

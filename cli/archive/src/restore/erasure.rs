@@ -74,11 +74,13 @@ impl Restore<'_> {
     pub async fn erase(&mut self, erasure: Erasure) -> Result<(), Error> {
         self.check_erasable(&erasure)?;
         let mut unmatched = erasure.subjects.clone();
-        let (mut count, mut hashes_from) = (0, erasure.indexes.first().copied().unwrap_or(u64::MAX));
+        let mut count = 0;
+        let mut hashes_from = erasure.indexes.first().copied().unwrap_or(u64::MAX);
         let mut take = |_: &Head, operations: Vec<Operation>| {
             for operation in operations.iter().filter(|operation| erasure.matches(operation)) {
                 unmatched.remove(subject(operation));
-                (count, hashes_from) = (count + 1, hashes_from.min(operation.position.index));
+                count = count + 1;
+                hashes_from = hashes_from.min(operation.position.index);
             }
             Ok::<_, Error>(())
         };

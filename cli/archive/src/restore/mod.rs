@@ -263,7 +263,8 @@ impl<'a> Restore<'a> {
 
     /// Restores no operations that only clients would read.
     pub fn omit_history(&mut self) {
-        (self.has_history, self.retains_all) = (false, false);
+        self.has_history = false;
+        self.retains_all = false;
     }
 
     /// The operation after which the restored log begins at the latest.
@@ -333,7 +334,8 @@ impl<'a> Restore<'a> {
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),
     ) -> Result<Restored, Error> {
-        let (mut cluster, member) = (ClusterId::random(random), MemberId::random(random));
+        let mut cluster = ClusterId::random(random);
+        let member = MemberId::random(random);
         let mut disk = Buffered::new(disk);
         if self.retains_all {
             retain_all::remember(&mut disk).map_err(|error| Error::lasting(error.to_string()))?;

@@ -105,9 +105,12 @@ impl Metadata {
             (8, 2) => true,
             _ => return None,
         };
-        let (index, term) = (from.get_u64_le(), from.get_u64_le());
+        let index = from.get_u64_le();
+        let term = from.get_u64_le();
         let running_hash = from.get_u64_le();
-        let (state_bytes, cluster, member) = (from.get_u64_le(), from.get_u64_le(), from.get_u64_le());
+        let state_bytes = from.get_u64_le();
+        let cluster = from.get_u64_le();
+        let member = from.get_u64_le();
         let attributes_hash = if has_attributes { from.get_u64_le() } else { 0 };
         Some(Self {
             position: ArchivePosition {
@@ -188,7 +191,8 @@ pub(crate) fn parts(
 ) -> impl Stream<Item = Result<Bytes, Error>> + Unpin {
     let manifest = Arc::new(manifest.clone());
     let reads = (0..manifest.parts.len()).map(move |number| {
-        let (store, manifest) = (store.clone(), Arc::clone(&manifest));
+        let store = store.clone();
+        let manifest = Arc::clone(&manifest);
         async move { read_part(&store, cluster, name, &manifest, number).await }
     });
     ahead::read(ahead::OBJECTS, reads)

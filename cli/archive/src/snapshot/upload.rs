@@ -88,7 +88,8 @@ impl<D: Data> Pending<D> {
         let mut head = Head::new(Kind::Snapshot, cluster, before, taken.position, times, &body);
         // Also before the first operation with attributes, earlier binaries cannot read the replicated state.
         if state.has_attributes() {
-            (head.format, head.own_times) = (Format::Attributes, (state.time, state.time));
+            head.format = Format::Attributes;
+            head.own_times = (state.time, state.time);
         }
         let object = head.encode(&body).into();
         store.create(&names::manifest(cluster, name), object).await?;

@@ -63,7 +63,8 @@ fn chains(heads: &[Head]) -> Vec<Chain> {
                 if open.last < open.first {
                     open.times = head.times;
                 }
-                (open.last, open.times.latest) = (head.after.index, head.times.latest);
+                open.last = head.after.index;
+                open.times.latest = head.times.latest;
             }
             _ => chains.push(Chain {
                 first: head.first(),

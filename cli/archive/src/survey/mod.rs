@@ -111,13 +111,11 @@ impl Survey {
         let reads = log.iter().map(|&listed| {
             let at = known.binary_search_by_key(&listed.first, Head::first);
             let known = at.ok().and_then(|at| known.get(at)).copied();
-            let (store, known) = (
-                store.clone(),
-                known.filter(|head| {
-                    (head.format, head.object_bytes()) == (listed.name.format, listed.bytes)
-                        && head.after.index <= listed.through
-                }),
-            );
+            let store = store.clone();
+            let known = known.filter(|head| {
+                (head.format, head.object_bytes()) == (listed.name.format, listed.bytes)
+                    && head.after.index <= listed.through
+            });
             async move {
                 let head = match known {
                     Some(head) => Ok(head),

@@ -36,7 +36,8 @@ pub(super) async fn archive_as_released(store: &Store, after: usize, last: u64) 
 }
 
 async fn read(store: &Store, wanted: std::ops::RangeInclusive<u64>) -> Vec<LoggedOperation> {
-    let (contents, mut all) = (store.contents(CLUSTER).await.unwrap(), Vec::new());
+    let contents = store.contents(CLUSTER).await.unwrap();
+    let mut all = Vec::new();
     let mut take = |_: &Head, operations: Vec<Operation>| {
         all.extend(operations.into_iter().map(LoggedOperation::from));
         Ok::<_, Error>(())

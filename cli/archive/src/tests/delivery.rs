@@ -57,7 +57,8 @@ async fn the_newest_record_counts_and_its_operations_are_restored() {
 
 #[tokio::test]
 async fn an_archive_without_a_record_is_not_complete_and_the_executor_may_change() {
-    let (http, log) = (|progress| ("http", progress), |progress| ("log", progress));
+    let http = |progress| ("http", progress);
+    let log = |progress| ("log", progress);
     for (rounds, expected) in [
         ([http(None); 3], Some(Delivery::Unknown)),
         ([log(None); 3], None),

@@ -67,11 +67,9 @@ async fn hashes_of_operations_that_are_not_restored_are_replaced() {
 
 #[tokio::test]
 async fn an_erasure_that_could_miss_its_data_is_refused() {
-    let (plain, log, machine) = (
-        archived("log").await,
-        archived("log").await,
-        archived("state-machine").await,
-    );
+    let plain = archived("log").await;
+    let log = archived("log").await;
+    let machine = archived("state-machine").await;
     archive_as_released(&plain, 30, 33).await;
     for (store, erasure, part) in [
         (&machine, erasure(&[], &[14]), "state machine"),

@@ -17,7 +17,8 @@ pub(super) async fn run(
         settings,
         wall,
     };
-    let (stop, mut events) = (sleep(Duration::from_hours(3)), Vec::new());
+    let stop = sleep(Duration::from_hours(3));
+    let mut events = Vec::new();
     archiver.run(stop, &mut |event| events.push(event)).await.unwrap();
     events
 }

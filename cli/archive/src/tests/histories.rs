@@ -83,7 +83,8 @@ async fn snapshot_shows_that_the_last_segments_are_missing() {
 async fn corrupt_part_without_its_manifest_is_not_published_again() {
     let (objects, store) = three_hours().await;
     let newest = store.contents(CLUSTER).await.unwrap().snapshots[2];
-    let (part, manifest) = (names::data(CLUSTER, newest, 0), names::manifest(CLUSTER, newest));
+    let part = names::data(CLUSTER, newest, 0);
+    let manifest = names::manifest(CLUSTER, newest);
     objects.flip(&part, 3);
     objects.objects().remove(&manifest);
     let events = run(&Cluster::new(30, 1, "log"), &store, settings(true), || 9 * HOUR).await;

@@ -205,7 +205,8 @@ impl Source for Cluster {
         if let Some(attributes) = &last.attributes {
             replicated_state.feature_level = FeatureLevel::ATTRIBUTES;
             replicated_state.attributes_from = OperationIndex(self.attributes_from());
-            (replicated_state.attributes_hash, replicated_state.time) = (attributes.hash, attributes.time);
+            replicated_state.attributes_hash = attributes.hash;
+            replicated_state.time = attributes.time;
             // Some entries have several operations.
             last_log_index = last.position.index - 1;
         }
@@ -408,7 +409,8 @@ async fn verified(store: &Store) -> (u64, u64, Vec<String>) {
 #[tokio::test]
 async fn two_archivers_write_one_chain() {
     let (_, store) = store();
-    let (shorter, longer) = (Cluster::new(20, 1, "log"), Cluster::new(50, 1, "log"));
+    let shorter = Cluster::new(20, 1, "log");
+    let longer = Cluster::new(50, 1, "log");
     Box::pin(join(archive(&longer, &store), archive(&shorter, &store))).await;
     let events = archive(&longer, &store).await;
     assert_eq!(

@@ -9,7 +9,8 @@ use crate::restore::Target;
 
 /// The operations from 23 on are outputs.
 fn emitting(operations: u64) -> Cluster {
-    let (mut emitting, mut hash) = (cluster(operations, 8, "state-machine"), 0);
+    let mut emitting = cluster(operations, 8, "state-machine");
+    let mut hash = 0;
     for operation in &mut emitting.log {
         let Some(attributes) = &mut operation.attributes else {
             continue;
@@ -18,7 +19,8 @@ fn emitting(operations: u64) -> Cluster {
             attributes.submitter = Submitter::state_machine();
         }
         hash = attributes.expected_hash(hash);
-        (attributes.hash, operation.position.attributes_hash) = (hash, hash);
+        attributes.hash = hash;
+        operation.position.attributes_hash = hash;
     }
     emitting
 }

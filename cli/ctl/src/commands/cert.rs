@@ -123,7 +123,8 @@ pub(crate) fn run(format: Format, command: &CertCommand) -> Result<(), Failure> 
             ca,
             files,
         } => {
-            let (directory, purpose) = (files.directory(), purpose.get());
+            let directory = files.directory();
+            let purpose = purpose.get();
             let ca = ca.as_deref().unwrap_or(match purpose {
                 Purpose::Member | Purpose::Server => PEERS,
                 Purpose::Client => CLIENTS,
@@ -160,7 +161,8 @@ fn issue(
 }
 
 fn next_step(directory: Directory<'_>, purpose: Purpose, ca: &str, name: &str) -> String {
-    let (certificate, key) = (shell(&directory.certificate(name)), shell(&directory.key(name)));
+    let certificate = shell(&directory.certificate(name));
+    let key = shell(&directory.key(name));
     let peers = if purpose == Purpose::Client { PEERS } else { ca };
     let [peers, clients] = [peers, CLIENTS].map(|ca| shell(&directory.certificate(ca)));
     match purpose {

@@ -45,7 +45,8 @@ pub(crate) async fn run(common: &Common, arguments: &GetArgs) -> Result<(), Fail
             "there is no operation {index} yet; see the last with `raftctl watch --last 1`"
         ))
     })?;
-    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
+    let mut output = Output::stdout();
+    let mut records = Records::new(common.output);
     logged_operation::print(operation, None, &mut output, &mut records)?;
     output.flush()
 }

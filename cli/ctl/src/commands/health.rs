@@ -270,7 +270,8 @@ mod tests {
         let full = |node| changed(node, |view| view.disk_full = true);
         let stalled = |node| changed(node, |view| view.disk_stalled = true);
         let deposed = changed(2, |view| {
-            (view.role, view.term) = (Role::Leader.into(), 2);
+            view.role = Role::Leader.into();
+            view.term = 2;
             view.leader = Some(Leader {
                 node: 2,
                 ..Leader::default()
@@ -279,7 +280,8 @@ mod tests {
         let foreign = changed(5, |view| view.cluster_id = 0x0d);
         let failing = executor(5, |view| view.failure = Some(failure(7)));
         let removed = not_ready(5, NotReadyKind::Removed, "was removed");
-        let (led, none) = (Some(1), None);
+        let led = Some(1);
+        let none = None;
         for (case, nodes, expected, leader) in [
             ("all healthy", with([]), "healthy", led),
             ("one down", with([unreachable(5)]), "degraded", led),

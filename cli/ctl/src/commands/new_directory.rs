@@ -37,7 +37,8 @@ impl NewDirectory<'_> {
         members: &Configuration,
         source: impl Display,
     ) -> Result<Member, Failure> {
-        let (node, known) = (self.node, members.node(self.node));
+        let node = self.node;
+        let known = members.node(self.node);
         let address = |given: Option<&Endpoint>, known: Option<&String>, flag: &str| {
             let address = given.map(ToString::to_string).or_else(|| known.cloned());
             address.ok_or_else(|| {

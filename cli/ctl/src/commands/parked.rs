@@ -130,7 +130,8 @@ fn print(format: Format, all: &[Parked]) -> Result<(), Failure> {
     };
     let widths = all.iter().map(|parked| subject(parked).chars().count());
     let width = widths.fold("SUBJECT".len(), usize::max).min(SUBJECT_WIDTH_MAX);
-    let (mut output, mut records) = (Output::stdout(), Records::new(format));
+    let mut output = Output::stdout();
+    let mut records = Records::new(format);
     for parked in all {
         let index = parked.index.to_string();
         let cells = [

@@ -49,7 +49,8 @@ pub(crate) async fn run(common: &Common, arguments: &QueryArgs) -> Result<(), Fa
         ("TERM", 6, answer.term.to_string()),
         ("RESULT", 0, text::printable(&answer.result)),
     ];
-    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
+    let mut output = Output::stdout();
+    let mut records = Records::new(common.output);
     records.record(&mut output, &view(&answer), &cells, &answer.result)?;
     output.flush()
 }

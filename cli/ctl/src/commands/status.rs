@@ -110,7 +110,9 @@ const EXPENDABLE: [&str; 9] = [
 /// Renders a table that fits the terminal. Reasons follow below it, for full disks first, then for nodes that are not ready or have a
 /// remark.
 fn render_for_terminal(nodes: &[Observation], width: usize) -> String {
-    let (mut rows, mut full_disks, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut full_disks = Vec::new();
+    let mut notes = Vec::new();
     for node in nodes {
         let Some(view) = &node.status else {
             if node.hidden.is_none() {
@@ -309,12 +311,14 @@ NODE  ROLE         FIRST  COMMIT  EXECUTED  DISK  VERSION  READY
         assert!(render_for_terminal(healthy, 200).contains("SNAPSHOTS"));
         let mut full = healthy.to_vec();
         if let Some(view) = &mut full[0].status {
-            (view.log_full, view.reason) = (true, "ready: its log is full".to_owned());
+            view.log_full = true;
+            view.reason = "ready: its log is full".to_owned();
         }
         let shown = render_for_terminal(&full, 80);
         assert!(shown.ends_with("\nnode 1: ready: its log is full"), "{shown}");
         if let Some(view) = &mut full[1].status {
-            (view.disk_full, view.reason) = (true, "ready: its disk is full".to_owned());
+            view.disk_full = true;
+            view.reason = "ready: its disk is full".to_owned();
         }
         let shown = render_for_terminal(&full, 80);
         assert!(

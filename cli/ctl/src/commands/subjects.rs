@@ -63,8 +63,11 @@ pub(crate) async fn run(common: &Common, arguments: &SubjectsArgs) -> Result<(),
         .from_index(arguments.from.unwrap_or(0))
         .to_index(arguments.to.unwrap_or(0))
         .with_operations(arguments.data);
-    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
-    let (mut next, mut count, limit) = (Some(first), 0, arguments.limit.unwrap_or(u64::MAX));
+    let mut output = Output::stdout();
+    let mut records = Records::new(common.output);
+    let mut next = Some(first);
+    let mut count = 0;
+    let limit = arguments.limit.unwrap_or(u64::MAX);
     while let Some(query) = next.filter(|_| count < limit) {
         let remaining = u32::try_from(limit - count).unwrap_or(u32::MAX);
         let page = log.subjects(query.limit(remaining)).await?;

@@ -82,7 +82,8 @@ impl Operations {
             let log = self.log.clone();
             requests.spawn(async move { (log.status_of(&replicator, ANSWER_TIMEOUT).await, replicator) });
         }
-        let (mut answering, mut errors) = (Vec::new(), Vec::new());
+        let mut answering = Vec::new();
+        let mut errors = Vec::new();
         for (status, replicator) in requests.join_all().await {
             match status {
                 // Only a client that is limited to prefixes gets no hash.
@@ -112,7 +113,8 @@ impl Operations {
             // The permission to read them may have been withdrawn.
             return Vec::new();
         };
-        let (first, last) = (last_index.saturating_sub(LATEST_MAX) + 1, *last_index);
+        let first = last_index.saturating_sub(LATEST_MAX) + 1;
+        let last = *last_index;
         let mut operations: Vec<Operation> = known
             .into_iter()
             .filter(|operation| (first..=last).contains(&operation.index))
@@ -120,7 +122,8 @@ impl Operations {
         let mut requests = JoinSet::new();
         for index in first..=last {
             if !operations.iter().any(|operation| operation.index == index) {
-                let (log, replicator) = (self.log.clone(), endpoint.clone());
+                let log = self.log.clone();
+                let replicator = endpoint.clone();
                 requests.spawn(async move { log.operation_of(&replicator, index, ANSWER_TIMEOUT).await });
             }
         }

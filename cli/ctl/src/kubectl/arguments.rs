@@ -133,7 +133,8 @@ impl Arguments {
     /// Returns `None` if the user asks for help. Flags of kubectl may be anywhere before `--`.
     pub(super) fn parse(arguments: impl Iterator<Item = OsString>) -> anyhow::Result<Option<Self>> {
         let mut arguments = arguments;
-        let (mut flags, mut others) = (Vec::new(), Vec::new());
+        let mut flags = Vec::new();
+        let mut others = Vec::new();
         while let Some(argument) = arguments.next() {
             let text = argument.to_str().unwrap_or_default();
             let name = text.split_once('=').map_or(text, |(name, _)| name);

@@ -48,7 +48,8 @@ impl Forward {
     pub(super) fn start(arguments: &Arguments, pod: String, remote: u16) -> Self {
         let (sender, started) = mpsc::sync_channel(1);
         let local = Arc::new(OnceLock::new());
-        let (arguments, chosen) = (arguments.clone(), Arc::clone(&local));
+        let arguments = arguments.clone();
+        let chosen = Arc::clone(&local);
         thread::spawn(move || {
             loop {
                 let ports = format!(

@@ -60,10 +60,8 @@ fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Fail
         let pods = (0..resource.pods()).map(|ordinal| format!("pod/{}-{ordinal}", arguments.cluster));
         pods.map(|pod| Forward::start(arguments, pod, port)).collect()
     };
-    let (nodes, replicators) = (
-        forward(NODE),
-        arguments.uses_replicators().then(|| forward(REPLICATOR)),
-    );
+    let nodes = forward(NODE);
+    let replicators = arguments.uses_replicators().then(|| forward(REPLICATOR));
     // Nodes do not know why a pod cannot be scheduled or started.
     if let Some(problem) = resource.problem().filter(|_| arguments.command == "explain") {
         let _ = writeln!(std::io::stderr(), "The operator reports: {problem}\n");

@@ -142,7 +142,8 @@ impl Location {
         self.not_executed.retain(|waiting| is_open(&waiting.node));
         if on_leader && !is_skipped {
             // A dead letter is written before its skip is committed.
-            (self.skipped_on, self.dead_letter) = (Vec::new(), None);
+            self.skipped_on = Vec::new();
+            self.dead_letter = None;
         }
         if outcome == ExecutionOutcome::Dropped {
             insert(&mut self.dropped_on, node);
@@ -181,7 +182,9 @@ impl Location {
         self.executed_on.retain(is_open);
         self.unknown_on.retain(is_open);
         self.not_executed.retain(|waiting| is_open(&waiting.node));
-        (self.state, self.skipped, self.parked) = (State::Parked, None, parked);
+        self.state = State::Parked;
+        self.skipped = None;
+        self.parked = parked;
         self.text = describe(self, situation, self.index);
     }
 }
@@ -210,8 +213,10 @@ pub(crate) fn locate(
     let logs: Vec<&GetLogStatusResponse> = logs.iter().filter(|log| is_of(log, situation)).collect();
     let members = &situation.members;
     let with = |outcome| situation.nodes_with(|view| outcome_of(view, index) == Some(outcome));
-    let (executed_on, skipped_on) = (with(ExecutionOutcome::Executed), with(ExecutionOutcome::Skipped));
-    let (parked_on, dropped_on) = (with(ExecutionOutcome::Parked), with(ExecutionOutcome::Dropped));
+    let executed_on = with(ExecutionOutcome::Executed);
+    let skipped_on = with(ExecutionOutcome::Skipped);
+    let parked_on = with(ExecutionOutcome::Parked);
+    let dropped_on = with(ExecutionOutcome::Dropped);
     let is_passed = members.iter().any(|view| outcome_of(view, index).is_some());
     let is_uncertain = executed_on.is_empty() && members.iter().any(|view| may_skip(view));
     // Where only the leader's replicator executes, the word of one replicator settles it.

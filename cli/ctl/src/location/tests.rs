@@ -227,7 +227,8 @@ fn operation_is_executed_only_where_a_replicator_says_so() {
                 may_park: false,
             });
             executor(node, |view| {
-                (view.on_leader, view.outcomes) = (on_leader, outcomes);
+                view.on_leader = on_leader;
+                view.outcomes = outcomes;
             })
         }));
         let location = locate(3, &Situation::new(&nodes), &[], None);

@@ -47,10 +47,8 @@ impl ApiServer {
         let variable = |name: &str| {
             env::var(name).map_err(|_| anyhow!("{name} is not set: tokens are only accepted in a pod"))
         };
-        let (host, port) = (
-            variable("KUBERNETES_SERVICE_HOST")?,
-            variable("KUBERNETES_SERVICE_PORT")?,
-        );
+        let host = variable("KUBERNETES_SERVICE_HOST")?;
+        let port = variable("KUBERNETES_SERVICE_PORT")?;
         let number = port.parse();
         Ok(Self {
             host: host.trim_matches(['[', ']']).to_owned(),

@@ -244,7 +244,8 @@ pub(super) mod tests {
     #[test]
     fn former_name_of_the_issuer_is_accepted_for_a_day() {
         let (key, mut published) = key("a");
-        let (former, before) = (published.issuer.clone(), Issuer::new(&published));
+        let former = published.issuer.clone();
+        let before = Issuer::new(&published);
         published.issuer = "https://new".to_owned();
         let renamed = Issuer::new(&published).after(&before, NOW);
         let issuer = Issuer::new(&published).after(&renamed, NOW + 60);

@@ -144,12 +144,14 @@ impl KeySource {
     }
 
     async fn follow(self, server: ApiServer) {
-        let (mut problem, mut failures) = (None, 0);
+        let mut problem = None;
+        let mut failures = 0;
         loop {
             let begun = Instant::now();
             let wait = match server.fetch().await {
                 Ok(published) => {
-                    (problem, failures) = (None, 0);
+                    problem = None;
+                    failures = 0;
                     self.install(published, begun).await;
                     REFRESH
                 }
@@ -158,7 +160,8 @@ impl KeySource {
                     if problem.as_ref() != Some(&why) {
                         warn_of(&why);
                     }
-                    (problem, failures) = (Some(why), failures + 1);
+                    problem = Some(why);
+                    failures = failures + 1;
                     self.known.send_modify(|known| known.fetch = Fetch::Failed);
                     RETRIES.after(failures)
                 }
@@ -384,7 +387,8 @@ mod tests {
         let source = KeySource::new(directory.path().join("token-keys.json"));
         let mut calls = tokio::task::JoinSet::new();
         for _ in 0..=WAITING_MAX {
-            let (source, started) = (source.clone(), Instant::now());
+            let source = source.clone();
+            let started = Instant::now();
             calls.spawn(async move {
                 assert!(matches!(
                     source.verify("x", AUDIENCE).await,

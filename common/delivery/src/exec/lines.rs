@@ -243,7 +243,8 @@ async fn read_answers(
     outcomes: &mut Vec<Outcome>,
 ) -> Result<(), Fault> {
     let limit = call.timeout;
-    let (until, mut result_bytes) = (Instant::now() + limit.max(CALL_TIME_MIN), 0);
+    let until = Instant::now() + limit.max(CALL_TIME_MIN);
+    let mut result_bytes = 0;
     for operation in call.operations {
         if !outcomes.is_empty() && Instant::now() > until {
             return Err(Fault::Slow);
@@ -311,7 +312,8 @@ mod tests {
                     let _ = process.write_all(answer.as_bytes()).await;
                 }
             });
-            let (mut call, mut outcomes) = (call(&operations), Vec::new());
+            let mut call = call(&operations);
+            let mut outcomes = Vec::new();
             call.timeout = Duration::from_secs(limit);
             let read = read_answers(&mut BufReader::new(stdout), &call, &mut outcomes).await;
             let found = read.err().map(|fault| matches!(fault, Fault::Slow));

@@ -114,7 +114,8 @@ mod tests {
     use super::*;
 
     async fn read(text: &str) -> Vec<AnswerLine> {
-        let (mut from, mut lines) = (text.as_bytes(), Vec::new());
+        let mut from = text.as_bytes();
+        let mut lines = Vec::new();
         while let Some(line) = next_answer(&mut from).await {
             lines.push(line);
         }

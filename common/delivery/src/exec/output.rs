@@ -11,7 +11,8 @@ const LINE_BYTES_MAX: usize = 2 << 10;
 /// The first `bytes_max` bytes of the output. The rest is read and dropped, so that the writer is not
 /// blocked.
 pub(super) async fn beginning(mut from: impl AsyncRead + Unpin, bytes_max: usize) -> Bytes {
-    let (mut kept, mut chunk) = (Vec::new(), vec![0; 8 << 10]);
+    let mut kept = Vec::new();
+    let mut chunk = vec![0; 8 << 10];
     // An error counts as the end of the output.
     while let Ok(read @ 1..) = from.read(&mut chunk).await {
         let free = bytes_max.saturating_sub(kept.len()).min(read);

@@ -84,7 +84,8 @@ mod tests {
     fn a_connection_that_works_is_replaced_when_it_is_old() {
         let tls = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
         let tls = Arc::new(tls.with_no_client_auth());
-        let (mut connection, start) = (Connection::new(None), Instant::now());
+        let mut connection = Connection::new(None);
+        let start = Instant::now();
         for (second, opened) in [(0, 0), (29, 0), (30, 30), (59, 30), (600, 600)] {
             let open = connection
                 .take(&tls, start + Duration::from_secs(second))

@@ -70,7 +70,8 @@ impl Message {
     }
 
     fn single(call: &Call<'_>, operation: &Operation<'_>, default_type: &str) -> Result<Self, Error> {
-        let (key, fields) = (operation.key.clone(), operation.fields_or_empty());
+        let key = operation.key.clone();
+        let fields = operation.fields_or_empty();
         let name = HeaderName::from_static;
         let mut headers = HeaderMap::with_capacity(24);
         headers.extend([
@@ -147,7 +148,8 @@ impl Message {
         if let Some(term) = call.leader_term {
             headers.insert(HeaderName::from_static("raftlog-leader-term"), term.into());
         }
-        let (key, body) = (batch_key(call), body.into());
+        let key = batch_key(call);
+        let body = body.into();
         Ok(Self { key, headers, body })
     }
 }
@@ -283,7 +285,8 @@ mod tests {
             operation(8, "a", &[("type", "")]),
             operation(9, "a", &[]),
         ];
-        (operations[0].key, operations[2].key) = ("7-70".to_owned(), "9-90".to_owned());
+        operations[0].key = "7-70".to_owned();
+        operations[2].key = "9-90".to_owned();
         let mut call = call(&operations);
         call.caller = Caller::Consumer("shop.bill");
         let batch = Message::of(&call, "a/b").unwrap();
@@ -291,7 +294,8 @@ mod tests {
         let events: Vec<Value> = serde_json::from_slice(&batch.body).unwrap();
         let types: Vec<_> = events.iter().map(|event| &event["type"]).collect();
         assert_eq!(types, ["order paid", EVENT_TYPE, EVENT_TYPE]);
-        (call.operations, call.is_batch) = (&operations[..1], false);
+        call.operations = &operations[..1];
+        call.is_batch = false;
         let headers = Message::of(&call, "a/b").unwrap().headers;
         assert_eq!(
             ["ce-id", "ce-source", "ce-type"].map(|name| &headers[name]),

@@ -42,7 +42,8 @@ impl<T> FromFile<T> {
     /// the last valid contents stay in use. The error is one line.
     pub(super) async fn value(&mut self) -> anyhow::Result<Arc<T>> {
         let error = self.read().await.err().map(|error| {
-            let (flag, path) = (self.flag, shown_path(&self.path));
+            let flag = self.flag;
+            let path = shown_path(&self.path);
             format!("cannot use the file of {flag}, {path}: {error}")
         });
         if error != self.error {

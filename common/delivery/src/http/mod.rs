@@ -76,7 +76,8 @@ impl Files {
         if let Some((_, settings)) = self.last.as_ref().filter(|(read, _)| *read > begin) {
             return settings.clone();
         }
-        let (now, settings) = (Instant::now(), self.read().await.map_err(unsent));
+        let now = Instant::now();
+        let settings = self.read().await.map_err(unsent);
         self.last.insert((now, settings)).1.clone()
     }
 

@@ -32,7 +32,8 @@ impl Secrets {
     pub(super) fn parse(contents: &[u8]) -> anyhow::Result<Self> {
         const FORM: &str = "whsec_ and base64, such as the output of `echo whsec_$(openssl rand -base64 32)`";
         let text = std::str::from_utf8(contents).map_err(|_| anyhow!("it is not UTF-8"))?;
-        let (mut keys, mut texts) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut texts = Vec::new();
         let lines = raftlog_text::lines(text).zip(1..);
         for (line, number) in lines.filter(|(line, _)| !line.trim_start().starts_with('#')) {
             for word in line.split_whitespace() {

@@ -58,7 +58,8 @@ impl SecretUrl {
                 answer = answer.replace(path, &format!("/{HIDDEN}"));
             }
         }
-        let (user, password) = (url.username(), url.password().unwrap_or_default());
+        let user = url.username();
+        let password = url.password().unwrap_or_default();
         let parts = [user, password]
             .into_iter()
             .chain(url.path().split('/'))

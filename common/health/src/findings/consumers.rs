@@ -27,7 +27,8 @@ impl Consumers {
 impl ObservedConsumer {
     /// The findings about this consumer, the most important first.
     pub fn findings(&self) -> Vec<Finding> {
-        let (stalled, without_workers) = (stalled(self), without_workers(self));
+        let stalled = stalled(self);
+        let without_workers = without_workers(self);
         let is_explained = stalled.is_some() || without_workers.is_some();
         let behind = behind(self).filter(|_| !is_explained);
         let findings = [
@@ -53,7 +54,8 @@ fn notice(problem: Problem, cause: String, consequence: &str, next: String) -> F
 }
 
 fn stalled(observed: &ObservedConsumer) -> Option<Finding> {
-    let (name, status) = (&observed.consumer.name, observed.status());
+    let name = &observed.consumer.name;
+    let status = observed.status();
     Some(match status.stalled() {
         ConsumerStall::Unspecified => return None,
         ConsumerStall::OutOfRange => notice(
@@ -94,7 +96,8 @@ fn way_past_gap(observed: &ObservedConsumer) -> String {
 }
 
 fn near_retention(observed: &ObservedConsumer) -> Option<Finding> {
-    let (name, status) = (&observed.consumer.name, observed.status());
+    let name = &observed.consumer.name;
+    let status = observed.status();
     let is_near =
         status.retention_used >= RETENTION_NEARLY_USED && status.stalled() != ConsumerStall::OutOfRange;
     is_near.then(|| {
@@ -133,7 +136,8 @@ fn without_workers(observed: &ObservedConsumer) -> Option<Finding> {
 }
 
 fn parked(observed: &ObservedConsumer) -> Option<Finding> {
-    let (name, parked) = (&observed.consumer.name, observed.status().parked);
+    let name = &observed.consumer.name;
+    let parked = observed.status().parked;
     (parked > 0).then(|| {
         notice(
             Problem::ConsumerParked,
@@ -152,7 +156,8 @@ fn parked(observed: &ObservedConsumer) -> Option<Finding> {
 }
 
 fn behind(observed: &ObservedConsumer) -> Option<Finding> {
-    let (name, status) = (&observed.consumer.name, observed.status());
+    let name = &observed.consumer.name;
+    let status = observed.status();
     let age = observed
         .age_milliseconds()
         .filter(|age| *age > AGE_MAX_MILLISECONDS)?;

@@ -108,7 +108,8 @@ fn retention(situation: &Situation<'_>) -> Option<Finding> {
                 .map(|(node, _)| *node)
                 .collect()
         };
-        let (nodes, replicators) = (with(&nodes), with(&replicators));
+        let nodes = with(&nodes);
+        let replicators = with(&replicators);
         let noun = words::either(replicators.len(), "replicator", "replicators");
         let parts = [
             (!nodes.is_empty()).then(|| words::nodes(&nodes)),
@@ -174,9 +175,13 @@ mod tests {
     /// Five members at feature level 3 that keep everything, of which node 1 leads.
     fn cluster(change: impl Fn(&mut NodeStatus)) -> Vec<Observation> {
         let member = |view: &mut NodeStatus| {
-            (view.feature_level, view.feature_level_max, view.retain_all) = (3, 3, true);
+            view.feature_level = 3;
+            view.feature_level_max = 3;
+            view.retain_all = true;
             let own = replicator(view);
-            (own.feature_level_max, own.first_index, own.retain_all) = (3, 1, true);
+            own.feature_level_max = 3;
+            own.first_index = 1;
+            own.retain_all = true;
             change(view);
         };
         (1..=5).map(|node| changed(node, member)).collect()
@@ -210,7 +215,8 @@ mod tests {
     fn old_replicator_is_reported_once() {
         let nodes = cluster(|view| {
             if view.node == 3 {
-                (replicator(view).feature_level_max, replicator(view).connected) = (1, false);
+                replicator(view).feature_level_max = 1;
+                replicator(view).connected = false;
                 view.not_ready_reasons = vec![raftlog_proto::v1::NotReadyReason {
                     kind: raftlog_proto::v1::NotReadyKind::Recovering.into(),
                     message: "its replicator is too old".to_owned(),
@@ -263,7 +269,8 @@ mod tests {
             "{set_later:?}"
         );
         let with_old_leader = notes_of(&|view| {
-            (view.feature_level, replicator(view).first_index) = (1, 0);
+            view.feature_level = 1;
+            replicator(view).first_index = 0;
             view.feature_level_max = if view.node == 1 { 1 } else { 3 };
         });
         assert_eq!(

@@ -129,7 +129,8 @@ fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
 
 /// The members of a cluster answer, and none of them leads.
 fn no_leader(situation: &Situation<'_>) -> Finding {
-    let (working, majority) = (situation.working_voters(), situation.majority());
+    let working = situation.working_voters();
+    let majority = situation.majority();
     let is_isolated = |view: &NodeStatus| situation.voters.saturating_sub(view.unreachable.len()) < majority;
     if working < majority {
         no_majority(situation)
@@ -191,7 +192,8 @@ fn no_leader(situation: &Situation<'_>) -> Finding {
 }
 
 fn no_majority(situation: &Situation<'_>) -> Finding {
-    let (working, majority) = (situation.working_voters(), situation.majority());
+    let working = situation.working_voters();
+    let majority = situation.majority();
     let missing = majority - working;
     Finding {
         problem: Problem::NoMajority,

@@ -98,7 +98,8 @@ mod tests {
     fn found(on_leader: bool, parking: impl Fn(u32) -> ParkingStatus) -> Vec<(Problem, Impact, String)> {
         let nodes = with((1..=5).map(|node| {
             executor(node, |view| {
-                (view.on_leader, view.parking) = (on_leader, Some(parking(node)));
+                view.on_leader = on_leader;
+                view.parking = Some(parking(node));
             })
         }));
         let findings = findings(&Situation::new(&nodes)).into_iter();

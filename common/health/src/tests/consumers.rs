@@ -43,7 +43,8 @@ fn late(change: impl FnOnce(&mut ConsumerStatus)) -> ObservedConsumer {
 }
 
 fn after_failover(status: &mut ConsumerStatus, seconds: u64) {
-    (status.last_pull_time_micros, status.served_milliseconds) = (0, seconds * 1_000);
+    status.last_pull_time_micros = 0;
+    status.served_milliseconds = seconds * 1_000;
 }
 
 #[test]
@@ -207,7 +208,8 @@ fn a_summary_says_only_what_is_known() {
         ),
         (
             mailer(|it| {
-                (it.pending, it.oldest_pending_time_micros) = (None, 0);
+                it.pending = None;
+                it.oldest_pending_time_micros = 0;
                 it.set_stalled(ConsumerStall::OutOfRange);
                 after_failover(it, 5);
             }),

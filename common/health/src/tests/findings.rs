@@ -300,7 +300,8 @@ fn reasons_for_waiting_writes_are_found() {
             attempts: 2,
         };
         changed(node, |view| {
-            (view.log_full, view.snapshot_failure) = (true, Some(snapshot_failure));
+            view.log_full = true;
+            view.snapshot_failure = Some(snapshot_failure);
         })
     };
     check(vec![
@@ -391,7 +392,8 @@ fn reasons_for_missing_execution_are_found() {
         (
             "a stopped executor",
             with([executor(5, |view| {
-                (view.failure, view.stopped) = (Some(failure(7)), true);
+                view.failure = Some(failure(7));
+                view.stopped = true;
             })]),
             &["executor-stopped"],
             &[
@@ -420,7 +422,8 @@ fn reasons_for_missing_execution_are_found() {
         (
             "no state machine",
             with([executor(5, |view| {
-                (view.kind, view.connected) = ("state-machine".to_owned(), false);
+                view.kind = "state-machine".to_owned();
+                view.connected = false;
             })]),
             &["executor-away"],
             &["state machine of node 5 is not connected"],
@@ -428,7 +431,8 @@ fn reasons_for_missing_execution_are_found() {
         (
             "a state machine that cannot be reached",
             with([executor(5, |view| {
-                (view.kind, view.connected) = ("state-machine".to_owned(), false);
+                view.kind = "state-machine".to_owned();
+                view.connected = false;
                 view.failure = Some(ExecutorFailure {
                     kind: ExecutorFailureKind::Unreachable.into(),
                     ..failure(0)

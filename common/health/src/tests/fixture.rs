@@ -127,7 +127,8 @@ pub(crate) fn leaderless(node: u32) -> Observation {
 
 pub(crate) fn leaderless_with(node: u32, change: impl FnOnce(&mut NodeStatus)) -> Observation {
     changed(node, |view| {
-        (view.leader, view.role) = (None, Role::PreCandidate.into());
+        view.leader = None;
+        view.role = Role::PreCandidate.into();
         set_reason(view, NotReadyKind::NoLeader, "in any words");
         change(view);
     })
@@ -135,7 +136,9 @@ pub(crate) fn leaderless_with(node: u32, change: impl FnOnce(&mut NodeStatus)) -
 
 pub(crate) fn unformed(node: u32, reason: &str) -> Observation {
     changed(node, |view| {
-        (view.cluster_id, view.role, view.leader) = (0, Role::Unformed.into(), None);
+        view.cluster_id = 0;
+        view.role = Role::Unformed.into();
+        view.leader = None;
         set_reason(view, NotReadyKind::Unformed, reason);
     })
 }

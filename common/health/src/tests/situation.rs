@@ -10,8 +10,8 @@ fn a_full_log_stops_an_old_leader_whose_other_followers_do_not_keep_up() {
         ("5ddadeb2", Writes::Continue),
     ] {
         let leader = changed(1, |status| {
-            (status.git_commit, status.progress) =
-                (git_commit.to_owned(), vec![contact(4, 20), contact(5, 20)]);
+            status.git_commit = git_commit.to_owned();
+            status.progress = vec![contact(4, 20), contact(5, 20)];
         });
         let nodes = with([leader, changed(2, |status| status.log_full = true)]);
         assert_eq!(

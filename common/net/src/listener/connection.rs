@@ -237,7 +237,8 @@ impl Connection {
         if let Some(idle) = &mut self.idle {
             let Slot { port, id, .. } = &*self.caller.slot;
             ready!(idle.poll(context, port, *id, self.is_writing));
-            (self.idle, self.admission) = (None, Admission::Closed);
+            self.idle = None;
+            self.admission = Admission::Closed;
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         match &mut self.silence {
@@ -264,7 +265,8 @@ impl Connection {
                     self.caller.identify();
                 }
                 if has_shaken_hands && self.serves_http1 {
-                    (self.silence, self.idle) = (None, Some(Idle::new(SILENCE_MAX)));
+                    self.silence = None;
+                    self.idle = Some(Idle::new(SILENCE_MAX));
                 }
                 return Poll::Ready(Ok(()));
             }

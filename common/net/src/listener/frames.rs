@@ -64,7 +64,8 @@ impl Frames {
                 self.filled = 0;
                 let [_, _, _, kind, flags, ..] = self.head;
                 if matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS != 0 {
-                    (self.is_in_headers, completes) = (false, true);
+                    self.is_in_headers = false;
+                    completes = true;
                 }
             }
         }
@@ -97,7 +98,8 @@ pub(super) mod tests {
         let all = [&before[..], &headers, &frame(0, 1, b"e")].concat();
         let end = before.len() + headers.len();
         for size in [1, 2, 7, 9, 10, 4_096, all.len()] {
-            let (mut frames, mut taken) = (Frames::default(), 0);
+            let mut frames = Frames::default();
+            let mut taken = 0;
             for part in all.chunks(size) {
                 let passed = taken + 1..=taken + part.len();
                 taken += part.len();

@@ -425,7 +425,8 @@ mod tests {
         for _ in 0..3 {
             callers.push(TcpStream::connect(address).await.unwrap());
         }
-        let (first, _second) = (bounded.accept().await, bounded.accept().await);
+        let first = bounded.accept().await;
+        let _second = bounded.accept().await;
         let serving = tokio::spawn(async move { bounded.accept().await });
         let mut last = callers.pop().unwrap();
         assert_eq!(last.read(&mut [0]).await.unwrap(), 0, "closed at once");
@@ -483,7 +484,8 @@ mod tests {
             connection.connect_info().channel()
         };
         let call = async |mut stream: raftlog_tls::Stream| {
-            let (mut sent, mut answer) = ([7; GREETING], [0; GREETING]);
+            let mut sent = [7; GREETING];
+            let mut answer = [0; GREETING];
             stream.write_all(&sent).await.unwrap();
             stream.flush().await.unwrap();
             stream.read_exact(&mut answer).await.unwrap();
@@ -528,12 +530,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut bounded = connections.bound_with_reserve("tests", listener);
-        let (mut callers, mut accepted) = (Vec::new(), Vec::new());
+        let mut callers = Vec::new();
+        let mut accepted = Vec::new();
         for _ in 0..16 {
             callers.push(TcpStream::connect(address).await.unwrap());
             accepted.push(bounded.accept().await);
         }
-        let (mut node, mut client) = (accepted.pop().unwrap(), accepted.pop().unwrap());
+        let mut node = accepted.pop().unwrap();
+        let mut client = accepted.pop().unwrap();
         assert!(
             accepted
                 .iter()
@@ -687,7 +691,9 @@ mod tests {
 
         let (_bounded, caller, accepted) = connected().await;
         let ends = &mut (caller, accepted);
-        let (first, more, last) = (frame(1, 0, b"a"), frame(9, 0, b"b"), frame(9, 4, b"c"));
+        let first = frame(1, 0, b"a");
+        let more = frame(9, 0, b"b");
+        let last = frame(9, 4, b"c");
         assert_eq!(stays(ends, &[&PREFACE[..], &first].concat(), 8).await, 8);
         assert_eq!(stays(ends, &last, 100).await, 100);
         assert_eq!(stays(ends, &first, 8).await, 8);

@@ -64,10 +64,8 @@ impl Secured {
     }
 
     pub(super) fn replaced(&self) -> Replaced {
-        let (replaced, closing) = (
-            self.port.security.current().replaced(),
-            self.closing.clone().cancelled_owned(),
-        );
+        let replaced = self.port.security.current().replaced();
+        let closing = self.closing.clone().cancelled_owned();
         Box::pin(async {
             tokio::select! {
                 () = replaced => {}
@@ -106,7 +104,8 @@ impl Secured {
         if self.closing.is_cancelled() {
             return false;
         }
-        let (modes, audience) = (self.port.security.current().modes, self.port.audience);
+        let modes = self.port.security.current().modes;
+        let audience = self.port.audience;
         match self.channel() {
             Channel::Plaintext => modes.accept_plaintext(audience),
             Channel::Tls(presented) => {

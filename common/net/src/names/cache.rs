@@ -122,7 +122,8 @@ impl Names {
     /// Starts a lookup unless a lookup is running: while DNS does not answer, each takes a thread for many seconds. Returns the number of
     /// lookups that had finished before.
     fn start_look_up(&self, host: &str, known: &Arc<watch::Sender<Known>>) -> u64 {
-        let (mut finished, mut is_first) = (0, false);
+        let mut finished = 0;
+        let mut is_first = false;
         known.send_if_modified(|known| {
             finished = known.finished;
             is_first = !std::mem::replace(&mut known.is_running, true);

@@ -109,7 +109,8 @@ impl Outlet {
             }
             let (now, later) = bytes.split_at(bytes.len().min(PIECE_BYTES - self.filling.len()));
             self.filling.extend_from_slice(now);
-            (bytes, self.is_torn) = (later, !later.is_empty());
+            bytes = later;
+            self.is_torn = !later.is_empty();
         }
     }
 

@@ -238,10 +238,8 @@ mod tests {
     fn watches_take_half_of_the_connections_and_no_reserved_slot() {
         let slots = slots(4_096, 4);
         let take = |kind, port| slots.take(kind, Some(SocketAddr::from(([127, 0, 0, 1], port))));
-        let (first, _second) = (
-            take(Kind::Following, 1).unwrap(),
-            take(Kind::Following, 2).unwrap(),
-        );
+        let first = take(Kind::Following, 1).unwrap();
+        let _second = take(Kind::Following, 2).unwrap();
         assert_eq!(take(Kind::Following, 3).unwrap_err(), Full::Connections(2));
         drop(first);
         let watches: Vec<_> = std::iter::from_fn(|| take(Kind::Following, 3).ok()).collect();

@@ -122,7 +122,8 @@ impl<B: TailBatch> Tail<B> {
 
     /// Adds a batch that begins after the index `after`.
     pub fn push(&self, after: u64, batch: Arc<B>) {
-        let (mut kept, key) = (self.of.kept(), (self.id, batch.through()));
+        let mut kept = self.of.kept();
+        let key = (self.id, batch.through());
         kept.remove(key);
         kept.bytes += batch.bytes();
         kept.batches.insert(key, (after, batch));
@@ -174,7 +175,8 @@ mod tests {
     #[test]
     fn tails_keep_their_latest_batches_within_one_limit() {
         let tails = Tails::new(3);
-        let (one, other) = (tails.open(), tails.open());
+        let one = tails.open();
+        let other = tails.open();
         for (after, through) in [(0, 2_u64), (2, 4), (6, 8)] {
             one.push(after, Arc::new(through));
         }
@@ -188,7 +190,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_response_reads_for_all_and_another_goes_on_if_it_leaves() {
-        let (tail, reads, second) = (Tails::new(3).open(), AtomicU64::new(0), Duration::from_secs(1));
+        let tail = Tails::new(3).open();
+        let reads = AtomicU64::new(0);
+        let second = Duration::from_secs(1);
         let get = |after| {
             tail.find_or_read(after, || async {
                 reads.fetch_add(1, Ordering::Relaxed);

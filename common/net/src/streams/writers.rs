@@ -43,7 +43,8 @@ impl Writers {
             tokio::spawn(pass_on(woken));
             queue
         });
-        let (queue, mut writer) = (queue.clone(), Box::pin(writer));
+        let queue = queue.clone();
+        let mut writer = Box::pin(writer);
         tokio::spawn(async move {
             let queued = Arc::new(Queued {
                 task: poll_fn(|context| Poll::Ready(context.waker().clone())).await,
@@ -86,7 +87,8 @@ mod tests {
         let writers = Writers::default();
         let [waiting, written] = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
         for future in awaited {
-            let (waiting, written) = (Arc::clone(&waiting), Arc::clone(&written));
+            let waiting = Arc::clone(&waiting);
+            let written = Arc::clone(&written);
             writers.spawn(async move {
                 waiting.fetch_add(1, Ordering::Relaxed);
                 future.await;

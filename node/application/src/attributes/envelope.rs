@@ -154,7 +154,9 @@ impl Envelope {
 fn check_headers<'a>(
     headers: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(usize, usize), InvalidEnvelope> {
-    let (mut count, mut bytes, mut previous) = (0, 0, "");
+    let mut count = 0;
+    let mut bytes = 0;
+    let mut previous = "";
     for (name, value) in headers {
         count += 1;
         bytes += name.len() + value.len();

@@ -82,7 +82,8 @@ impl Operations {
             let fits = (1..=OPERATION_BYTES_MAX).contains(&body.len());
             return fits.then_some(Self { body, packed }).ok_or(INVALID);
         }
-        let (mut rest, mut envelopes) = (&body[..], Ok(()));
+        let mut rest = &body[..];
+        let mut envelopes = Ok(());
         let sizes = std::iter::from_fn(|| next_packed(&mut rest)).map(|(envelope, data)| {
             if envelopes.is_ok() {
                 envelopes = Envelope::check(envelope);
@@ -153,7 +154,8 @@ impl Operations {
 
 /// Takes the bytes of each operation's texts and data, and returns the number of operations.
 fn check_sizes(sizes: impl Iterator<Item = (usize, usize)>) -> Result<u16, InvalidOperations> {
-    let (mut count, mut bytes) = (0_u16, 0_usize);
+    let mut count = 0_u16;
+    let mut bytes = 0_usize;
     for (texts, data) in sizes {
         count += 1;
         bytes = bytes.saturating_add(texts).saturating_add(data);

@@ -111,7 +111,8 @@ impl Submission {
     /// (u16); (8) `count u16`, and with a count above 1 the running hash and the attributes hash before the entry, u64 each. The rest is
     /// the data of a plain operation, or with flag 8 the encoding of [`Operations`].
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        let (submitter, packed) = (self.submitter.as_bytes(), self.operations.packed);
+        let submitter = self.submitter.as_bytes();
+        let packed = self.operations.packed;
         let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
         out.put_u64_le(self.time.0);
         out.put_u64_le(self.attributes_hash);
@@ -144,7 +145,9 @@ impl Submission {
 
     /// Takes all of `from`. If the client ID equals `likely_id`, the two share their memory.
     pub(super) fn decode(from: &mut Bytes, likely_id: Option<&Arc<str>>) -> Result<Self, DecodeError> {
-        let (time, attributes_hash, flags) = (UnixMicros(get_u64(from)?), get_u64(from)?, get_u8(from)?);
+        let time = UnixMicros(get_u64(from)?);
+        let attributes_hash = get_u64(from)?;
+        let flags = get_u8(from)?;
         let has = |flag: u8| flags & flag != 0;
         if has(!(HAS_SESSION | HAS_KEY | HAS_SUBMITTER | IS_PACKED)) {
             return Err(DecodeError::Field("flags of a submission"));
@@ -166,7 +169,8 @@ impl Submission {
         }
         let mut before = Hashes::default();
         if packed > 1 {
-            (before.running, before.attributes) = (get_u64(from)?, get_u64(from)?);
+            before.running = get_u64(from)?;
+            before.attributes = get_u64(from)?;
         }
         let operations = Operations::decode(std::mem::take(from), packed)?;
         Ok(Self {

@@ -63,7 +63,8 @@ impl Replica {
 
     /// Decides all proposals of a request, with what the replicator has found about their conditions.
     pub(super) fn decide(&mut self, now: Time, request: Request, searched: Option<&Searched>) {
-        let (time, stream) = (self.next_time(now), request.stream);
+        let time = self.next_time(now);
+        let stream = request.stream;
         let mut has_final_refusal = false;
         if self.is_leader() {
             self.reserve_entries(request.proposals.len());

@@ -48,7 +48,8 @@ impl Replica {
     /// replicated set, a mark is appended even without progress. Returns whether the log has the set now.
     pub fn mark_parking(&mut self, now: Time, through: OperationIndex, set: &ParkedSet) -> bool {
         self.expire(now);
-        let (state, committed) = (self.state(), self.log().committed_operations());
+        let state = self.state();
+        let committed = self.log().committed_operations();
         let is_valid = state.has_attributes() && through.max(set.last()) <= committed;
         if !is_valid || self.is_marking_execution() || self.executes_in().is_none() {
             return false;

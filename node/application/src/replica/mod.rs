@@ -138,7 +138,9 @@ impl Replica {
 
     /// Reports this member's wall clock. The runtime repeats that often, as the clock may be set.
     pub fn set_wall_clock(&mut self, now: Time, wall_clock: UnixMicros) {
-        let (id, term, is_leader) = (self.id(), self.term(), self.is_leader());
+        let id = self.id();
+        let term = self.term();
+        let is_leader = self.is_leader();
         let commit = self.log().committed_operations();
         self.raft.state_mut().age_keys(now, commit);
         let (hooks, log) = self.raft.application_mut();
@@ -170,7 +172,8 @@ impl Replica {
         if !self.gives_time() {
             return UnixMicros::default();
         }
-        let (id, term) = (self.id(), self.term());
+        let id = self.id();
+        let term = self.term();
         let (hooks, log) = self.raft.application_mut();
         hooks.clocks.next_time(now, id, term, log)
     }

@@ -97,7 +97,8 @@ impl Replica {
         first: OperationIndex,
         copy: FirstCopy,
     ) {
-        let (id, term) = (proposal.id, self.term());
+        let id = proposal.id;
+        let term = self.term();
         let operations = proposal.operations.expect("only operations have a sequence");
         let repeat = Repeat { term, stream, first };
         match copy {

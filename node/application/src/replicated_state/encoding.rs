@@ -267,7 +267,8 @@ fn level_of(first: u8) -> Option<(FeatureLevel, bool)> {
 
 /// Decodes the numbers of groups and of outputs, of a log that ends with the operation `last`.
 fn decode_extension(from: &mut Bytes, last: OperationIndex) -> Result<(usize, u64), DecodeError> {
-    let (groups, outputs) = (usize::from(get_u8(from)?), get_u64(from)?);
+    let groups = usize::from(get_u8(from)?);
+    let outputs = get_u64(from)?;
     if outputs > last.0 {
         return Err(DecodeError::Field("number of outputs"));
     }
@@ -279,7 +280,8 @@ fn decode_extension(from: &mut Bytes, last: OperationIndex) -> Result<(usize, u6
 
 /// Decodes the parked set of a log that ends with the operation `last`, and its revision.
 fn decode_parked(from: &mut Bytes, last: OperationIndex) -> Result<(u64, Arc<ParkedSet>), DecodeError> {
-    let (revision, parked) = (get_u64(from)?, ParkedSet::decode(from)?);
+    let revision = get_u64(from)?;
+    let parked = ParkedSet::decode(from)?;
     if parked.last() > last {
         return Err(DecodeError::Field("parked set"));
     }
@@ -380,8 +382,8 @@ impl Decoder {
                     ..
                 },
             ))) => {
-                let (format, operations) =
-                    (replicated_state.answer_format(), replicated_state.operation_index);
+                let format = replicated_state.answer_format();
+                let operations = replicated_state.operation_index;
                 replicated_state
                     .sessions
                     .decode_next(from, format, self.at, operations)?;

@@ -329,7 +329,8 @@ impl ReplicatedState {
                 });
             }
             Payload::Submission(submission) => {
-                let (first, time) = (self.operation_index + 1, submission.time);
+                let first = self.operation_index + 1;
+                let time = submission.time;
                 let stamp = submission.session.as_ref();
                 undo.session = stamp.map(|stamp| self.sessions.append(stamp, entry.log_index, first));
                 if submission.key.is_some() || !self.keys.is_empty() {
@@ -339,7 +340,8 @@ impl ReplicatedState {
                         .map(|&stamp| KeyUse { stamp, first, time });
                     undo.keys = self.keys.apply(time, used, self.keys_max());
                 }
-                (self.time, self.attributes_hash) = (time, submission.attributes_hash);
+                self.time = time;
+                self.attributes_hash = submission.attributes_hash;
                 if submission.submitter.is_state_machine() {
                     self.outputs += submission.operations.count();
                 }
@@ -407,7 +409,8 @@ impl ReplicatedState {
     /// Undoes the latest [`ReplicatedState::apply`] that has not been undone.
     pub fn revert(&mut self, undo: Undo) {
         self.operation_index = undo.operation_index;
-        (self.running_hash, self.attributes_hash) = (undo.hashes.running, undo.hashes.attributes);
+        self.running_hash = undo.hashes.running;
+        self.attributes_hash = undo.hashes.attributes;
         self.time = undo.time;
         self.executed_through = undo.executed_through;
         self.feature_level = undo.feature_level;

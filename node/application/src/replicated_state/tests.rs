@@ -86,7 +86,9 @@ fn encoding_in_pieces_equals_the_whole() {
     }
     let whole = encoded(&replicated_state);
     for bytes in [1, 100, usize::MAX] {
-        let (mut pieces, mut progress, mut count) = (Vec::new(), EncodeProgress::default(), 0);
+        let mut pieces = Vec::new();
+        let mut progress = EncodeProgress::default();
+        let mut count = 0;
         while !progress.is_complete() {
             replicated_state.encode_piece(&mut progress, bytes, &mut pieces);
             count += 1;
@@ -242,7 +244,8 @@ fn state_that_follows_another_shares_its_sessions() {
             session: Some(stamp),
         })
     };
-    let (mut leading, mut entries) = (ReplicatedState::default(), Vec::new());
+    let mut leading = ReplicatedState::default();
+    let mut entries = Vec::new();
     for (at, client) in (1..).zip([0, 1, 0, 2, 1, 2]) {
         let entry = leading.next_entry(LogIndex(at), Term(1), operation(client, at));
         leading.apply(&entry);
@@ -311,7 +314,8 @@ fn recovered_cluster_keeps_operations_and_drops_sessions() {
         })
     };
     let (mut replicated_state, at) = state_after(vec![Payload::SessionOpened, operation(), operation()]);
-    let (before, parent) = (replicated_state.clone(), ClusterId::new(5).unwrap());
+    let before = replicated_state.clone();
+    let parent = ClusterId::new(5).unwrap();
     let recovered = Payload::Recovered {
         parent,
         configuration: configuration(),
@@ -475,7 +479,8 @@ fn outputs_are_counted_rewound_and_kept_in_snapshots() {
         (submission(""), 2),
         (submission("state-machine"), 4),
     ];
-    let (mut state, mut undos) = (ReplicatedState::new(configuration()), Vec::new());
+    let mut state = ReplicatedState::new(configuration());
+    let mut undos = Vec::new();
     for (at, (payload, outputs)) in (1..).map(LogIndex).zip(log) {
         let entry = state.next_entry(at, Term(1), payload);
         undos.push((state.clone(), state.apply(&entry)));

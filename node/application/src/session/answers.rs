@@ -300,7 +300,8 @@ impl Block {
     fn new(runs: &[Run]) -> Option<Self> {
         let first = runs.first()?.sequence;
         let mut out = Vec::with_capacity(runs.len() * 2 + 8);
-        let (mut sequence, mut index) = (first.wrapping_sub(1), OperationIndex(0));
+        let mut sequence = first.wrapping_sub(1);
+        let mut index = OperationIndex(0);
         for run in runs {
             let skipped = run.sequence.wrapping_sub(sequence).wrapping_sub(1);
             let step = zigzag(run.index.0.wrapping_sub(index.0));
@@ -319,7 +320,8 @@ impl Block {
 
     fn runs(&self) -> impl Iterator<Item = Run> {
         let mut from = &*self.runs;
-        let (mut sequence, mut index) = (self.first.wrapping_sub(1), OperationIndex(0));
+        let mut sequence = self.first.wrapping_sub(1);
+        let mut index = OperationIndex(0);
         iter::from_fn(move || {
             let (skipped, step, count) = match get_number(&mut from)? {
                 0 => (
@@ -410,7 +412,8 @@ mod tests {
     proptest! {
         #[test]
         fn answers_behave_like_a_map(changes in proptest::collection::vec(change(), 0..600)) {
-            let (mut answers, mut map) = (Answers::default(), BTreeMap::new());
+            let mut answers = Answers::default();
+            let mut map = BTreeMap::new();
             for change in changes {
                 match change {
                     Change::Insert(sequence, index) => {

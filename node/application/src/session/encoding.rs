@@ -113,7 +113,8 @@ impl Session {
         format: AnswerFormat,
         operations: OperationIndex,
     ) -> Result<Self, DecodeError> {
-        let (last_use, remembers_from) = (get_u64(from)?, get_u64(from)?);
+        let last_use = get_u64(from)?;
+        let remembers_from = get_u64(from)?;
         let count = usize::from(get_u16(from)?);
         if count > ANSWERS_PER_SESSION_MAX {
             return Err(DecodeError::Field("number of answers"));
@@ -121,7 +122,8 @@ impl Session {
         let mut lowest = Some(remembers_from);
         let mut answers: Vec<(u64, OperationIndex)> = Vec::with_capacity(count);
         while answers.len() < count {
-            let (sequence, index) = (get_u64(from)?, OperationIndex(get_u64(from)?));
+            let sequence = get_u64(from)?;
+            let index = OperationIndex(get_u64(from)?);
             let length = if format == AnswerFormat::Runs {
                 get_u16(from)?
             } else {

@@ -183,7 +183,9 @@ mod tests {
     /// The members lead in turn. No operation is appended twice, and all keep the same sessions.
     #[test]
     fn members_that_remember_different_answers_agree() {
-        let (mut forgotten, mut duplicates, mut appended_late) = (0, 0, 0);
+        let mut forgotten = 0;
+        let mut duplicates = 0;
+        let mut appended_late = 0;
         for seed in 0..8 {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             let mut members = [log_that_keeps(4), log_that_keeps(4), log_that_keeps(4)];

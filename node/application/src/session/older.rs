@@ -200,7 +200,8 @@ mod tests {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut appended = Appended::new();
         for _ in 0..20_000 {
-            let (client, sequence) = (random.random_range(0..2), random.random_range(0..3_000));
+            let client = random.random_range(0..2);
+            let sequence = random.random_range(0..3_000);
             let stamp = stamp(client, sequence, 0);
             let known = appended.get(&(client, sequence)).map(|&(_, index)| index);
             let verdict = log.state().verdict(&stamp);
@@ -244,7 +245,8 @@ mod tests {
     fn sequences_without_a_record_stay_forgotten() {
         let mut log = Log::new(ReplicatedState::default(), 1 << 20);
         log.state_mut().limit_older_answers(2_000);
-        let (mut forgotten, mut answered) = (0, 0);
+        let mut forgotten = 0;
+        let mut answered = 0;
         let appended = run(1, &mut log, |verdict, known| match verdict {
             Verdict::Forgotten => forgotten += 1,
             verdict => {

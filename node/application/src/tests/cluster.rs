@@ -289,7 +289,8 @@ impl Cluster {
     /// Delivers messages until there are none.
     pub(super) fn deliver(&mut self) {
         while let Some(message) = self.queue.pop_front() {
-            let (from, to) = (message.from.get(), message.to.get());
+            let from = message.from.get();
+            let to = message.to.get();
             let cut = self.cut_off.contains(&from)
                 || self.cut_off.contains(&to)
                 || self.apart.contains(&from) != self.apart.contains(&to);

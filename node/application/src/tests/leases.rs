@@ -65,7 +65,8 @@ fn t6_4_1_lease_reads_take_no_round() {
 fn t6_4_1_lease_ends_before_another_member_can_be_elected() {
     let (mut cluster, leader) = with_fresh_lease(3);
     cluster.cut_off.insert(leader);
-    let (began, lease) = (cluster.now, lease(&cluster, leader));
+    let began = cluster.now;
+    let lease = lease(&cluster, leader);
     cluster.now = began + lease.saturating_sub(MOMENT);
     assert_eq!(read_at_once(&mut cluster, leader), Some(1));
     cluster.now = began + lease;

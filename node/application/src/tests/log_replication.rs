@@ -165,7 +165,8 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
             session: None,
         }),
     );
-    let (first, second) = (held[0].clone(), held[1].clone());
+    let first = held[0].clone();
+    let second = held[1].clone();
     let bad = [
         (
             "a gap",
@@ -264,7 +265,8 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
             attachment: None,
         }
     };
-    let (now, last) = (cluster.now, held[held.len() - 1].log_index);
+    let now = cluster.now;
+    let last = held[held.len() - 1].log_index;
     cluster.raft(follower).message(now, heartbeat(last + 1));
     assert!(
         cluster.members[&follower].rejection().is_some(),

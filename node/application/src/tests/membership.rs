@@ -293,7 +293,8 @@ fn change_that_loses_quorum_needs_force() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     let followers = cluster.followers(leader);
-    let (dead, alive) = (followers[0], followers[1]);
+    let dead = followers[0];
+    let alive = followers[1];
     cluster.cut_off.insert(dead);
     cluster.run(5 * SECOND);
     cluster.change(leader, 1, &[Remove(id(alive))]);

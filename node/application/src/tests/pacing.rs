@@ -66,7 +66,8 @@ fn followers_that_lack_the_same_entries_share_them() {
 #[test]
 fn watched_follower_waits_only_under_load() {
     let (mut cluster, leader, _, others) = busy_cluster();
-    let (watched, other) = (others[0], others[1]);
+    let watched = others[0];
+    let other = others[1];
     cluster.raft(watched).set_watched(true);
     cluster.run(PERIOD);
     let lag = |cluster: &Cluster, n| cluster.members[&leader].commit() - cluster.members[&n].commit();
@@ -105,7 +106,9 @@ fn failure_in_the_quorum_delays_a_single_commit_by_the_interval() {
 #[test]
 fn transfers_and_reads_do_not_wait() {
     let (mut cluster, leader, _, others) = busy_cluster();
-    let (now, reader, target) = (cluster.now, others[0], others[1]);
+    let now = cluster.now;
+    let reader = others[0];
+    let target = others[1];
     cluster.raft(reader).read_index(now, 20);
     cluster.flush(reader);
     cluster.deliver();

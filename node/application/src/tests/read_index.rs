@@ -87,7 +87,8 @@ fn t6_4_responses_to_many_reads_take_several_messages() {
 fn t6_4_response_to_a_read_before_a_restart_is_not_reused() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let (reader, other) = (cluster.followers(leader)[0], cluster.followers(leader)[1]);
+    let reader = cluster.followers(leader)[0];
+    let other = cluster.followers(leader)[1];
     let read = |cluster: &mut Cluster| {
         let now = cluster.now;
         cluster.raft(reader).read_index(now, 1);

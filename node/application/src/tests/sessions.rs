@@ -296,10 +296,8 @@ fn sequence_of_a_compacted_operation_is_compared_with_the_copy_of_the_replicator
         cluster.run(Duration::from_secs(1));
         assert_eq!(cluster.hashes_requested, [(11, 1)]);
         assert_eq!(cluster.answers.len(), 1, "the stream waits");
-        let (now, hash) = (
-            cluster.now,
-            copy.map(|copy| xxhash_rust::xxh3::xxh3_64(copy.as_bytes())),
-        );
+        let now = cluster.now;
+        let hash = copy.map(|copy| xxhash_rust::xxh3::xxh3_64(copy.as_bytes()));
         cluster.raft(leader).first_copy_hashed(now, 11, hash);
         cluster.flush(leader);
         cluster.run(Duration::from_secs(1));

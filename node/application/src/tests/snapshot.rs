@@ -167,7 +167,8 @@ fn s7_follower_continues_after_the_snapshot() {
     let (mut cluster, leader, lagging, snapshot) = cluster_with_lagging_follower();
     cluster.run(Duration::from_secs(1));
     assert_eq!(cluster.install(lagging, snapshot), Some(Installed::LogReplaced));
-    let (log, leaders) = (cluster.members[&lagging].log(), cluster.members[&leader].log());
+    let log = cluster.members[&lagging].log();
+    let leaders = cluster.members[&leader].log();
     assert_eq!(
         (log.last(), log.replicated_state()),
         (leaders.last(), leaders.replicated_state())
@@ -207,13 +208,11 @@ fn s7_leader_installs_no_snapshot() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     let replicated_state = ReplicatedState::new(configuration(3));
-    let (now, position) = (
-        cluster.now,
-        LogPosition {
-            index: LogIndex(9),
-            term: Term(1),
-        },
-    );
+    let now = cluster.now;
+    let position = LogPosition {
+        index: LogIndex(9),
+        term: Term(1),
+    };
     assert_eq!(
         cluster.install(leader, (position, replicated_state.clone())),
         None
@@ -270,7 +269,8 @@ fn s5_4_1_candidate_whose_log_is_replaced_becomes_a_follower() {
 fn s5_1_member_adopts_a_higher_term_from_other_streams() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let (now, term) = (cluster.now, cluster.members[&leader].term());
+    let now = cluster.now;
+    let term = cluster.members[&leader].term();
     for (heard, expected) in [
         (term, term),
         (Term::MAX, term),
@@ -294,13 +294,11 @@ fn s7_snapshot_that_contradicts_the_log_is_rejected() {
         ("another term than the committed term", 2, 3, 3),
     ];
     for (name, index, term, commit) in cases {
-        let (position, replicated_state) = (
-            LogPosition {
-                index: LogIndex(index),
-                term: Term(term),
-            },
-            ReplicatedState::new(configuration(3)),
-        );
+        let position = LogPosition {
+            index: LogIndex(index),
+            term: Term(term),
+        };
+        let replicated_state = ReplicatedState::new(configuration(3));
         let state = HardState {
             commit: LogIndex(commit),
             ..HardState::default()

@@ -115,7 +115,8 @@ fn checkpoint_needs_level_4() {
 fn no_space_is_spare_if_nearly_full_followers_could_stop_proposals() {
     let mut cluster = Cluster::new(3).with_replicators();
     let leader = cluster.elect();
-    let (would_skip, executes_all) = (Some(LogIndex(0)), Some(LogIndex::MAX));
+    let would_skip = Some(LogIndex(0));
+    let executes_all = Some(LogIndex::MAX);
     for (reports, is_spare) in [
         ([would_skip, None], true),
         ([would_skip, would_skip], false),
@@ -138,7 +139,9 @@ fn no_space_is_spare_if_nearly_full_followers_could_stop_proposals() {
 #[test]
 fn table_survives_a_snapshot_in_pieces() {
     let log = log_with(FeatureLevel::CONSUMERS, &[("c", "3"), ("a", "1"), ("b", "2")]);
-    let (state, mut progress, mut pieces) = (log.replicated_state(), EncodeProgress::default(), Vec::new());
+    let state = log.replicated_state();
+    let mut progress = EncodeProgress::default();
+    let mut pieces = Vec::new();
     while !progress.is_complete() {
         let mut piece = Vec::new();
         state.encode_piece(&mut progress, 1, &mut piece);

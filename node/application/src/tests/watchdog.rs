@@ -153,7 +153,8 @@ fn member_with_a_stalled_disk_does_not_campaign() {
     cluster.submit(leader, 1);
     cluster.run(2 * SECOND);
     assert!(cluster.members[&slow].disk_stalled());
-    let (now, term) = (cluster.now, cluster.members[&leader].term());
+    let now = cluster.now;
+    let term = cluster.members[&leader].term();
     cluster.sent.clear();
     cluster
         .raft(leader)
@@ -334,7 +335,8 @@ fn entries_to(cluster: &Cluster, n: u64, from: usize) -> usize {
 fn follower_with_a_full_log_is_sent_entries_only_if_a_quorum_needs_it() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let (full, other) = (cluster.followers(leader)[0], cluster.followers(leader)[1]);
+    let full = cluster.followers(leader)[0];
+    let other = cluster.followers(leader)[1];
     cluster.set_log_full(full, true);
     cluster.run(2 * SECOND);
     let held = cluster.members[&full].log().last();
@@ -378,7 +380,8 @@ fn lagging_member_does_not_relieve_a_follower_with_a_full_log() {
     for lacks_log in [false, true] {
         let mut cluster = Cluster::new(3);
         let leader = cluster.elect();
-        let (full, other) = (cluster.followers(leader)[0], cluster.followers(leader)[1]);
+        let full = cluster.followers(leader)[0];
+        let other = cluster.followers(leader)[1];
         if lacks_log {
             cluster.cut_off.insert(other);
             for request in 100..120 {

@@ -78,7 +78,8 @@ impl Consumer {
         };
         // A worker that gives a lease back wants another queue.
         self.opens_next |= action == LeaseAction::Release;
-        let (ready, settings) = (self.queues.ready(), &self.settings);
+        let ready = self.queues.ready();
+        let settings = &self.settings;
         let done = self.queues.edit(&subject, |queue| {
             let done = queue.finish(through);
             let has_operations = queue.has_leased_operations();
@@ -133,7 +134,8 @@ impl Consumer {
     }
 
     fn expire_queue(&mut self, now: Time, subject: &Arc<str>, context: &mut Context) {
-        let (ready, settings) = (self.queues.ready(), &self.settings);
+        let ready = self.queues.ready();
+        let settings = &self.settings;
         self.queues.edit(subject, |queue| {
             let was_leased = matches!(std::mem::replace(&mut queue.state, ready), State::Leased { .. });
             if was_leased && queue.has_leased_operations() {

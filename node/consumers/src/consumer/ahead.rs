@@ -62,7 +62,8 @@ impl Ahead {
                 .map_or_else(|| subject.into(), |(queue, _)| Arc::clone(queue));
             *self.by_queue.entry(Arc::clone(&queue)).or_default() += 1;
             let weight = weight(&operation);
-            (self.bytes, self.seen) = (self.bytes + weight, self.seen + 1);
+            self.bytes = self.bytes + weight;
+            self.seen = self.seen + 1;
             self.operations.push_back(Cached {
                 operation,
                 weight,

@@ -80,9 +80,12 @@ impl Consumer {
             return None;
         }
         if is_due {
-            (self.stored, self.stored_at) = (Some(current), now);
+            self.stored = Some(current);
+            self.stored_at = now;
         }
-        (self.has_command, self.has_passed_match, self.queues.is_edited) = (false, false, false);
+        self.has_command = false;
+        self.has_passed_match = false;
+        self.queues.is_edited = false;
         change
     }
 
@@ -114,7 +117,8 @@ impl Consumer {
             } else {
                 Default::default()
             };
-            let (next, time) = (queue.next, queue.time);
+            let next = queue.next;
+            let time = queue.time;
             rows.insert(
                 Arc::clone(subject),
                 Row {

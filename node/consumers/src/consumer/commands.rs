@@ -22,7 +22,9 @@ const SELECTED_MAX: usize = 10_000;
 impl Consumer {
     /// Gives no lease until this command is committed.
     pub(crate) fn hold(&mut self, command: u64) {
-        (self.held_by, self.has_command, self.deadline) = (Some(command), true, Time(0));
+        self.held_by = Some(command);
+        self.has_command = true;
+        self.deadline = Time(0);
     }
 
     /// The commands up to this number are committed.
@@ -44,8 +46,11 @@ impl Consumer {
             return;
         }
         context.effects.push(Effect::Forget(self.generation));
-        (self.generation, self.reads, self.tally) = (context.next_generation(), Reads::default(), None);
-        let (position, selection) = (self.ahead.position(), self.settings.selection());
+        self.generation = context.next_generation();
+        self.reads = Reads::default();
+        self.tally = None;
+        let position = self.ahead.position();
+        let selection = self.settings.selection();
         self.ahead = Ahead::after(position);
         for subject in self.queues.select(|_, _| true) {
             if self.settings.order == Order::Log {
@@ -59,7 +64,9 @@ impl Consumer {
                     };
                     let old = std::mem::replace(queue, Queue::new(ready, next, queue.time, position));
                     if old.state == State::Parked {
-                        (queue.state, queue.failures, queue.error) = (old.state, old.failures, old.error);
+                        queue.state = old.state;
+                        queue.failures = old.failures;
+                        queue.error = old.error;
                     }
                 });
             } else if selection.matches(&subject) {
@@ -130,9 +137,11 @@ impl Consumer {
             (queue.failures > 0 || queue.state == State::Parked || queue.gone.is_some())
                 && indexes.contains(&queue.next)
         };
-        let (mut dropped, mut is_countable) = (0, true);
+        let mut dropped = 0;
+        let mut is_countable = true;
         let count = self.command(now, command, fails, |queue| {
-            (dropped, is_countable) = (dropped + 1, is_countable && queue.gone.is_none());
+            dropped = dropped + 1;
+            is_countable = is_countable && queue.gone.is_none();
             let last = queue.gone.map_or(queue.next, |first| queue.last.min(first - 1));
             queue.lease = None;
             queue.skip_through(last);

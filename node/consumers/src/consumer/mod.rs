@@ -122,8 +122,10 @@ impl Consumer {
         for (subject, row) in rows {
             let mut queue = Queue::new(consumer.queues.ready(), row.next, row.time, stored.position);
             if row.is_parked {
-                (queue.state, queue.single_through) = (State::Parked, row.next);
-                (queue.failures, queue.error) = (row.attempts, row.error.clone());
+                queue.state = State::Parked;
+                queue.single_through = row.next;
+                queue.failures = row.attempts;
+                queue.error = row.error.clone();
             }
             consumer.queues.open(subject, queue);
         }

@@ -66,11 +66,9 @@ impl Consumer {
         commit: OperationIndex,
         time: UnixMicros,
     ) -> Result<(), Refusal> {
-        let (leases, operations, bytes) = (
-            request.leases as usize,
-            request.max_operations as usize,
-            request.max_bytes as usize,
-        );
+        let leases = request.leases as usize;
+        let operations = request.max_operations as usize;
+        let bytes = request.max_bytes as usize;
         let wait = request
             .wait_milliseconds
             .map_or(WAIT_DEFAULT, Duration::from_millis);
@@ -94,7 +92,8 @@ impl Consumer {
             arrived: now,
             until: now + wait,
         });
-        (self.last_pull, self.reads.reach) = (time, self.reads.reach.max(commit));
+        self.last_pull = time;
+        self.reads.reach = self.reads.reach.max(commit);
         self.activate(now);
         Ok(())
     }
@@ -160,7 +159,8 @@ impl Consumer {
     }
 
     fn lease_for(&mut self, now: Time, pull: &Pull, budget: usize, context: &Context) -> Vec<v1::Lease> {
-        let (mut leases, mut bytes) = (Vec::new(), 0);
+        let mut leases = Vec::new();
+        let mut bytes = 0;
         if !self.first_attempts_wait(context) {
             self.pass_open_queues(budget, true);
         }
@@ -180,12 +180,14 @@ impl Consumer {
                 if bytes + cached.weight > pull.bytes && (count > 0 || !leases.is_empty()) {
                     break;
                 }
-                (bytes, count) = (bytes + cached.weight, count + 1);
+                bytes = bytes + cached.weight;
+                count = count + 1;
             }
             if count == 0 {
                 break;
             }
-            let ((number, token), until) = (self.tokens.issue(), now + self.settings.lease_timeout);
+            let (number, token) = self.tokens.issue();
+            let until = now + self.settings.lease_timeout;
             leases.extend(self.queues.edit(&subject, |queue| v1::Lease {
                 token,
                 subject: subject.to_string(),
@@ -213,10 +215,8 @@ impl Consumer {
 
     /// The queue for the next lease. It is ready, and its next operation is cached.
     fn choose(&mut self, context: &Context) -> Option<Arc<str>> {
-        let (first_attempts, retries) = (
-            self.queues.list(List::LeasedFirst).len(),
-            self.queues.list(List::LeasedRetry).len(),
-        );
+        let first_attempts = self.queues.list(List::LeasedFirst).len();
+        let retries = self.queues.list(List::LeasedRetry).len();
         let has_share =
             self.retry_share.debt.is_zero() && (retries == 0 || 3 * (retries + 1) <= first_attempts);
         let retry = self

@@ -182,7 +182,9 @@ impl Queue {
 
     /// Forgets the failures.
     pub(super) fn forgive(&mut self) {
-        (self.failures, self.blamed, self.error) = (0, 0, String::new());
+        self.failures = 0;
+        self.blamed = 0;
+        self.error = String::new();
     }
 
     pub(super) fn find_next(&mut self) {
@@ -210,7 +212,8 @@ impl Queue {
 
     /// Frees the cache. The operations from `next` on are read again, whether they are leased or not.
     pub(super) fn rewind(&mut self) {
-        (self.cached, self.cached_bytes) = (VecDeque::new(), 0);
+        self.cached = VecDeque::new();
+        self.cached_bytes = 0;
         self.read_through = self.next - 1;
     }
 
@@ -220,7 +223,8 @@ impl Queue {
             let last = lease.operations.back().map_or(self.next, |(index, _)| *index);
             self.single_through = self.single_through.max(last);
             self.blamed = self.blamed.saturating_add(lease.is_single.into());
-            (self.failures, lease.has_failed) = (self.failures.saturating_add(1), true);
+            self.failures = self.failures.saturating_add(1);
+            lease.has_failed = true;
         }
     }
 

@@ -147,7 +147,8 @@ impl Queues {
         let before = Summary::of(queue);
         let result = change(queue);
         assert!(queue.next - 1 <= queue.read_through, "what is done was read");
-        let (after, is_finished) = (Summary::of(queue), queue.is_finished());
+        let after = Summary::of(queue);
+        let is_finished = queue.is_finished();
         self.update(subject, before, after);
         if is_finished {
             self.close(subject);

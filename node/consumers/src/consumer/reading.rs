@@ -80,10 +80,8 @@ impl Consumer {
             .and_then(|first| self.queues.all().get(&first.queue))
         {
             let would_cache = queue.is_complete() && queue.is_healthy() && budget > 0;
-            let (is_long, is_full) = (
-                queue.cached_bytes >= budget / 32,
-                self.queues.cached_bytes() >= budget / 2,
-            );
+            let is_long = queue.cached_bytes >= budget / 32;
+            let is_full = self.queues.cached_bytes() >= budget / 2;
             let waits = match self.settings.order {
                 Order::Subject => is_full && !is_long && !must,
                 Order::Log => is_long,
@@ -111,7 +109,8 @@ impl Consumer {
     /// Moves the position past the next match, and opens its queue if necessary.
     pub(super) fn pass(&mut self, caches: bool) {
         let Some(first) = self.ahead.pop() else { return };
-        let (subject, index) = (Arc::clone(&first.queue), first.index());
+        let subject = Arc::clone(&first.queue);
+        let index = first.index();
         if !self.queues.all().contains_key(&subject) {
             let queue = Queue::new(
                 self.queues.ready(),
@@ -166,7 +165,8 @@ impl Consumer {
         let from = self.ahead.scanned + 1;
         let to = Some(self.reads.reach).filter(|reach| *reach >= from);
         // A scan that waits for a match is replaced by one that ends, and when workers come or go.
-        let (scan, sizes) = (self.reads.scan.as_ref(), bytes / 2..=bytes * 2 + 1);
+        let scan = self.reads.scan.as_ref();
+        let sizes = bytes / 2..=bytes * 2 + 1;
         let is_new = scan.is_none_or(|scan| {
             scan.to.is_none() && (to.is_some() || scan.from != from || !sizes.contains(&scan.bytes_max))
         });
@@ -182,7 +182,8 @@ impl Consumer {
         if self.reads.is_refilling_all || self.reads.refills >= REFILLS_MAX {
             return None;
         }
-        let (queues, cached) = (&self.queues, self.queues.cached_bytes());
+        let queues = &self.queues;
+        let cached = self.queues.cached_bytes();
         // Beyond its share, a kind of queue is refilled only if none of that kind can be leased.
         let first = |unread, read, share| {
             let has_room = cached < share || queues.list(read).is_empty();
@@ -196,7 +197,8 @@ impl Consumer {
         ];
         let subject = Arc::clone(&candidates.into_iter().flatten().min()?.1);
         let queue = queues.all().get(&subject)?;
-        let (from, last) = (queue.read_through + 1, queue.last);
+        let from = queue.read_through + 1;
+        let last = queue.last;
         let reads_ahead = queue.is_healthy() && queue.gone.is_none() && cached < budget;
         let sharing = queues.count(&[List::First, List::Unread, List::Reading, List::LeasedFirst]);
         if reads_ahead && queues.list(List::Unread).len() > REFILLS_MAX && self.reads.single_refills_left == 0
@@ -291,11 +293,14 @@ impl Consumer {
     }
 
     fn refilled_all(&mut self, from: OperationIndex, found: Found) {
-        (self.reads.is_refilling_all, self.reads.single_refills_left) = (false, SINGLE_REFILLS);
+        self.reads.is_refilling_all = false;
+        self.reads.single_refills_left = SINGLE_REFILLS;
         let Found::Operations { operations, through } = found else {
             return;
         };
-        let (budget, count, mut used) = (self.reads.budget, operations.len(), 0);
+        let budget = self.reads.budget;
+        let count = operations.len();
+        let mut used = 0;
         let continues = |_: &str, queue: &Queue| {
             queue.is_healthy()
                 && queue.gone.is_none()

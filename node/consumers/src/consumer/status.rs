@@ -60,12 +60,14 @@ fn state_of(queue: &Queue) -> QueueState {
 impl Consumer {
     /// Begins the reads for a status that covers the operations up to `commit`.
     pub(crate) fn look(&mut self, commit: OperationIndex) {
-        (self.reads.reach, self.reads.idle_until, self.deadline) =
-            (self.reads.reach.max(commit), Time(0), Time(0));
+        self.reads.reach = self.reads.reach.max(commit);
+        self.reads.idle_until = Time(0);
+        self.deadline = Time(0);
         self.forget_idle_scan();
         let tally = self.tally.get_or_insert_with(|| {
             self.last_tally += 1;
-            let (mut uncounted, mut in_queues) = (Vec::new(), 0);
+            let mut uncounted = Vec::new();
+            let mut in_queues = 0;
             for (subject, queue) in self.queues.all() {
                 match queue.count() {
                     Some(count) => in_queues += count as u64,
@@ -102,7 +104,8 @@ impl Consumer {
             return;
         };
         if self.ahead.scanned >= tally.through {
-            (tally.seen, tally.through) = (self.ahead.seen, self.ahead.scanned);
+            tally.seen = self.ahead.seen;
+            tally.through = self.ahead.scanned;
         }
         let (selection, from, to) = match tally.uncounted.last() {
             Some((subject, first, last)) => (self.settings.selection_of(subject), *first, *last),
@@ -210,7 +213,8 @@ impl Consumer {
         } else {
             request.limit as usize
         };
-        let (mut queues, mut bytes) = (Vec::new(), 0);
+        let mut queues = Vec::new();
+        let mut bytes = 0;
         for (subject, queue) in selected.iter().take(limit) {
             if bytes > LIST_BYTES_MAX {
                 break;

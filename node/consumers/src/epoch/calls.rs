@@ -70,10 +70,8 @@ fn position_of(call: &Call) -> Result<OperationIndex, Refusal> {
 
 impl Epoch {
     pub(crate) fn call(&mut self, now: Time, id: CallId, mut call: Call, context: &mut Context) {
-        let (before, is_busy) = (
-            self.last_command,
-            self.viewers.len() + self.answers.len() >= WAITING_MAX,
-        );
+        let before = self.last_command;
+        let is_busy = self.viewers.len() + self.answers.len() >= WAITING_MAX;
         let busy = Refusal::Busy("too many calls about consumers are in progress: try again later");
         let is_of_worker = matches!(call.request, Request::Pull(_) | Request::Acknowledge(_));
         let next = if is_busy && !is_of_worker {
@@ -122,7 +120,8 @@ impl Epoch {
                 .acknowledge(now, std::mem::take(&mut request.acks), context)
                 .map(Next::Acknowledged);
         }
-        let (caller, command) = (&call.caller, self.next_command());
+        let caller = &call.caller;
+        let command = self.next_command();
         Ok(match &call.request {
             Request::Pull(request) => {
                 usable(&mut self.consumers, caller, &request.name)?.pull(
@@ -169,7 +168,8 @@ impl Epoch {
             }
             Request::Reset(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
-                let (position, mut settings) = (position_of(call)?, consumer.settings.clone());
+                let position = position_of(call)?;
+                let mut settings = consumer.settings.clone();
                 self.last_command = command?;
                 settings.start = start_of(&call.request);
                 consumer.reset(now, settings, position, context);
@@ -198,7 +198,9 @@ impl Epoch {
         call: &Call,
         context: &mut Context,
     ) -> Result<bool, Refusal> {
-        let (name, caller, command) = (&request.name, &call.caller, self.next_command());
+        let name = &request.name;
+        let caller = &call.caller;
+        let command = self.next_command();
         let given = request.settings.clone().unwrap_or_default();
         let consumer = match usable(&mut self.consumers, caller, name) {
             Err(Refusal::NoSuchConsumer(_)) => {

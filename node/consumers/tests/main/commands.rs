@@ -39,7 +39,8 @@ fn a_command_is_answered_and_takes_effect_when_it_is_committed() {
         rig.commits = false;
         let id = rig.send(command(&rig));
         rig.append("b");
-        let (view, pull) = (rig.send(rig.getting()), rig.send(rig.pulling(1, 1, 20_000)));
+        let view = rig.send(rig.getting());
+        let pull = rig.send(rig.pulling(1, 1, 20_000));
         rig.wait(5 * SECOND);
         assert!(rig.answers.is_empty(), "{:?}", rig.answers);
         rig.commits = true;

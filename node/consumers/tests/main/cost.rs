@@ -47,7 +47,8 @@ fn shape(slots: usize, operations: u32, ended: usize, is_even: bool) -> Shape {
 
 /// Acknowledges this many operations, and fails those whose subject begins with `bad`. Returns the number of all leases.
 fn work(rig: &mut Rig, shape: Shape, mut left: usize) -> usize {
-    let (mut held, mut count) = (VecDeque::<Lease>::new(), 0);
+    let mut held = VecDeque::<Lease>::new();
+    let mut count = 0;
     let mut random = ChaCha8Rng::seed_from_u64(1);
     while left > 0 {
         held.extend(rig.pull_all(shape.slots - held.len(), shape.operations));
@@ -191,7 +192,9 @@ fn a_hundred_dead_consumers_cost_nothing_for_each_operation() {
         assert_eq!(shown(&rig.pull(1, 1)), "");
     }
     rig.wait(11 * SECOND);
-    (rig.cost, rig.checkpoints, rig.data) = (Cost::default(), Vec::new(), vec![0; 720].into());
+    rig.cost = Cost::default();
+    rig.checkpoints = Vec::new();
+    rig.data = vec![0; 720].into();
     for _ in 0..20 {
         rig.append(&numbered("s", 100));
         rig.wait(SECOND);

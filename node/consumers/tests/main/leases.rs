@@ -147,7 +147,8 @@ fn the_backoff_doubles_with_jitter_unless_a_nack_has_a_delay() {
         (Some(0), 0..=0),
         (Some(50_000), 50_000..=50_000),
     ] {
-        let (failed, attempt) = (rig.now, lease.attempt);
+        let failed = rig.now;
+        let attempt = lease.attempt;
         rig.tell(vec![Acknowledgement {
             delay_milliseconds,
             ..ack(&lease, Nack)
@@ -228,7 +229,8 @@ fn retries_get_at_most_a_quarter_of_the_leased_time_while_first_attempts_wait() 
         ..defaults()
     };
     let mut rig = Rig::with(&format!("x y z {}", "a b ".repeat(400)), settings);
-    let (mut first_attempts, mut retries) = (Duration::ZERO, Duration::ZERO);
+    let mut first_attempts = Duration::ZERO;
+    let mut retries = Duration::ZERO;
     for _ in 0..700 {
         let lease = rig.pull(1, 1).remove(0);
         let (takes, action) = if *lease.subject >= *"x" {

@@ -48,7 +48,8 @@ fn a_client_creates_only_what_it_may_read_and_name() {
         (&[""], "bank.shop", defaults(), false),
     ] {
         let mut rig = Rig::with("", defaults());
-        (rig.caller, rig.name) = (caller("ann", prefixes), name.into());
+        rig.caller = caller("ann", prefixes);
+        rig.name = name.into();
         let seen = (outcome(rig.declare(settings.clone())), rig.stored().is_some());
         assert_eq!(
             seen,

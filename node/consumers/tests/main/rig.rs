@@ -67,7 +67,8 @@ pub(crate) fn defaults() -> ConsumerSettings {
 
 pub(crate) fn filtered(subjects: &[&str], prefixes: &[&str]) -> ConsumerSettings {
     let owned = |texts: &[&str]| texts.iter().map(ToString::to_string).collect();
-    let (subjects, prefixes) = (owned(subjects), owned(prefixes));
+    let subjects = owned(subjects);
+    let prefixes = owned(prefixes);
     ConsumerSettings {
         filter: Some(v1::ConsumerFilter { subjects, prefixes }),
         ..defaults()
@@ -149,7 +150,8 @@ impl Rig {
     /// Commits an operation for each word. `-` has no subject. The time of an operation is 100 times its index.
     pub(crate) fn append(&mut self, subjects: &str) {
         for subject in subjects.split_whitespace() {
-            let (index, subject) = (self.log.len() as u64 + 1, subject.trim_start_matches('-'));
+            let index = self.log.len() as u64 + 1;
+            let subject = subject.trim_start_matches('-');
             self.by_subject.entry(subject.into()).or_default().push(index);
             self.log.push(LoggedOperation {
                 index,
@@ -173,7 +175,8 @@ impl Rig {
 
     /// Begins an epoch from the committed table.
     pub(crate) fn fail_over(&mut self) {
-        (self.uncommitted, self.commits) = (None, true);
+        self.uncommitted = None;
+        self.commits = true;
         let groups = self.table.groups();
         let parts: Vec<_> = groups
             .map(|(name, group)| Change::replacing(name, group))
@@ -251,7 +254,9 @@ impl Rig {
         if let Purpose::Count(_) = read.purpose {
             return Some(Found::Count(selected.count() as u64));
         }
-        let (mut operations, mut bytes, mut through) = (Vec::new(), 0, to);
+        let mut operations = Vec::new();
+        let mut bytes = 0;
+        let mut through = to;
         for operation in selected {
             operations.push(operation.clone());
             bytes += weight(operation);
@@ -307,7 +312,8 @@ impl Rig {
     }
 
     pub(crate) fn declaring(&self, settings: ConsumerSettings, update: bool) -> Request {
-        let (name, settings) = (self.name.clone(), Some(settings));
+        let name = self.name.clone();
+        let settings = Some(settings);
         Request::Declare(v1::DeclareConsumerRequest {
             name,
             settings,

@@ -67,7 +67,8 @@ fn send(control: ConsumersControl, outputs: &mut Vec<Output>) {
 impl Epochs {
     /// The stream has ended, which ends the epoch for the replicator too.
     pub(super) fn stream_ended(&mut self) {
-        (self.state, self.is_part_queued) = (State::Ended, false);
+        self.state = State::Ended;
+        self.is_part_queued = false;
     }
 
     pub(super) fn part_taken(&mut self) {
@@ -214,7 +215,8 @@ impl Epochs {
         let table = &raft.log().replicated_state().table;
         let (part, has_more) = table.part_after(after, CHANGES_BYTES_MAX);
         if let Some(last) = part.0.last() {
-            (self.state, self.is_part_queued) = (State::Loading(term, Arc::clone(&last.name)), true);
+            self.state = State::Loading(term, Arc::clone(&last.name));
+            self.is_part_queued = true;
             send(ConsumersControl::Load(Arc::new(part)), outputs);
         }
         if !has_more {

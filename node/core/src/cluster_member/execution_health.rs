@@ -149,11 +149,10 @@ mod tests {
 
     #[test]
     fn failure_counts_from_its_beginning_unless_the_replicator_has_just_started() {
-        let (works, fails) = (status(true), status(false));
-        let (works, fails) = (
-            reports(&works, OperationIndex(1), OperationIndex(1)),
-            reports(&fails, OperationIndex(1), OperationIndex(1)),
-        );
+        let works = status(true);
+        let fails = status(false);
+        let works = reports(&works, OperationIndex(1), OperationIndex(1));
+        let fails = reports(&fails, OperationIndex(1), OperationIndex(1));
         let away = Reports {
             connected: false,
             ..works
@@ -207,7 +206,8 @@ mod tests {
     /// Only the replicator of the leader executes.
     #[test]
     fn replicator_that_failed_for_all_counts_as_failing_until_another_gets_further() {
-        let (works, fails) = (status(true), status(false));
+        let works = status(true);
+        let fails = status(false);
         let mut health = ExecutionHealth::default();
         let mut now = Time(0);
         let mut fails_with = |executor, executes, mark| {

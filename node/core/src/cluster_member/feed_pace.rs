@@ -75,13 +75,16 @@ mod tests {
 
     /// The reports within 500 ms for a client that needs a millisecond for each commit.
     fn reports(mut pace: FeedPace, waits_for_reports: bool) -> u32 {
-        let (mut commit, mut reported, mut reports) = (0, 0, 0);
+        let mut commit = 0;
+        let mut reported = 0;
+        let mut reports = 0;
         for now in (0..500).map(|millis| Time(millis * 1_000)) {
             commit += u64::from(!waits_for_reports || reported == commit);
             let is_delayed = pace.may_wait(now);
             pace.observe(now, OperationIndex(commit), is_delayed);
             if !is_delayed {
-                (reported, reports) = (commit, reports + 1);
+                reported = commit;
+                reports = reports + 1;
                 pace.reported(now);
             }
         }

@@ -218,8 +218,8 @@ impl ClusterMember {
             Duration::ZERO
         };
         let is_in_grace = now < *self.log_retention.grace_ends.get_or_insert(now + grace);
-        let (executes_all, retains_all) =
-            (self.replicator.feed.executes_all(), self.raft.config().retain_all);
+        let executes_all = self.replicator.feed.executes_all();
+        let retains_all = self.raft.config().retain_all;
         self.raft
             .set_executes_all(executes_all == Some(true) && !retains_all);
         let takes_snapshot = !executes_all.unwrap_or(is_in_grace) || retains_all;

@@ -94,7 +94,8 @@ impl Membership {
 
     /// The same, by the member's own log alone.
     fn removed_by_log(&self, raft: &Replica) -> Option<LogIndex> {
-        let (configuration, committed) = (raft.configuration(), raft.committed_configuration());
+        let configuration = raft.configuration();
+        let committed = raft.committed_configuration();
         let is_removed =
             self.was_listed && committed.member(raft.id()).is_none() && configuration == committed;
         is_removed.then_some(committed.version)

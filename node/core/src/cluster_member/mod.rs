@@ -184,7 +184,8 @@ impl ClusterMember {
     }
 
     pub(super) fn query(&mut self, now: Time, query: Query, outputs: &mut Vec<Output>) {
-        let (id, allow_stale) = (query.id, query.allow_stale);
+        let id = query.id;
+        let allow_stale = query.allow_stale;
         match self.queries.begin(query) {
             Ok(()) if allow_stale => {}
             Ok(()) => self.raft.read_index(now, id),

@@ -69,7 +69,9 @@ impl OutputRequests {
         // A wrong output would stay in the log for good.
         let awaits_successor = soundness == Soundness::Differs && has_successor(now, raft);
         let Some(after) = raft.appends_outputs_after().filter(|_| !awaits_successor) else {
-            (self.asked, self.answer, self.retry) = (None, None, None);
+            self.asked = None;
+            self.answer = None;
+            self.retry = None;
             return false;
         };
         self.inherited.take_if(|(term, _)| *term != raft.term());

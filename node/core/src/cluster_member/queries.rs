@@ -171,7 +171,8 @@ impl Queries {
             };
             let was_sent = why == QueryRefusal::NotAnsweredInTime;
             outputs.push(refused(id, why));
-            (query.stage, query.deadline) = (Stage::TimedOut, Time::NEVER);
+            query.stage = Stage::TimedOut;
+            query.deadline = Time::NEVER;
             was_sent
         });
     }

@@ -16,7 +16,9 @@ use crate::store::Store;
 
 impl ClusterMember {
     pub(crate) fn outline(&self, now: Time) -> Outline {
-        let (raft, log, feed) = (&self.raft, self.raft.log(), &self.replicator.feed);
+        let raft = &self.raft;
+        let log = self.raft.log();
+        let feed = &self.replicator.feed;
         let standing = Standing {
             cluster_id: Some(self.membership.cluster),
             role: match raft.role() {
@@ -55,7 +57,8 @@ impl ClusterMember {
 
     /// Adds what the outline lacks.
     pub(crate) fn fill_status(&self, now: Time, store: &Store, status: &mut Status) {
-        let (raft, log) = (&self.raft, self.raft.log());
+        let raft = &self.raft;
+        let log = self.raft.log();
         status.bootstrap = Some(Arc::clone(&self.membership.bootstrap));
         status.parent = log.replicated_state().parent;
         status.feature_level_holdback = raft.feature_level_holdback(now);

@@ -63,7 +63,8 @@ impl Feed {
 
     /// Takes a report of the replicator. The error is its violation of the protocol.
     pub(crate) fn parking_reported(&mut self, report: ParkingReport, view: View<'_>) -> anyhow::Result<()> {
-        let (last, committed) = (report.set.last(), view.committed());
+        let last = report.set.last();
+        let committed = view.committed();
         if last > committed {
             bail!("the replicator has parked operation {last}, but the commit index is {committed}");
         }

@@ -164,7 +164,8 @@ impl Feed {
 
     /// The leader has no snapshot after this operation; 0 if there is none at all. The replicator learns that on a new stream.
     pub(super) fn newest_snapshot_known(&mut self, index: OperationIndex) {
-        (self.has_newest_snapshot, self.awaits_leaders_snapshot) = (true, false);
+        self.has_newest_snapshot = true;
+        self.awaits_leaders_snapshot = false;
         self.restores_at = Some(index);
     }
 
@@ -195,9 +196,11 @@ impl Feed {
                 last_output: 0,
             };
             self.client_port = position.client_port;
-            (self.level, self.retain_all) = (Some(position.feature_level), position.retain_all);
+            self.level = Some(position.feature_level);
+            self.retain_all = position.retain_all;
             self.leading = position.on_leader.then(Leading::default);
-            (self.executes_all, self.parking) = (Some(position.executes_all), ParkingFeed::default());
+            self.executes_all = Some(position.executes_all);
+            self.parking = ParkingFeed::default();
             self.state = State::Comparing {
                 position,
                 was_told_to_wait: false,
@@ -334,7 +337,8 @@ impl Feed {
     /// Returns everything that can be sent or has to be read now.
     pub(super) fn poll(&mut self, mut view: View<'_>) -> Vec<Step> {
         if !self.retain_all {
-            (view.start, view.first_snapshot) = (*view.log.base(), None);
+            view.start = *view.log.base();
+            view.first_snapshot = None;
         }
         let mut steps = Vec::new();
         if self.replicator_level().is_some()

@@ -50,7 +50,9 @@ impl ParkingFeed {
     }
 
     pub(super) fn begin_epoch(&mut self) {
-        (self.report, self.recorded, self.confirmed) = (None, 0, 0);
+        self.report = None;
+        self.recorded = 0;
+        self.confirmed = 0;
         self.epoch += 1;
     }
 
@@ -96,7 +98,8 @@ impl ParkingFeed {
             Arc::make_mut(set).truncate(known);
             known
         });
-        let (epoch, confirmed) = (self.epoch, self.confirmed);
+        let epoch = self.epoch;
+        let confirmed = self.confirmed;
         self.sent = Sent {
             revision,
             epoch,

@@ -167,8 +167,10 @@ mod tests {
 
     #[test]
     fn clusters_are_compared_without_the_order_of_members() {
-        let (one, two) = (ClusterId::new(1).unwrap(), ClusterId::new(2).unwrap());
-        let (ab, ba) = ([member(1, 1), member(2, 2)], [member(2, 2), member(1, 1)]);
+        let one = ClusterId::new(1).unwrap();
+        let two = ClusterId::new(2).unwrap();
+        let ab = [member(1, 1), member(2, 2)];
+        let ba = [member(2, 2), member(1, 1)];
         assert!(is_same_cluster(one, &ab, one, &ba));
         assert!(!is_same_cluster(one, &ab, two, &ab));
         assert!(!is_same_cluster(one, &ab, one, &ab[..1]));

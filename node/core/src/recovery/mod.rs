@@ -124,7 +124,8 @@ pub(super) fn read(
         retain_all,
         planted,
     } = settings;
-    let (directory, owner) = (disk.directory(), identity.log_owner().get());
+    let directory = disk.directory();
+    let owner = identity.log_owner().get();
     let compacted = Wal::<Entry>::compacted_through_of(disk, owner)?;
     let first_from = (retain_all != Some(false) && compacted > LogIndex(0)).then_some(compacted);
     let (mut snapshots, corruptions) = Snapshots::open_keeping_first(disk, first_from)?;
@@ -174,7 +175,9 @@ pub(super) fn read(
     } else {
         base::discard_log(disk, &mut store, base)?
     };
-    let (mut log, mut base_replicated_state, mut log_size) = (replay.log, replicated_state, replay.log_size);
+    let mut log = replay.log;
+    let mut base_replicated_state = replicated_state;
+    let mut log_size = replay.log_size;
     if let Some((position, replicated_state)) = base::find_later(disk, &store.snapshots, &mut log, supports)?
     {
         appends = appends.max(base::discard_log(disk, &mut store, position)?);

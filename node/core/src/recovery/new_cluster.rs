@@ -23,7 +23,8 @@ pub(super) fn begin(
     let Some(from) = identity.recovered else {
         return Ok(());
     };
-    let (directory, last) = (disk.directory(), recovered.log.last());
+    let directory = disk.directory();
+    let last = recovered.log.last();
     if last.index > from.after {
         return Ok(());
     }
@@ -70,7 +71,8 @@ pub(super) fn begin(
     // Until the entry is on disk, the end of the log has to count as corrupt.
     store.wal.repaired();
     store.write_now(disk)?;
-    (recovered.suspect, recovered.was_listed) = (false, true);
+    recovered.suspect = false;
+    recovered.was_listed = true;
     Ok(())
 }
 

@@ -99,10 +99,8 @@ impl Replay {
 
     fn compare_with_base(&mut self, entry: &Entry) {
         let base = self.log.base();
-        let (ours, theirs) = (
-            (entry.operation_index, entry.running_hash),
-            (base.operation_index, base.running_hash),
-        );
+        let ours = (entry.operation_index, entry.running_hash);
+        let theirs = (base.operation_index, base.running_hash);
         self.has_base_entry = entry.term == self.base.term;
         self.mismatch = (self.has_base_entry && ours != theirs).then(|| {
             format!(

@@ -64,7 +64,8 @@ impl Contents {
     /// Decodes and checks the metadata of a snapshot, which may come from another member. That member prints the error in its log.
     pub(crate) fn of(manifest: &Manifest) -> anyhow::Result<Self> {
         let mut from = manifest.metadata.clone();
-        let (length, version) = (from.len(), from.try_get_u8().ok());
+        let length = from.len();
+        let version = from.try_get_u8().ok();
         let has_attributes =
             (length, version) == (CONTENTS_BYTES + 8, Some(CONTENTS_VERSION_WITH_ATTRIBUTES));
         if !has_attributes && (length, version) != (CONTENTS_BYTES, Some(CONTENTS_VERSION)) {
@@ -77,10 +78,8 @@ impl Contents {
             attributes_hash: 0,
         };
         let state_bytes = from.get_u64_le();
-        let (cluster, member) = (
-            ClusterId::new(from.get_u64_le()),
-            MemberId::new(from.get_u64_le()),
-        );
+        let cluster = ClusterId::new(from.get_u64_le());
+        let member = MemberId::new(from.get_u64_le());
         let (Some(cluster), Some(member)) = (cluster, member) else {
             bail!("its metadata do not say where it was taken");
         };

@@ -353,8 +353,11 @@ impl SnapshotReceiver {
 
 /// Checks that a leader's snapshot agrees with the entries that are committed here.
 fn check(manifest: &Manifest, contents: &Contents, raft: &Replica) -> anyhow::Result<()> {
-    let (log, last, position) = (raft.log(), manifest.index, contents.position);
-    let (base, commit) = (log.base().position.index, raft.commit());
+    let log = raft.log();
+    let last = manifest.index;
+    let position = contents.position;
+    let base = log.base().position.index;
+    let commit = raft.commit();
     if last > commit {
         return Ok(());
     }

@@ -64,7 +64,8 @@ fn later_version_raises_the_feature_level_permanently() {
 #[test]
 fn version_that_dropped_the_level_names_the_version_to_run_first() {
     let node = start(&empty_disk(), Supports::default()).unwrap();
-    let (min, max) = (FeatureLevel::REHEARSED, FeatureLevel::REHEARSED);
+    let min = FeatureLevel::REHEARSED;
+    let max = FeatureLevel::REHEARSED;
     let refused = start(&node.disk, Supports::new(min, max).unwrap());
     let refused = refused.err().unwrap().to_string();
     assert!(

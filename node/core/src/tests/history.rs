@@ -52,7 +52,8 @@ fn pod(node: NodeNumber, retain_all: bool) -> Pod {
 }
 
 fn restart(mut pod: Pod, retain_all: bool) -> Pod {
-    (pod.config.retain_all, pod.replicator.retain_all) = (retain_all, retain_all);
+    pod.config.retain_all = retain_all;
+    pod.replicator.retain_all = retain_all;
     pod.restart().unwrap()
 }
 
@@ -425,7 +426,8 @@ fn lost_state_is_restored_only_after_the_replicator_has_the_operations() {
     pod.settle();
     let early = pod.replicator.executed;
     pod.submit_many(50);
-    (pod.replicator.last, pod.replicator.executed) = (early, early);
+    pod.replicator.last = early;
+    pod.replicator.executed = early;
     pod.replicator.needs_state = true;
     pod.connect();
     pod.node.run(STEP);

@@ -274,7 +274,8 @@ impl Pair {
     /// Carries out outputs, or delivers a message, or lets time pass up to `end`. False if nothing more happens until then.
     pub(super) fn step(&mut self, end: Time) -> bool {
         let now = self.leader.now.max(self.learner.now);
-        (self.leader.now, self.learner.now) = (now, now);
+        self.leader.now = now;
+        self.learner.now = now;
         let has_outputs = self.carry_out(true) | self.carry_out(false);
         if has_outputs || self.deliver() {
             return true;
@@ -296,7 +297,8 @@ impl Pair {
     pub(super) fn run(&mut self, span: Duration) {
         let end = self.leader.now + span;
         while self.step(end) {}
-        (self.leader.now, self.learner.now) = (end, end);
+        self.leader.now = end;
+        self.learner.now = end;
     }
 
     pub(super) fn run_until(&mut self, limit: Duration, is_done: impl Fn(&Self) -> bool) {
@@ -323,7 +325,8 @@ impl Pair {
     }
 
     pub(super) fn is_caught_up(&self) -> bool {
-        let (leader, learner) = (raft(&self.leader), raft(&self.learner));
+        let leader = raft(&self.leader);
+        let learner = raft(&self.learner);
         learner.commit() == leader.commit()
             && learner.log().replicated_state() == leader.log().replicated_state()
     }

@@ -153,7 +153,8 @@ impl TestReplicator {
     }
 
     fn append(&mut self, operation: &ReplicatedOperation) {
-        let (index, term) = (operation.index, operation.term);
+        let index = operation.index;
+        let term = operation.term;
         assert_eq!(index, self.last.index + 1, "operations are consecutive");
         let hash = running_hash(self.last.running_hash, index, term, &operation.data);
         assert_eq!(hash, operation.running_hash);
@@ -205,7 +206,8 @@ impl TestReplicator {
         state.extend_from_slice(data);
         let mut messages = Vec::new();
         if state.len() as u64 == snapshot.size {
-            let (position, state) = (snapshot.position, std::mem::take(state));
+            let position = snapshot.position;
+            let state = std::mem::take(state);
             assert!(
                 state == self.state(position.index.0),
                 "wrong state for operation {}",
@@ -214,11 +216,13 @@ impl TestReplicator {
             if self.awaits_snapshot && position.index <= self.last.index {
                 // Its log stays.
                 self.waiting.retain(|later| later.index > position.index);
-                (self.executed, self.restoring) = (position, None);
+                self.executed = position;
+                self.restoring = None;
                 self.restored += 1;
                 return vec![FromReplicator::Position(self.position())];
             }
-            (self.last, self.executed) = (position, position);
+            self.last = position;
+            self.executed = position;
             if !std::mem::take(&mut self.needs_state) {
                 self.begins_after = position.index.0;
             }

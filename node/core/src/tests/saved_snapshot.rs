@@ -183,7 +183,8 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
         pod.submit(b"first".to_vec(), Some(stamp(1))).unwrap();
         pod.submit_many(6);
         let taken = pod.save(&path);
-        let (before, hash) = (pod.status(), taken.position.running_hash);
+        let before = pod.status();
+        let hash = taken.position.running_hash;
         pod.submit_many(3);
         let mut seen = 0;
         let saved = SavedSnapshot::open(&path, &mut |bytes| seen = bytes).unwrap();

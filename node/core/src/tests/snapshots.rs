@@ -143,7 +143,9 @@ fn failure_of_the_executors_copies_is_reported() {
 #[test]
 fn replicator_waits_for_the_disk_while_it_sends_a_large_state() {
     let (mut pod, order) = pod_with_order();
-    let (mut waits, mut in_a_row, mut most) = (0, 0, 0);
+    let mut waits = 0;
+    let mut in_a_row = 0;
+    let mut most = 0;
     for chunk in pod.replicator.snapshot(order) {
         let FromReplicator::Snapshot(SnapshotChunk { data, .. }) = &chunk else {
             panic!("{chunk:?}")
@@ -156,7 +158,8 @@ fn replicator_waits_for_the_disk_while_it_sends_a_large_state() {
         if !pod.node.node.takes_snapshot() {
             pod.node.run(Duration::from_mins(5));
             assert!(pod.node.node.takes_snapshot());
-            (waits, in_a_row) = (waits + 1, 0);
+            waits = waits + 1;
+            in_a_row = 0;
         }
     }
     pod.node.run(Duration::from_secs(1));
@@ -186,7 +189,8 @@ fn older_snapshot_is_used_if_the_newer_snapshot_is_corrupt() {
     let mut pod = Pod::new(10, 10);
     pod.submit_many(50);
     let newest = pod.snapshot_files().pop().unwrap();
-    let (first, hash) = (pod.status().kept.first_index, pod.status().running_hash);
+    let first = pod.status().kept.first_index;
+    let hash = pod.status().running_hash;
     pod.corrupt_end(newest);
     let mut pod = pod.restart().unwrap();
     assert_eq!(

@@ -162,7 +162,8 @@ fn transfer_of_a_removed_snapshot_begins_again_with_the_newest() {
 
 /// Sends a part of a snapshot to the learner, in the leader's name.
 fn send(pair: &mut Pair, term: u64, part: SnapshotPart) {
-    let (from, to) = (pair.leader.id(), pair.learner.id());
+    let from = pair.leader.id();
+    let to = pair.learner.id();
     let message = InstallSnapshot {
         from,
         to,
@@ -194,7 +195,8 @@ fn follower_refuses_invalid_offers() {
         metadata,
         whole: Whole { bytes: 9, crc: 1 },
     };
-    let (valid, invalid) = (contents.encode(), b"of another version".as_slice().into());
+    let valid = contents.encode();
+    let invalid = b"of another version".as_slice().into();
     for (name, term, manifest, is_refused) in [
         (
             "earlier term",
@@ -334,7 +336,8 @@ fn node_stops_if_a_snapshot_contradicts_its_log() {
         crc: crc32fast::hash(&data),
     };
     let manifest = manifest(&pair.leader, last, &replicated_state, whole);
-    let (id, term) = (SnapshotId::of(&manifest), raft(&pair.learner).term());
+    let id = SnapshotId::of(&manifest);
+    let term = raft(&pair.learner).term();
     let mut parts = vec![SnapshotPart::Offer(manifest)];
     let mut offset = 0;
     for chunk in data.chunks(1 << 20) {

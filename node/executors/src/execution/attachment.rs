@@ -173,7 +173,9 @@ impl Attachment {
         outstanding: &mut Outstanding,
         effects: &mut dyn Effects,
     ) {
-        let (node, after, before) = (config.node, position.index, outstanding.executed().index);
+        let node = config.node;
+        let after = position.index;
+        let before = outstanding.executed().index;
         if after != before {
             effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutorGoesOn {
                 node,

@@ -70,7 +70,8 @@ impl Leadership {
         commit: OperationIndex,
         outstanding: &Outstanding,
     ) {
-        let (mark, announced) = (self.mark.index, self.announced);
+        let mark = self.mark.index;
+        let announced = self.announced;
         assert!(
             mark <= announced && mark <= commit,
             "mark {mark} <= announced {announced} and commit {commit}"
@@ -172,7 +173,8 @@ impl Leadership {
         effects: &mut dyn Effects,
     ) {
         self.find_mark(outstanding.executed(), log);
-        let (mark, executed) = (self.mark.index, outstanding.executed().index);
+        let mark = self.mark.index;
+        let executed = outstanding.executed().index;
         // The mark comes from an earlier process under the same leadership. If the executor already has these
         // operations again, it reaches the mark by itself.
         let gets_there = self.term().is_some() && mark <= outstanding.given().index;
@@ -192,7 +194,8 @@ impl Leadership {
                 }
                 self.role = Role::Leads(term);
                 self.led = Some(term);
-                let (node, after) = (config.node, outstanding.executed().index);
+                let node = config.node;
+                let after = outstanding.executed().index;
                 effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutesForAll {
                     node,
                     term,

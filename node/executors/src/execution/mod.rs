@@ -232,7 +232,8 @@ impl Execution {
 
     /// All that the executor `none` does. It reads no operation, so it takes the same time for any number of them.
     fn count_as_executed(&mut self, log: &Reader<'_>) {
-        let (before, commit) = (self.executed(), log.commit());
+        let before = self.executed();
+        let commit = log.commit();
         if before.index < commit && self.may_execute(commit) {
             let position = log.known_position(commit, before);
             self.outstanding

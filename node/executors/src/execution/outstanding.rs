@@ -41,7 +41,8 @@ impl Outstanding {
     }
 
     pub(super) fn assert_invariants(&self, commit: OperationIndex) {
-        let (executed, given) = (self.executed.index, self.given().index);
+        let executed = self.executed.index;
+        let given = self.given().index;
         assert!(
             executed <= given && given <= commit,
             "executed {executed} <= given {given} <= commit {commit}"

@@ -69,11 +69,13 @@ impl SubmissionEnd {
                 self.search = Some(search).filter(|search| search.target == position.index);
                 return found;
             }
-            let (next, last) = (search.next, search.last);
+            let next = search.next;
+            let last = search.last;
             let cached = log.cached(next, last, OPERATION_BYTES_MAX);
             let read = cached.or_else(|| log.read(Purpose::SubmissionEnd, next, last, OPERATION_BYTES_MAX));
             let Some(operations) = read else {
-                (self.search, self.reading) = (Some(search), true);
+                self.search = Some(search);
+                self.reading = true;
                 return None;
             };
             assert!(
@@ -90,7 +92,8 @@ impl SubmissionEnd {
     }
 
     pub(super) fn read_back(&mut self, operations: &[Operation]) {
-        (self.reading, self.has_waited) = (false, true);
+        self.reading = false;
+        self.has_waited = true;
         if let Some(search) = &mut self.search {
             search.take(operations);
         }

@@ -151,7 +151,9 @@ impl Files {
             }
         }
         // The process may have ended before the name of the manifest was on disk.
-        (files.current, files.other, files.manifest) = (copies, Other::Replaced, Some(Bytes::new()));
+        files.current = copies;
+        files.other = Other::Replaced;
+        files.manifest = Some(Bytes::new());
         Ok((files, Some((manifest, set))))
     }
 
@@ -216,7 +218,9 @@ impl Files {
 
     /// Reads the copies of the first of these operations: at least one, and further ones that follow it closely in the file.
     pub(super) fn read(&mut self, indexes: impl Iterator<Item = OperationIndex>, effects: &mut dyn Effects) {
-        let (mut start, mut end, mut frames) = (None, 0, Vec::new());
+        let mut start = None;
+        let mut end = 0;
+        let mut frames = Vec::new();
         for index in indexes {
             let Some(&(offset, length)) = self.current.frames.get(&index) else {
                 break;
@@ -332,7 +336,8 @@ impl Files {
             (true, Some((_, Purpose::Append(file, _))))
                 if *file != self.current.name && !matches!(self.other, Other::Spare(_)) =>
             {
-                (self.pending, self.is_full) = (None, false);
+                self.pending = None;
+                self.is_full = false;
             }
             (true, Some((op, _))) => effects.push(ExecutionEffect::Disk(PARKING_FILES, op.clone())),
             _ => {}
@@ -346,7 +351,8 @@ impl Files {
             // The next save writes the errors again.
             self.pending
                 .take_if(|(_, purpose)| matches!(purpose, Purpose::Errors(_)));
-            (self.is_full, self.waits_for_space) = (self.pending.is_some(), self.pending.is_some());
+            self.is_full = self.pending.is_some();
+            self.waits_for_space = self.pending.is_some();
             return Ok(Vec::new());
         }
         let outcome = result.map_err(anyhow::Error::msg)?;

@@ -110,10 +110,8 @@ impl Manifest {
         let frame = take_frame(&mut file)?.filter(|_| file.is_empty());
         let mut from = body(&frame.context("it has the wrong length")?);
         let short = |_| anyhow!("it is cut short");
-        let (version, flags) = (
-            from.try_get_u8().map_err(short)?,
-            from.try_get_u8().map_err(short)?,
-        );
+        let version = from.try_get_u8().map_err(short)?;
+        let flags = from.try_get_u8().map_err(short)?;
         if version != VERSION || flags & !(ON_LEADER | HOLDS_PARKED | SECOND_FILE) != 0 {
             bail!("it has version {version} with flags {flags:#x}, and this binary reads version {VERSION}");
         }
@@ -186,7 +184,8 @@ pub(super) fn decode_errors(mut file: Bytes) -> Option<Vec<(OperationIndex, Fail
     from.try_get_u8().ok().filter(|version| *version == VERSION)?;
     let mut errors = Vec::new();
     while !from.is_empty() {
-        let (index, term) = (from.try_get_u64_le().ok()?, from.try_get_u64_le().ok()?);
+        let index = from.try_get_u64_le().ok()?;
+        let term = from.try_get_u64_le().ok()?;
         errors.push((OperationIndex(index), Failures::decode(&mut from, Term(term))?));
     }
     Some(errors)
@@ -301,7 +300,8 @@ mod tests {
             decode_errors(errors.clone()),
             Some(vec![(operation.index, failures.clone())])
         );
-        let (file, copy) = (manifest.encode(&set), encode_copy(operation.clone(), &failures));
+        let file = manifest.encode(&set);
+        let copy = encode_copy(operation.clone(), &failures);
         assert_eq!(Manifest::decode(file.clone()).unwrap(), (manifest, set));
         assert_eq!(decode_copy(&copy).unwrap(), (operation, failures));
         for frame in [file, copy, errors] {

@@ -183,7 +183,8 @@ impl Parking {
 
     /// Checks the order of steps that the fields state, in constant time.
     pub fn assert_invariants(&self, execution: &Execution) {
-        let (latest, settled) = (self.latest_step, self.settled_step);
+        let latest = self.latest_step;
+        let settled = self.settled_step;
         let undecided = self.epoch.as_ref().map_or(&[][..], |epoch| &epoch.undecided);
         let [first, last] =
             [undecided.first(), undecided.last()].map(|it| it.map_or(latest, |(wait, _)| wait.step));
@@ -202,7 +203,8 @@ impl Parking {
         );
         let passed_on = self.node.as_ref().map(|node| node.passed_on.execute_after);
         let saving = self.saving.as_ref().map(|saving| saving.through);
-        let (cleared, through) = (self.cleared, self.through);
+        let cleared = self.cleared;
+        let through = self.through;
         assert!(
             passed_on <= Some(cleared) && cleared <= through && saving <= Some(through),
             "marks: passed on {passed_on:?} <= cleared {cleared} <= through {through}, and saving {saving:?} <= through"
@@ -214,7 +216,8 @@ impl Parking {
     }
 
     fn settled_changed(&mut self) {
-        (self.latest_step, self.settled_step) = (Step::Changed, Step::Changed);
+        self.latest_step = Step::Changed;
+        self.settled_step = Step::Changed;
     }
 
     /// A save has begun or ended.
@@ -368,7 +371,8 @@ impl Parking {
             for &index in &lost {
                 set.set(index, None);
             }
-            let (node, operations) = (self.config.node, lost.len());
+            let node = self.config.node;
+            let operations = lost.len();
             effects.push(ExecutionEffect::Notice(ExecutionNotice::ParkedMissing {
                 node,
                 operations,
@@ -423,7 +427,8 @@ impl Parking {
         {
             self.version += 1;
             *reported = Some(Arc::clone(&set));
-            let (epoch, version) = (*epoch, self.version);
+            let epoch = *epoch;
+            let version = self.version;
             effects.push(ExecutionEffect::Parking(
                 *stream,
                 ParkingReport { set, epoch, version },
@@ -440,7 +445,9 @@ impl Parking {
             error: status.error,
             term,
         };
-        let (mut has_changed, mut has_new_error, mut undecided) = (false, false, Vec::new());
+        let mut has_changed = false;
+        let mut has_new_error = false;
+        let mut undecided = Vec::new();
         for change in report.changes {
             let (index, state) = match change {
                 Change::Parked { operation, status } => {
@@ -659,7 +666,8 @@ impl Parking {
     /// Prepares for a complete snapshot at `position` to replace the log. Returns whether that has changed anything.
     fn prepare_install(&mut self, position: OperationIndex) -> bool {
         if let Some(position) = self.store.take_snapshot() {
-            (self.settled, self.through) = (Arc::clone(self.store.set()), self.through.max(position));
+            self.settled = Arc::clone(self.store.set());
+            self.through = self.through.max(position);
         } else if let Some(epoch) = self
             .epoch
             .as_mut()

@@ -347,7 +347,9 @@ impl Store {
 
     fn take_spare(&mut self) {
         self.files.take_spare();
-        (self.job, self.rewrite_below, self.is_outdated) = (None, u64::MAX, true);
+        self.job = None;
+        self.rewrite_below = u64::MAX;
+        self.is_outdated = true;
     }
 
     /// Forgets the details of operations that have no copy, and are not about to get one.
@@ -393,7 +395,8 @@ impl Store {
         }
         let mut head = vec![STATE_WITH_PARKED, kind];
         format::encode_set(&self.set, &mut head);
-        let (head, (file, bytes)) = (head.into(), self.files.current());
+        let head = head.into();
+        let (file, bytes) = self.files.current();
         Some(
             if bytes == 0 || self.config.planted.has(Bug::ParkedNotInSnapshot) {
                 SnapshotState::Whole(head)
@@ -446,7 +449,8 @@ impl Store {
                 continue;
             };
             let (operation, failures) = format::decode_copy(&frame)?;
-            let (index, details) = (operation.index, Details::of(&operation, failures));
+            let index = operation.index;
+            let details = Details::of(&operation, failures);
             if set.is_parked(index) && incoming.details.insert(index, details).is_none() {
                 incoming.unwritten.push((index, frame));
             }
@@ -491,7 +495,8 @@ impl Store {
             }
         }
         self.take_spare();
-        (self.set, self.details) = (Arc::new(incoming.set.unwrap_or_default()), incoming.details);
+        self.set = Arc::new(incoming.set.unwrap_or_default());
+        self.details = incoming.details;
         self.needed = None;
         Some(incoming.position)
     }

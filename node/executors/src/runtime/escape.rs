@@ -58,7 +58,8 @@ pub(crate) fn shown(data: &[u8]) -> Cow<'_, str> {
 fn with_escapes(kept: &[u8]) -> String {
     let forms = &*FORMS;
     let mut text = vec![0; kept.len() * ESCAPE_BYTES];
-    let (mut rest, mut end) = (kept, 0);
+    let mut rest = kept;
+    let mut end = 0;
     while let Some((&byte, after)) = rest.split_first() {
         let room = text.get_mut(end..).and_then(<[u8]>::first_chunk_mut);
         let room: &mut [u8; ESCAPE_BYTES] = room.expect("there is room to escape every byte");
@@ -67,11 +68,13 @@ fn with_escapes(kept: &[u8]) -> String {
             && let Some((character, length)) = printable_character(rest)
         {
             *room = character;
-            (rest, end) = (rest.get(length..).unwrap_or_default(), end + length);
+            rest = rest.get(length..).unwrap_or_default();
+            end = end + length;
         } else {
             let (form, length) = forms.get(usize::from(byte)).expect("every byte has a form");
             *room = *form;
-            (rest, end) = (after, end + usize::from(*length));
+            rest = after;
+            end = end + usize::from(*length);
         }
     }
     text.truncate(end);

@@ -126,7 +126,8 @@ mod tests {
     #[test]
     fn released_waits_until_every_revoked_run_is_dropped() {
         let mut held = HeldRuns::default();
-        let (first, second) = (held.hand_over(run(1)).unwrap(), held.hand_over(run(2)).unwrap());
+        let first = held.hand_over(run(1)).unwrap();
+        let second = held.hand_over(run(2)).unwrap();
         assert!(!first.revoked().is_cancelled());
         held.revoke();
         assert!(first.revoked().is_cancelled() && second.revoked().is_cancelled());

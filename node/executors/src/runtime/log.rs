@@ -57,7 +57,9 @@ impl LogExecutor {
         chunk_bytes: &mut usize,
         executed: &watch::Sender<OperationIndex>,
     ) {
-        let (mut chunk, mut first, mut last) = (String::new(), None, None);
+        let mut chunk = String::new();
+        let mut first = None;
+        let mut last = None;
         let mut left: usize = runs.iter().map(|run| run.operations.len()).sum();
         for run in runs {
             for (number, operation) in run.operations.iter().enumerate() {
@@ -123,7 +125,8 @@ impl LogExecutor {
     ) {
         let (written, mut left) = oneshot::channel();
         let mut problem = self.lines.problem();
-        let (began, is_short) = (Instant::now(), chunk.len() < CHUNK_BYTES);
+        let began = Instant::now();
+        let is_short = chunk.len() < CHUNK_BYTES;
         let notify = move || {
             // Fails only where this task was dropped.
             let _ = written.send(());
@@ -180,7 +183,8 @@ struct ExecutesLine<'a> {
 
 impl fmt::Display for ExecutesLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (op, index) = (shown(&self.operation.data), self.operation.index);
+        let op = shown(&self.operation.data);
+        let index = self.operation.index;
         write!(f, "Node {} executes op={op} at index={index}", self.node)
     }
 }

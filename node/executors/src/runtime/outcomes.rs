@@ -65,7 +65,8 @@ impl Outcomes {
             self.ahead.insert(index, outcome);
             return;
         }
-        let (before, next) = (self.known.of(index.0), self.known.of(index.0 + 1));
+        let before = self.known.of(index.0);
+        let next = self.known.of(index.0 + 1);
         let runs = &mut self.known.runs;
         let at = runs.partition_point(|run| run.first_index < index.0);
         if before == outcome || runs.first().is_none_or(|first| first.first_index > index.0) {
@@ -93,7 +94,8 @@ impl Outcomes {
         remembered: ExecutionOutcome,
         present: impl Fn(OperationIndex) -> ExecutionOutcome,
     ) {
-        let (runs, after) = (&self.known.runs, self.through.0 + 1);
+        let runs = &self.known.runs;
+        let after = self.through.0 + 1;
         let ends = runs
             .iter()
             .skip(1)

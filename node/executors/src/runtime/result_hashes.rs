@@ -157,10 +157,8 @@ impl RecentHashes {
     fn since(&mut self, from: OperationIndex) -> (OperationIndex, Vec<u64>) {
         let from = from.max(self.first);
         let offset = |index: OperationIndex| usize::try_from(index - self.first).unwrap_or(usize::MAX);
-        let (begin, end) = (
-            offset(from),
-            offset(self.applied.saturating_add(1).clamp(self.first, self.end())),
-        );
+        let begin = offset(from);
+        let end = offset(self.applied.saturating_add(1).clamp(self.first, self.end()));
         let hashes = self.hashes.make_contiguous().get(begin..end);
         (from, hashes.unwrap_or_default().to_vec())
     }

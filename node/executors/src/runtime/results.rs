@@ -218,7 +218,9 @@ impl Results {
         if due.is_empty() {
             return Vec::new();
         }
-        let (mut messages, mut message, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut message = Vec::new();
+        let mut bytes = 0;
         for index in due {
             let (result, skipped) = match kept.early.get(&index) {
                 Some(Early::Executed(result)) => (result.clone(), Some(false)),
@@ -343,7 +345,8 @@ mod tests {
 
     #[test]
     fn an_operation_ahead_of_the_executed_index_is_answered_at_once() {
-        let (results, mut wanted) = (Results::default(), Wanted::default());
+        let results = Results::default();
+        let mut wanted = Wanted::default();
         let answers = |wanted: &mut Wanted, executed| -> Vec<_> {
             let messages = results.answers(wanted, OperationIndex(executed), &ExecutionOutcomes::default());
             let answers = messages.into_iter().flatten();
@@ -366,7 +369,8 @@ mod tests {
 
     #[test]
     fn early_results_count_towards_the_limit() {
-        let (results, longest) = (Results::default(), result(RESULT_BYTES_MAX));
+        let results = Results::default();
+        let longest = result(RESULT_BYTES_MAX);
         let early = (2..3_000).map(|index| (OperationIndex(index), Some(longest.clone())));
         results.finish(early.collect(), None);
         assert!(results.kept().bytes <= KEPT_BYTES_MAX);

@@ -53,7 +53,8 @@ impl Scheduler {
         // Subjects with a failed operation. Their later operations are repeated after it, whatever their outcome.
         let mut failed_subjects = HashSet::new();
         for (sequence, claim) in (delivery.last.sequence.0..).map(Sequence).zip(claims) {
-            let (index, outcome) = (claim.operation.index, outcomes.next());
+            let index = claim.operation.index;
+            let outcome = outcomes.next();
             let follows_failure = failed_subjects.contains(&claim.key)
                 && !(self.config.planted.has(Bug::LineAfterFailureCounts) && matches!(outcome, Some(Ok(_))));
             match outcome.filter(|_| !follows_failure && self.backlog.contains(index)) {
@@ -63,13 +64,11 @@ impl Scheduler {
                     self.executed(&claim, executed.result);
                 }
                 Some(Err(failed)) => {
-                    let (key, last) = (
-                        claim.key.clone(),
-                        Beginning {
-                            sequence,
-                            ..delivery.last
-                        },
-                    );
+                    let key = claim.key.clone();
+                    let last = Beginning {
+                        sequence,
+                        ..delivery.last
+                    };
                     let single = Delivery {
                         first: delivery.first.filter(|_| is_single).or(Some(last)),
                         last,
@@ -161,7 +160,8 @@ impl Scheduler {
 
     fn batch_failed(&mut self, now: Time, mut delivery: Delivery, failed: Failed, random: f64) {
         let failing = self.count_failure(now, &delivery, failed);
-        let (first, kind) = (failing.last.index, failing.last.failed.kind);
+        let first = failing.last.index;
+        let kind = failing.last.failed.kind;
         let is_held = self.backlog.hold_of(first).is_some();
         let is_too_often =
             delivery.is_halving && kind.is_counted() || self.is_suspicious(now, &delivery, &failing);
@@ -196,7 +196,8 @@ impl Scheduler {
 
     fn retry(&mut self, mut delivery: Delivery, failing: Failing, phase: Phase) {
         self.note_first(&failing.last);
-        (delivery.failing, delivery.phase) = (Some(failing), phase);
+        delivery.failing = Some(failing);
+        delivery.phase = phase;
         self.deliveries.insert(delivery);
     }
 

@@ -134,7 +134,8 @@ impl Scheduler {
         };
         self.history.last.0 += operations.len() as u64;
         delivery.first.get_or_insert(delivery.last);
-        (delivery.phase, delivery.awaits_success) = (Phase::Running, false);
+        delivery.phase = Phase::Running;
+        delivery.awaits_success = false;
         let failed = match (&delivery.failing, delivery.role) {
             (Some(failing), _) => Some(failing.last.attempts),
             (None, Role::ParkedRetry) => {

@@ -158,7 +158,8 @@ impl Backlog {
                 })
             });
             backlog.lists.relist(queue, planted);
-            let (weight, operation) = (entry.weight, None);
+            let weight = entry.weight;
+            let operation = None;
             backlog.entries.insert(
                 entry.index,
                 Entry {
@@ -181,7 +182,8 @@ impl Backlog {
 
     /// Adds an operation after all operations of its subject.
     pub(super) fn push(&mut self, operation: Operation) {
-        let (key, index) = (self.key(operation.subject()), operation.index);
+        let key = self.key(operation.subject());
+        let index = operation.index;
         let queue = self.queues.entry(key.clone()).or_default();
         assert!(
             queue.indexes.back().is_none_or(|last| *last < index),
@@ -192,7 +194,8 @@ impl Backlog {
             self.to_park.insert(index);
         }
         self.lists.relist(queue, self.planted);
-        let (weight, operation) = (operation.weight(), Some(Box::new(operation)));
+        let weight = operation.weight();
+        let operation = Some(Box::new(operation));
         self.entries.insert(
             index,
             Entry {
@@ -305,7 +308,8 @@ impl Backlog {
             if !capacity.is_full() {
                 later.extend(queue.indexes.get(queue.claims).copied().map(Reverse));
             }
-            let (key, operation) = (entry.key.clone(), operation.clone());
+            let key = entry.key.clone();
+            let operation = operation.clone();
             claims.push(Claim { key, operation });
         }
         claims
@@ -321,7 +325,8 @@ impl Backlog {
     ) -> (Key, Vec<OperationIndex>) {
         let key = self.entries[&first].key.clone();
         self.update(&key, |queue| queue.claims += 1);
-        let (mut parked, mut bytes) = (Vec::new(), 0);
+        let mut parked = Vec::new();
+        let mut bytes = 0;
         for index in self.queues[&key].indexes.iter().take(count) {
             let entry = &self.entries[index];
             bytes += entry.weight;
@@ -365,7 +370,8 @@ impl Backlog {
             .get_mut(&first)
             .expect("the operation is in the backlog");
         if entry.operation.is_none() {
-            let (index, status) = (first, hold.status.clone());
+            let index = first;
+            let status = hold.status.clone();
             changes.push(Change::Status { index, status });
         }
         if matches!(&entry.key, Key::Subject(subject) if subject.is_empty()) {

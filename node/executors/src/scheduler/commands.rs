@@ -135,7 +135,9 @@ impl Scheduler {
         let mut resumed = 0;
         while let Some(id) = self.deliveries.first_given_up() {
             let mut delivery = self.deliveries.remove(id);
-            (delivery.phase, delivery.first, delivery.failing) = (Phase::Due(Time::default()), None, None);
+            delivery.phase = Phase::Due(Time::default());
+            delivery.first = None;
+            delivery.failing = None;
             self.deliveries.insert(delivery);
             resumed += 1;
         }

@@ -106,7 +106,8 @@ impl Scheduler {
             Event::Answered { id, answer, random } => self.answered(now, id, answer, random),
             Event::Loaded(operations) => self.loaded(now, &operations),
             Event::LookedAhead(operations) => {
-                let (end, planted) = (self.window.end(), self.config.planted);
+                let end = self.window.end();
+                let planted = self.config.planted;
                 let found =
                     self.lookahead
                         .search(now, end, operations, &self.backlog, &self.inherited, planted);

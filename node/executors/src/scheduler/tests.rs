@@ -112,7 +112,8 @@ impl Rig {
                     self.handle(Event::LookedAhead(log.filter(|it| it.index >= from).collect()));
                 }
                 Effect::Record { operation, .. } => {
-                    let (index, result) = (operation.index, Ok(()));
+                    let index = operation.index;
+                    let result = Ok(());
                     self.handle(Event::Recorded { index, result });
                 }
                 Effect::Notice(_) => {}
@@ -125,7 +126,8 @@ impl Rig {
         let mut attempts = Vec::new();
         while attempts.len() < count {
             if let Some((id, indexes)) = self.running.pop_front() {
-                let (answer, random) = (endpoint(&indexes), 1.0);
+                let answer = endpoint(&indexes);
+                let random = 1.0;
                 attempts.push(indexes.iter().map(u64::to_string).collect::<Vec<_>>().join("+"));
                 self.handle(Event::Answered { id, answer, random });
             } else if let Some(time) = self.scheduler.wake_at(self.now) {
@@ -306,7 +308,8 @@ fn stopped_execution_continues_after_resume_or_skip() {
     assert!(rig.scheduler.status().is_stopped);
     assert_eq!(rig.command(Command::Resume), Ok(1));
     assert_eq!(rig.answer(9, rejects()), "2");
-    let (failing, waiting) = (OperationIndex(2), OperationIndex(3));
+    let failing = OperationIndex(2);
+    let waiting = OperationIndex(3);
     assert_eq!(
         rig.command(Command::Skip(waiting)),
         Err(Refused::NotFailing(waiting))

@@ -95,10 +95,8 @@ impl Serialize for OperationJson<'_> {
 
 impl Serialize for ConsumerJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (settings, status) = (
-            self.0.settings.clone().unwrap_or_default(),
-            self.0.status.unwrap_or_default(),
-        );
+        let settings = self.0.settings.clone().unwrap_or_default();
+        let status = self.0.status.unwrap_or_default();
         let order = match settings.order() {
             v1::ConsumerOrder::Log => "log",
             v1::ConsumerOrder::Subject | v1::ConsumerOrder::Unspecified => "subject",

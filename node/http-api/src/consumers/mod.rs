@@ -144,10 +144,8 @@ async fn answer(
 ) -> Result<Response, Problem> {
     let (request, body) = request.into_parts();
     let pass = shared.admit(route.rpc, &request).await?;
-    let (name, parameters) = (
-        name(&request.uri)?,
-        Parameters::of(&request.uri, route.parameters)?,
-    );
+    let name = name(&request.uri)?;
+    let parameters = Parameters::of(&request.uri, route.parameters)?;
     let is_pull = route.rpc.ends_with("/Pull");
     let timeout = if is_pull {
         PULL_TIMEOUT

@@ -70,7 +70,8 @@ impl TailBatch for Batch {
 impl Batch {
     /// Keeps as much of the share as it needs.
     pub(super) fn encode(message: WatchResponse, format: Format, mut share: Share) -> Self {
-        let (mut text, mut starts) = (Vec::new(), Vec::with_capacity(message.operations.len()));
+        let mut text = Vec::new();
+        let mut starts = Vec::with_capacity(message.operations.len());
         for operation in &message.operations {
             starts.push((operation.index, text.len()));
             match format {

@@ -155,7 +155,8 @@ impl Subscription {
             }
             if after < head.through {
                 // Nothing is read for a client that does not read.
-                let (through, token) = (head.through, head.token.clone());
+                let through = head.through;
+                let token = head.token.clone();
                 drop(head);
                 outlet.ready().await;
                 let read = || async {

@@ -49,7 +49,8 @@ pub(super) async fn start(
         }
         (None, _) => Position::after(selection.from - 1),
     };
-    let (after, format) = (position.after, selection.view.format);
+    let after = position.after;
+    let format = selection.view.format;
     if selection.to.is_some_and(|to| after >= to) {
         return Ok(None);
     }

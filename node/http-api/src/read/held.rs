@@ -58,7 +58,8 @@ mod tests {
         // This needs the whole budget.
         let read = respond(usize::MAX).await;
         assert_eq!(read.headers()[CONTENT_LENGTH], "100000");
-        let (mut body, mut received) = (read.into_body(), Vec::new());
+        let mut body = read.into_body();
+        let mut received = Vec::new();
         while let Some(frame) = body.frame().await {
             received.extend_from_slice(&frame.unwrap().into_data().unwrap());
         }

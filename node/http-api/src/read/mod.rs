@@ -142,7 +142,8 @@ pub(crate) async fn operation(
         let detail = format!("index {index} is not committed yet: follow the log, or read later");
         return Err(Problem::new(StatusCode::NOT_FOUND, reason::OUT_OF_RANGE, detail));
     };
-    let (length, continues) = (batch.text().len(), batch.submission_continues);
+    let length = batch.text().len();
+    let continues = batch.submission_continues;
     let mut response = respond(Format::Data, &calls.slot, pass, move |outlet| {
         Box::pin(send(Some(batch), upstream, index, outlet))
     });

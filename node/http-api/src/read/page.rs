@@ -51,7 +51,8 @@ impl Page {
             outlet.ready().await;
             received = upstream.next().await?;
         }
-        let (next, through) = (serde_json::Value::from(self.next), self.searched_through);
+        let next = serde_json::Value::from(self.next);
+        let through = self.searched_through;
         let end = format!("],\"next\":{next},\"searched_through\":{through}}}\n");
         outlet.write(end.as_bytes()).await;
         Ok(())
@@ -63,7 +64,8 @@ impl Page {
         self.searched_through = self.searched_through.max(batch.searched_through);
         for (index, length) in batch.lengths() {
             if self.remaining == 0 || (self.bytes > 0 && self.bytes + length > BYTES_MAX) {
-                (self.next, self.searched_through) = (Some(index), index.saturating_sub(1));
+                self.next = Some(index);
+                self.searched_through = index.saturating_sub(1);
                 break;
             }
             self.remaining -= 1;

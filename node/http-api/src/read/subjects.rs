@@ -60,7 +60,8 @@ pub(super) fn list_request(request: &Parts) -> Result<v1::ListSubjectsRequest, P
 /// JSON is longer than the replicator's encoding, so the page may end earlier. Its first subject always fits.
 fn encode(page: &v1::ListSubjectsResponse) -> Vec<u8> {
     let mut text = br#"{"subjects":["#.to_vec();
-    let (mut next, mut last) = (Some(&page.next).filter(|next| !next.is_empty()), None);
+    let mut next = Some(&page.next).filter(|next| !next.is_empty());
+    let mut last = None;
     for listed in &page.subjects {
         let before = text.len();
         text.extend(last.map(|_| b','));

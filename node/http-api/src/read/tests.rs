@@ -88,9 +88,12 @@ impl Replicator for Mock {
 
     async fn watch(&self, _: &Arc<Slot>, _: Sight, request: &v1::WatchRequest) -> Result<Body, Status> {
         self.watches.fetch_add(1, Ordering::Relaxed);
-        let (from, data_bytes, mut commits) = (request.from_index, self.data_bytes, self.commit.subscribe());
+        let from = request.from_index;
+        let data_bytes = self.data_bytes;
+        let mut commits = self.commit.subscribe();
         let (mut outlet, body) = Outlet::open(None);
-        let (closed, mut fails) = (outlet.closed(), self.fails.subscribe());
+        let closed = outlet.closed();
+        let mut fails = self.fails.subscribe();
         let sending = async move {
             // The first message is a keep-alive message.
             for index in from - 1.. {
@@ -144,9 +147,11 @@ impl Mock {
                 reader: Reader::default(),
                 sight: Sight::Full,
             };
-            let (selection, following) = (Selection::of(&request).unwrap(), Gauge::default());
+            let selection = Selection::of(&request).unwrap();
+            let following = Gauge::default();
             let follower = follow::start(selection, calls, &self.groups, &following).await;
-            let (follower, (mut outlet, body)) = (follower.unwrap().unwrap(), Outlet::open(None));
+            let follower = follower.unwrap().unwrap();
+            let (mut outlet, body) = Outlet::open(None);
             slot.spawn(async move {
                 drop(follower.run(&mut outlet).await);
                 outlet.ready().await;
@@ -173,10 +178,8 @@ impl Stream {
     async fn expect(&mut self, index: u64) {
         loop {
             if let Some((event, rest)) = self.1.split_once("\n\n") {
-                let (id, is_position) = (
-                    format!("id: {}\n", token(index)),
-                    event.contains("\nevent: position"),
-                );
+                let id = format!("id: {}\n", token(index));
+                let is_position = event.contains("\nevent: position");
                 assert!(is_position || event.starts_with(&id), "{index}: {event:.99}");
                 self.1 = rest.to_owned();
                 if !is_position {
@@ -193,7 +196,8 @@ impl Stream {
 #[tokio::test(start_paused = true)]
 async fn streams_of_a_large_group_do_not_pause() {
     let mock = Mock::new(1);
-    let (mut streams, began) = (mock.streams(200).await, Instant::now());
+    let mut streams = mock.streams(200).await;
+    let began = Instant::now();
     for index in 2..5 {
         mock.commit.send_replace(index);
         for stream in &mut streams {

@@ -27,7 +27,8 @@ fn unquoted(text: &str) -> Option<String> {
     let Some(rest) = text.strip_prefix('"') else {
         return Some(text.to_owned());
     };
-    let (mut rest, mut content) = (rest.chars(), String::new());
+    let mut rest = rest.chars();
+    let mut content = String::new();
     loop {
         content.push(match rest.next()? {
             '"' => return rest.next().is_none().then_some(content),

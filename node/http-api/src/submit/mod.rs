@@ -69,7 +69,8 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
         Form::Document | Form::CloudEvent => (SUBMISSION_PARAMETERS, MESSAGE_BYTES_MAX),
     };
     let parameters = Parameters::of(&request.uri, known)?;
-    let (wait_for, timeout) = (wait_for(&parameters)?, parameters.timeout()?);
+    let wait_for = wait_for(&parameters)?;
+    let timeout = parameters.timeout()?;
     let subject = parameters.text("subject")?.unwrap_or_default();
     let condition = condition(&parameters, subject)?;
     // An event has its own key and headers. A request that `raftctl deliver` has made has these too.

@@ -24,7 +24,8 @@ impl TimedPosition {
 
     /// Checks the attributes of the next operation. The error is a phrase.
     pub fn check_attributes(&self, next: &Operation) -> anyhow::Result<()> {
-        let (index, previous) = (next.index, self.position.attributes_hash);
+        let index = next.index;
+        let previous = self.position.attributes_hash;
         match &next.attributes {
             None if previous == 0 => Ok(()),
             None => Err(anyhow!(

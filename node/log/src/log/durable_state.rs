@@ -125,7 +125,8 @@ impl DurableState {
                 attributes_hash: if version == VERSION { next()? } else { 0 },
             })
         };
-        let (commit, executed) = (position()?, position()?);
+        let commit = position()?;
+        let executed = position()?;
         let base = if version == VERSION_WITHOUT_BASE {
             OperationPosition::default()
         } else {

@@ -49,7 +49,8 @@ impl Pairing {
 
     /// Pairs the replicator with this node. The next write of the log records that.
     pub fn pair(&mut self, cluster: ClusterId, member: MemberId) {
-        (self.cluster, self.member) = (Some(cluster), Some(member));
+        self.cluster = Some(cluster);
+        self.member = Some(member);
     }
 
     /// A batch of the log is on disk, so the identity file may record that there is a log.

@@ -84,8 +84,11 @@ impl Log {
 
     /// Checks what the fields state, in constant time.
     pub fn assert_invariants(&self) {
-        let (compacted, durable_base) = (self.wal.compacted_through(), self.writing.durable_base().index);
-        let (base, commit, last) = (self.base.index, self.commit.index, self.last().index);
+        let compacted = self.wal.compacted_through();
+        let durable_base = self.writing.durable_base().index;
+        let base = self.base.index;
+        let commit = self.commit.index;
+        let last = self.last().index;
         assert!(
             [compacted, durable_base, base, commit, last].is_sorted(),
             "compacted {compacted} <= durable base {durable_base} <= base {base} <= commit {commit} <= last {last}"
@@ -198,7 +201,8 @@ impl Log {
         if self.config.retain_all {
             return 0.0;
         }
-        let (first, commit) = (self.first_index(), self.commit.index);
+        let first = self.first_index();
+        let commit = self.commit.index;
         let operations = commit.since(index);
         let distance = Distance {
             operations,
@@ -371,10 +375,13 @@ impl Log {
         }
 
         let (_, state) = self.installing.take_if(|(write, _)| *write <= ticket)?;
-        let (position, index) = (state.base, state.base.index);
+        let position = state.base;
+        let index = state.base.index;
         self.compaction.ages.begin_anew();
         self.tail = LogTail::at(position);
-        (self.commit, self.base, self.base_continues) = (position, position, false);
+        self.commit = position;
+        self.base = position;
+        self.base_continues = false;
         self.writing.restored(state);
         self.wal.compact(index);
         effects.push(LogEffect::Notice(LogNotice::Restored { node, index }));
@@ -402,7 +409,8 @@ impl Log {
     /// Takes the time, which only [`Retention::age`](crate::Retention::age) needs.
     pub fn tick(&mut self, unix_millis: u64) {
         if let Some(age) = self.config.retention.age {
-            let (dropped, commit) = (self.wal.compacted_through(), self.commit.index);
+            let dropped = self.wal.compacted_through();
+            let commit = self.commit.index;
             self.compaction.ages.tick(unix_millis, age, dropped, commit);
         }
     }
@@ -424,7 +432,8 @@ impl Log {
         if self.base.index > self.wal.compacted_through() {
             return;
         }
-        let (commit, disk_full) = (self.commit.index, self.writing.is_disk_full());
+        let commit = self.commit.index;
+        let disk_full = self.writing.is_disk_full();
         let due = self
             .compaction
             .begin(&mut self.wal, &self.config, executed, commit, disk_full);
@@ -441,7 +450,8 @@ impl Log {
         self.compaction.read_back();
         let is_needless = |first: &&Operation| first.index > self.base.index && first.index <= executed;
         if let Some(operation) = operations.first().filter(is_needless) {
-            (self.base, self.base_continues) = (operation.position(), !operation.ends_submission());
+            self.base = operation.position();
+            self.base_continues = !operation.ends_submission();
         }
     }
 }

@@ -45,8 +45,11 @@ impl Record for OperationRecord {
             from.try_get_u64_le()
                 .map_err(|_| "an operation is cut short".to_owned())
         };
-        let (index, term, running_hash) = (next()?, next()?, next()?);
-        let (has_attributes, index) = (index & HAS_ATTRIBUTES != 0, index & !HAS_ATTRIBUTES);
+        let index = next()?;
+        let term = next()?;
+        let running_hash = next()?;
+        let has_attributes = index & HAS_ATTRIBUTES != 0;
+        let index = index & !HAS_ATTRIBUTES;
         let attributes = has_attributes.then(|| Attributes::decode(&mut from)).transpose();
         let attributes = attributes.map_err(|error| format!("operation {index} is invalid: {error}"))?;
         if attributes.as_ref().is_some_and(|attributes| attributes.hash == 0) {

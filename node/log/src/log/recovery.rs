@@ -213,7 +213,8 @@ impl Recovering {
         let (Some(first), Some(last)) = (self.positions.front(), self.positions.back()) else {
             return Ok(());
         };
-        let (first, last) = (first.position, last.position);
+        let first = first.position;
+        let last = last.position;
         let found = position.index.checked_since(first.index);
         let found = found.and_then(|at| self.positions.get(usize::try_from(at).ok()?));
         if position.index >= first.index && found.map(|found| found.position) != Some(position) {

@@ -161,7 +161,8 @@ mod tests {
             age: Some(Duration::from_secs(9)),
             ..Retention::default()
         };
-        let (none, all) = (Retention::default(), u64::MAX);
+        let none = Retention::default();
+        let all = u64::MAX;
         for (name, retention, log, (through, keep_bytes, room_bytes)) in [
             ("no limit", none, LOG, (0, 64, 1000)),
             ("operations", limits(Some(10), None), LOG, (990, all, 1000)),

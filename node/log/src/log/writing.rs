@@ -72,8 +72,10 @@ impl Writing {
     }
 
     pub(super) fn assert_invariants(&self, tail: &LogTail) {
-        let (executed, last) = (self.durable_executed.index, tail.last().index);
-        let (persisted, appended) = (self.persisted, self.appended);
+        let executed = self.durable_executed.index;
+        let last = tail.last().index;
+        let persisted = self.persisted;
+        let appended = self.appended;
         assert!(
             [executed, persisted, appended, last].is_sorted(),
             "durable executed {executed} <= persisted {persisted} <= appended {appended} <= last {last}"
@@ -182,7 +184,8 @@ impl Writing {
 
     /// A snapshot on disk has replaced the log.
     pub(super) fn restored(&mut self, state: DurableState) {
-        let (full, wake) = (self.full, self.wake);
+        let full = self.full;
+        let wake = self.wake;
         *self = Self {
             full,
             wake,
@@ -193,7 +196,8 @@ impl Writing {
     /// Writes all operations, and the state after them, so that the state on disk never refers to missing
     /// operations.
     pub(super) fn write(&mut self, wal: &mut Wal<OperationRecord>, tail: &LogTail, state: DurableState) {
-        let (first, last) = (self.appended + 1, tail.last().index);
+        let first = self.appended + 1;
+        let last = tail.last().index;
         if state.attributes_from != self.state_written.attributes_from {
             self.write_attributes_from(wal, state.attributes_from);
         }
@@ -261,7 +265,8 @@ impl Writing {
                 self.persisted = written.through;
             }
             if let Some(state) = &written.state {
-                (self.durable_executed, self.durable_base) = (state.executed, state.base);
+                self.durable_executed = state.executed;
+                self.durable_base = state.base;
                 self.durable_commit = state.commit.index;
             }
             self.under_way.pop_front();

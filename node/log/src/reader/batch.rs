@@ -161,7 +161,8 @@ impl Collector for Draft {
         if let Some(cluster) = tokens {
             logged.resume_token = Token::after(encoded.last, cluster, hashes).to_string();
         }
-        let (start, subject_start) = (encoded.bytes.len(), encoded.subjects.len());
+        let start = encoded.bytes.len();
+        let subject_start = encoded.subjects.len();
         prost::encoding::message::encode(OPERATIONS_FIELD, &logged, &mut encoded.bytes);
         encoded.subjects.extend_from_slice(logged.subject.as_bytes());
         encoded.entries.push(Entry {
@@ -185,7 +186,8 @@ impl Batch {
         };
         let mut matches = encoded.entries.iter().filter(is_match).peekable();
         let first = matches.peek()?.index;
-        let (mut ranges, mut last) = (Vec::<Range<usize>>::new(), first);
+        let mut ranges = Vec::<Range<usize>>::new();
+        let mut last = first;
         for entry in matches {
             last = entry.index;
             match ranges.last_mut() {

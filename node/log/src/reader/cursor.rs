@@ -80,7 +80,8 @@ impl Cursor {
     /// Ends the read at the committed operation `to`, or after `limit` matches.
     #[must_use]
     pub fn until(mut self, to: OperationIndex, limit: Option<u64>) -> Self {
-        (self.to, self.left) = (Some(to), limit.unwrap_or(u64::MAX));
+        self.to = Some(to);
+        self.left = limit.unwrap_or(u64::MAX);
         self
     }
 
@@ -164,7 +165,8 @@ impl Cursor {
         if let Some(subscription) = &self.subscription {
             subscription.woken().await;
         } else {
-            let (mut commits, next) = (self.reader.log.commit(), self.next);
+            let mut commits = self.reader.log.commit();
+            let next = self.next;
             let committed = commits.wait_for(|commit| *commit >= next).await;
             committed.map_err(|_| ReadError::Stopping)?;
         }
@@ -234,7 +236,8 @@ impl Cursor {
                 if !collector.fits(&operation) {
                     return Ok(());
                 }
-                (self.next, self.seen) = (operation.index + 1, Some(Seen::of(&operation)));
+                self.next = operation.index + 1;
+                self.seen = Some(Seen::of(&operation));
                 collector.push(operation);
             }
         }
@@ -282,7 +285,8 @@ impl Cursor {
             return Ok(None);
         }
         let encoded = self.reader.tail_around(from, self.hashes).await?;
-        (self.next, self.seen) = (encoded.last.index + 1, Some(encoded.last));
+        self.next = encoded.last.index + 1;
+        self.seen = Some(encoded.last);
         Ok(Batch::select(encoded, from, self.filter.as_ref()))
     }
 
@@ -291,7 +295,8 @@ impl Cursor {
             tokens: self.reader.log.cluster().borrow().filter(|_| self.has_tokens),
             hashes: self.hashes,
         };
-        let (from, mut draft) = (self.next, self.reader.draft(self.lane, encoding).await);
+        let from = self.next;
+        let mut draft = self.reader.draft(self.lane, encoding).await;
         self.gather(&mut draft, self.to.unwrap_or_else(|| self.commit()))
             .await?;
         Ok(draft.finish().and_then(|all| Batch::select(all, from, None)))
@@ -347,7 +352,8 @@ impl Cursor {
                 if is_match && !collector.fits(&operation) {
                     return Ok(());
                 }
-                (self.next, self.seen) = (operation.index + 1, Some(Seen::of(&operation)));
+                self.next = operation.index + 1;
+                self.seen = Some(Seen::of(&operation));
                 if is_match {
                     collector.push(operation);
                     self.left -= 1;

@@ -93,7 +93,9 @@ impl OperationReader {
                 return Err(ReadError::Busy(why.into()));
             }
         };
-        let (mut bytes, mut end, mut last) = (Vec::new(), page.end.as_ref(), None);
+        let mut bytes = Vec::new();
+        let mut end = page.end.as_ref();
+        let mut last = None;
         for (subject, latest) in &page.subjects {
             let mut listed = self.listed(subject, *latest, request.with_operations).await?;
             if let Some(operation) = &mut listed.operation {

@@ -112,7 +112,9 @@ impl OperationReader {
         let held = self.log.dropped().borrow().index + 1;
         let floor = from.max(held).max(self.log.first_with_attributes());
         // The operations from `end` on were counted. Only the log can tell about those from `unknown` to there.
-        let (mut start, mut end, mut unknown) = (to + 1, to + 1, to + 1);
+        let mut start = to + 1;
+        let mut end = to + 1;
+        let mut unknown = to + 1;
         while count > 0
             && let Some(range) = SearchRange::new(floor, end - 1, Direction::Backward)
         {
@@ -131,7 +133,8 @@ impl OperationReader {
                 .into_iter()
                 .take(usize::try_from(count).unwrap_or(usize::MAX))
             {
-                (start, count) = (index, count - 1);
+                start = index;
+                count = count - 1;
             }
         }
         if count > 0 && from <= to {
@@ -190,12 +193,16 @@ mod tests {
             data: vec![0; bytes].into(),
             attributes: None,
         };
-        let (mut next, mut total, mut reads) = (OperationIndex(1), 0, 0);
+        let mut next = OperationIndex(1);
+        let mut total = 0;
+        let mut reads = 0;
         while let Some(piece) = plan.piece(next) {
             let asked = usize::try_from(piece.last.since(piece.first)).unwrap() + 1;
             let count = asked.min(piece.bytes_max / bytes).max(1);
             plan.fetched(&vec![operation.clone(); count]);
-            (next, total, reads) = (piece.first + count as u64, total + count * bytes, reads + 1);
+            next = piece.first + count as u64;
+            total = total + count * bytes;
+            reads = reads + 1;
         }
         (total, reads)
     }

@@ -33,7 +33,8 @@ impl OperationReader {
     ) -> Result<OperationIndex, ReadError> {
         let dropped = *self.log.dropped().borrow();
         // The operations from `high` on are not earlier than `time`. With `is_sure`, those before `low` are earlier.
-        let (mut low, mut high) = (dropped.index + 1, to + 1);
+        let mut low = dropped.index + 1;
+        let mut high = to + 1;
         let mut is_sure = dropped.index.0 == 0 || (dropped.attributes_hash == 0 && time.0 > 0);
         while low < high && time.0 > 0 {
             let middle = low + (high - low) / 2;
@@ -43,7 +44,8 @@ impl OperationReader {
                         .attributes
                         .is_none_or(|attributes| attributes.time < time)
                     {
-                        (low, is_sure) = (middle + 1, true);
+                        low = middle + 1;
+                        is_sure = true;
                     } else {
                         high = middle;
                     }

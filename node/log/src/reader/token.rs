@@ -54,7 +54,8 @@ pub enum Hashes {
 impl Hashes {
     pub(super) fn apply(self, operation: &mut LoggedOperation) {
         if self == Self::Hidden {
-            (operation.running_hash, operation.attributes_hash) = (0, 0);
+            operation.running_hash = 0;
+            operation.attributes_hash = 0;
         }
     }
 }

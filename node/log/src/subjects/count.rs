@@ -28,7 +28,8 @@ impl SubjectIndex {
     /// Counts the matches in the part of the index at the start of a range of committed operations.
     pub(crate) async fn count(&self, filter: &Filter, range: SearchRange) -> Result<Counted, Stopping> {
         self.0.loaded().await?;
-        let (shared, filter) = (Arc::clone(&self.0), filter.clone());
+        let shared = Arc::clone(&self.0);
+        let filter = filter.clone();
         let counter = |range| Counter {
             range,
             examined: 0,

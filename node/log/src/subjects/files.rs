@@ -80,7 +80,8 @@ impl IndexFile {
 
     /// Writes a table, without an fsync: if a crash damages the file, it is soon rebuilt.
     pub(super) fn of_table(directory: &Path, table: &Table) -> Result<Self, NotWritten> {
-        let (first, last) = (table.first, table.last);
+        let first = table.first;
+        let last = table.last;
         let coverage = Coverage { first, last };
         create(directory, coverage, table.bytes() as u64, |out| {
             let mut writer = Writer::new(out, coverage, table.subjects());

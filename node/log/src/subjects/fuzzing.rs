@@ -60,7 +60,8 @@ fn read(bytes: &[u8]) -> Result<usize, Damaged> {
     let mut page = Page::new("o", "orders/00001", 3, first..=last.index);
     reader.list(&mut page)?;
     assert!(page.subjects.len() <= 3);
-    let (mut entries, mut count) = (reader.entries()?, 0);
+    let mut entries = reader.entries()?;
+    let mut count = 0;
     while entries.current().is_some() {
         entries.advance()?;
         count += 1;

@@ -96,9 +96,8 @@ impl Page {
 impl SubjectIndex {
     /// Fills an empty page, whose operations are committed.
     pub(crate) async fn list(&self, page: Page) -> Result<Page, NotLookedUp> {
-        let (through, list) = (*page.operations.end(), move |shared: &Shared| {
-            shared.list(page.clone())
-        });
+        let through = *page.operations.end();
+        let list = move |shared: &Shared| shared.list(page.clone());
         self.without_gaps(&self.0.searches, through, list).await
     }
 }

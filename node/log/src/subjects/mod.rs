@@ -191,7 +191,8 @@ impl SubjectIndex {
         count: usize,
     ) -> Result<Found, Stopping> {
         self.0.loaded().await?;
-        let (shared, filter) = (Arc::clone(&self.0), filter.clone());
+        let shared = Arc::clone(&self.0);
+        let filter = filter.clone();
         in_slot(&self.0.searches, move || {
             shared.search(filter.patterns(), range, count)
         })
@@ -235,7 +236,8 @@ impl SubjectIndex {
                 .await
                 .map_err(|_| Stopping)?;
             loop {
-                let (shared, work) = (Arc::clone(&self.0), Arc::clone(&work));
+                let shared = Arc::clone(&self.0);
+                let work = Arc::clone(&work);
                 if let Some(answer) = in_slot(slots, move || work(&shared)).await? {
                     return Ok(answer);
                 }
@@ -264,7 +266,8 @@ impl Shared {
 
     /// `None` if an answer depends on a gap.
     fn look_up(&self, patterns: &[(Pattern, OperationIndex)]) -> Option<LookedUp> {
-        let (through, dropped) = (*self.indexed.borrow(), self.dropped());
+        let through = *self.indexed.borrow();
+        let dropped = self.dropped();
         let last_of = |(pattern, since): &(Pattern, OperationIndex)| {
             let first = dropped.max(*since).checked_add(1);
             let Some(range) = first.and_then(|first| SearchRange::new(first, through, Direction::Backward))
@@ -371,8 +374,10 @@ impl Shared {
 
     /// Publishes a change of the sealed parts.
     fn announce(&self) {
-        let (dropped, number) = (self.dropped(), |value| i64::try_from(value).unwrap_or(i64::MAX));
-        let (parts, metrics) = (self.parts(), &self.metrics);
+        let dropped = self.dropped();
+        let number = |value| i64::try_from(value).unwrap_or(i64::MAX);
+        let parts = self.parts();
+        let metrics = &self.metrics;
         metrics.files.set(number(parts.files().count() as u64));
         metrics
             .bytes

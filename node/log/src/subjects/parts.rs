@@ -165,7 +165,8 @@ impl Parts {
         };
         let cost = |files: &[Arc<IndexFile>]| {
             let sizes = files.iter().map(|file| file.reader.bytes().max(FILE_BYTES_MIN));
-            let (largest, all) = (sizes.clone().max()?, sizes.sum::<u64>());
+            let largest = sizes.clone().max()?;
+            let all = sizes.sum::<u64>();
             (all / GROWTH_MIN >= largest).then_some(all)
         };
         let cheapest = files

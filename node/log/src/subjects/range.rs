@@ -114,7 +114,8 @@ impl Nearest {
     }
 
     pub(super) fn found(self) -> Found {
-        let (range, reach) = (self.range, self.reach());
+        let range = self.range;
+        let reach = self.reach();
         let distances = self.distances.into_sorted_vec().into_iter();
         Found {
             reached: range.at(reach),
@@ -139,7 +140,8 @@ impl Visitor for Nearest {
     /// A prefix can have millions of matches, in no order of their indexes. So the search gives up once it has taken as long as reading
     /// the operations that are still in question.
     fn wants(&mut self, first: OperationIndex, last: OperationIndex) -> bool {
-        let (range, reach) = (self.range, self.reach());
+        let range = self.range;
+        let reach = self.reach();
         let part = range.within(first, last);
         if part.is_none_or(|part| range.distance(part.at(0)) > reach) {
             return false;

@@ -72,7 +72,8 @@ impl Subscriptions {
     pub(super) fn subscribe(&self, filter: Filter) -> Subscription {
         let mut registry = self.registry();
         registry.last_id += 1;
-        let (id, wake) = (registry.last_id, Arc::new(Notify::new()));
+        let id = registry.last_id;
+        let wake = Arc::new(Notify::new());
         let subscriber = Subscriber {
             since: registry.through,
             matches: None,
@@ -102,9 +103,11 @@ impl Subscriptions {
             return;
         }
         // Each pattern once, however many operations match it. In the order of the log, so that the first watch reads it for all.
-        let (mut hits, mut hit_of) = (Vec::new(), HashMap::new());
+        let mut hits = Vec::new();
+        let mut hit_of = HashMap::new();
         for operation in operations {
-            let (subject, index) = (operation.subject().as_bytes(), operation.index);
+            let subject = operation.subject().as_bytes();
+            let index = operation.index;
             let prefixes = registry.prefix_lengths.keys();
             let prefixes = prefixes.map_while(|length| Some((1, subject.get(..*length)?)));
             for (kind, text) in prefixes.chain([(0, subject)]) {
@@ -145,7 +148,8 @@ impl Subscriptions {
 impl Subscriber {
     fn tell(&mut self, new: NewMatches) {
         let matches = self.matches.get_or_insert(new);
-        (matches.first, matches.last) = (matches.first.min(new.first), matches.last.max(new.last));
+        matches.first = matches.first.min(new.first);
+        matches.last = matches.last.max(new.last);
         self.wake.notify_one();
     }
 }

@@ -91,7 +91,8 @@ impl Table {
             operations.last_time = attributes.time;
             self.bytes += INDEX_BYTES;
         } else {
-            let (indexes, last_time) = (vec![operation.index], attributes.time);
+            let indexes = vec![operation.index];
+            let last_time = attributes.time;
             self.subjects
                 .insert(subject.into(), Operations { indexes, last_time });
             self.bytes += SUBJECT_BYTES + subject.len();

@@ -151,7 +151,9 @@ impl Shared {
 
     /// Fills gaps from the log, in pieces from the end: most conditions need only the latest operations.
     async fn fill(&self) -> Result<Infallible, Stopping> {
-        let (mut changes, mut is_reported, mut piece) = (self.loaded.subscribe(), false, FIRST_PIECE);
+        let mut changes = self.loaded.subscribe();
+        let mut is_reported = false;
+        let mut piece = FIRST_PIECE;
         loop {
             let gap = self.parts().gaps(self.dropped()).last();
             if gap.is_none() && std::mem::take(&mut is_reported) {
@@ -210,7 +212,8 @@ impl Shared {
 
     /// Replaces tables by files.
     async fn write(self: &Arc<Self>) -> Result<Infallible, Stopping> {
-        let (mut changes, mut is_failing) = (self.loaded.subscribe(), false);
+        let mut changes = self.loaded.subscribe();
+        let mut is_failing = false;
         loop {
             let Some(table) = self.parts().to_write() else {
                 changed(&mut changes).await?;
@@ -224,9 +227,12 @@ impl Shared {
 
     /// Merges files, and removes those of dropped operations.
     async fn merge(self: &Arc<Self>) -> Result<Infallible, Stopping> {
-        let (mut changes, mut drops, mut is_failing) = (self.loaded.subscribe(), self.log.dropped(), false);
+        let mut changes = self.loaded.subscribe();
+        let mut drops = self.log.dropped();
+        let mut is_failing = false;
         loop {
-            let (dropped, shared) = (drops.borrow_and_update().index, Arc::clone(self));
+            let dropped = drops.borrow_and_update().index;
+            let shared = Arc::clone(self);
             let needless = self.parts().through(dropped);
             if !needless.is_empty() {
                 blocking(move || shared.exchange(&needless, None)).await?;

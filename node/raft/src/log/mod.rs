@@ -90,7 +90,9 @@ impl<S: State> Log<S> {
 
     /// Checks what the comments of the fields state, in a time that does not grow with the number of entries.
     pub(crate) fn assert_invariants(&self) {
-        let (base, committed, last) = (self.base.position.index, self.committed, self.last.index);
+        let base = self.base.position.index;
+        let committed = self.committed;
+        let last = self.last.index;
         assert!(
             base <= committed && committed <= last,
             "base {base}, commit index {committed} and last index {last} ascend"
@@ -212,7 +214,8 @@ impl<S: State> Log<S> {
             "entries are appended one after the other"
         );
         assert!(position.term >= self.last.term, "terms never go back along a log");
-        let (count, weight) = (entry.operation_count(), entry.weight());
+        let count = entry.operation_count();
+        let weight = entry.weight();
         if self
             .spans
             .last()

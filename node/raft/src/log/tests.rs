@@ -151,7 +151,8 @@ fn kinds() -> impl Strategy<Value = Vec<(Term, u8)>> {
 
 /// A log, and a copy of it that is compacted at an index.
 fn compacted(kinds: &[(Term, u8)], at: LogIndex) -> (Log, Log) {
-    let (mut whole, mut log) = (log_of(kinds), log_of(kinds));
+    let mut whole = log_of(kinds);
+    let mut log = log_of(kinds);
     let index = at.min(log.last().index);
     whole.commit_to(index);
     log.commit_to(index);
@@ -218,7 +219,8 @@ proptest! {
                 prop_assert_eq!(log.operation_index_at(LogIndex(index)), whole.operation_index_at(LogIndex(index)));
             }
             for term in 0..(whole.last().term + 2).0 {
-                let (hint, best) = (log.agreement_hint(LogIndex(index), Term(term)), whole.agreement_hint(LogIndex(index), Term(term)));
+                let hint = log.agreement_hint(LogIndex(index), Term(term));
+                let best = whole.agreement_hint(LogIndex(index), Term(term));
                 if best.index >= base.position.index {
                     prop_assert_eq!(hint, best);
                 } else {

@@ -69,7 +69,8 @@ impl<A: Application> Comparer<'_, A> {
     }
 
     fn start_divergence_check(&mut self, now: Time, own: Comparison) {
-        let (interval, timeout) = (self.config.heartbeat_interval, self.config.election_timeout_max);
+        let interval = self.config.heartbeat_interval;
+        let timeout = self.config.election_timeout_max;
         match &mut self.integrity.check {
             Some(check) if now < check.asked_at + interval => return,
             Some(check) if now < check.started_at + timeout => check.asked_at = now,
@@ -174,8 +175,8 @@ impl<A: Application> Comparer<'_, A> {
     }
 
     fn minority_error(&self, check: &DivergenceCheck, hash: u64, nodes: &[NodeNumber]) -> String {
-        let (node, LogPosition { index, term }) =
-            (own_node(self.config, self.log.configuration()), check.position);
+        let node = own_node(self.config, self.log.configuration());
+        let LogPosition { index, term } = check.position;
         let operation = self.log.operation_index_at(index);
         let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         format!(
@@ -202,8 +203,8 @@ impl<A: Application> Comparer<'_, A> {
         if entry.is_intact(&before, self.log.entry(own.position.index)) {
             return;
         }
-        let (node, Base { operation_index, .. }) =
-            (own_node(self.config, self.log.configuration()), entry.end());
+        let node = own_node(self.config, self.log.configuration());
+        let Base { operation_index, .. } = entry.end();
         self.integrity.corrupt = Some(format!(
             "Node {node} stops, as its memory is damaged: index {operation_index} (log entry {index}) does not match its \
              running hash {:016x}, and a node with the same earlier entries rejects it; restart the node, which then checks its \

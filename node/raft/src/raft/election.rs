@@ -131,7 +131,8 @@ impl<A: Application> Raft<A> {
             } else {
                 term
             };
-            let (pre_vote, answer) = (true, granted);
+            let pre_vote = true;
+            let answer = granted;
             return self.send(from, term, Body::Vote { pre_vote, answer });
         }
         if request.pre_vote {

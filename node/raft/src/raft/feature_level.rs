@@ -229,7 +229,8 @@ impl<S: State> Leading<'_, S> {
 
     /// The highest level that a member and its replicator support, if that is above the cluster's.
     fn level_of(&self, now: Time, member: &Member) -> Result<FeatureLevel, Holdback> {
-        let (node, current) = (member.node, self.log.state().feature_level());
+        let node = member.node;
+        let current = self.log.state().feature_level();
         let progress = self.peer(member.id);
         let is_silent = progress
             .is_some_and(|progress| now > progress.acknowledged_at + self.config.election_timeout_max);

@@ -214,7 +214,8 @@ impl<A: Application> Raft<A> {
     fn reject_entries(&mut self, now: Time, from: MemberId, index: LogIndex, why: String) {
         self.comparer().check_divergence(now, index);
         if self.integrity.rejection.as_ref() != Some(&why) {
-            let (node, leader) = (self.own_node(), self.node_of(from));
+            let node = self.own_node();
+            let leader = self.node_of(from);
             self.notice(Notice::EntriesRejected {
                 node,
                 leader,

@@ -73,10 +73,8 @@ impl<A: Application> Raft<A> {
 
     /// Followers whose next entry this leader no longer sends need a snapshot.
     pub(super) fn require_snapshots(&mut self) {
-        let (base, start) = (
-            self.log.base().position.index,
-            self.history_start().position.index,
-        );
+        let base = self.log.base().position.index;
+        let start = self.history_start().position.index;
         let Role::Leader(leader_state) = &mut self.role else {
             return;
         };
@@ -105,7 +103,8 @@ impl<A: Application> Raft<A> {
     /// removal of the holder.
     pub fn history_holder(&self, now: Time, member: MemberId) -> Option<MemberId> {
         let holder = self.voter_with_history_for(member)?;
-        let (peers, configuration) = (&self.leader_state()?.peers, self.configuration());
+        let peers = &self.leader_state()?.peers;
+        let configuration = self.configuration();
         // A new leader gives its followers this long for their first response.
         let takes_entries = |progress: &Progress| {
             !progress.needs_snapshot() && now < progress.acknowledged_at + self.config.election_timeout_max
@@ -122,7 +121,8 @@ impl<A: Application> Raft<A> {
         let needs_history =
             |progress: &&Progress| progress.needs_snapshot() && progress.history_after.is_some();
         peers.get(&member).filter(needs_history)?;
-        let (own, node) = (self.history_start().position.index, self.node_of(member));
+        let own = self.history_start().position.index;
+        let node = self.node_of(member);
         let may_have_more = |progress: &Progress| match progress.history_after {
             Some(after) => after < own && !progress.needs_snapshot(),
             None => progress.supports.is_none(),

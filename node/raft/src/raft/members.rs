@@ -229,7 +229,8 @@ impl<A: Application> Raft<A> {
     /// Drops removed members that know that their removal is committed, or that do not respond. Until then the leader
     /// sends them the log, so that they learn of their removal and stop campaigning.
     pub(super) fn drop_removed_members(&mut self, now: Time) {
-        let (commit, version) = (self.log.committed(), self.configuration().version);
+        let commit = self.log.committed();
+        let version = self.configuration().version;
         let within = self.config.election_timeout_max;
         let members: BTreeSet<MemberId> = self
             .configuration()

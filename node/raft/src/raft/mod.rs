@@ -379,7 +379,8 @@ impl<A: Application> Raft<A> {
         }
         self.application
             .received(now, &message, self.term, self.leader, self.log.state_mut());
-        let (from, term) = (message.from, message.term);
+        let from = message.from;
+        let term = message.term;
         match message.body {
             Body::RequestVote(request) => self.handle_request_vote(now, from, term, request),
             Body::Vote { pre_vote, answer } => self.handle_vote(now, from, term, pre_vote, answer),

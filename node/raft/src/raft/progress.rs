@@ -162,7 +162,8 @@ impl Progress {
 
     /// Checks what the comments of the fields state.
     pub(super) fn assert_invariants(&self, log: &Log<impl State>, start: LogIndex) {
-        let (matched, next) = (self.match_index, self.next_index);
+        let matched = self.match_index;
+        let next = self.next_index;
         let last = log.last().index;
         assert!(
             start < next && next <= last + 1,

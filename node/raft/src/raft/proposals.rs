@@ -124,7 +124,8 @@ impl<A: Application> Raft<A> {
     /// Calls [`Application::confirmed`] if this member leads.
     pub fn report_confirmation(&mut self) {
         if let Role::Leader(leader_state) = &self.role {
-            let (log, term) = (&self.log, self.term);
+            let log = &self.log;
+            let term = self.term;
             let round = || {
                 log.has_commit_in(term)
                     .then(|| leader_state.round_of_quorum(log.configuration()))

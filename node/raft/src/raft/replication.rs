@@ -39,7 +39,8 @@ impl<A: Application> Sender<'_, A> {
         paused: bool,
         shared: &mut Option<Arc<Vec<A::Entry>>>,
     ) -> bool {
-        let (progress, start) = (&mut *self.progress, self.start);
+        let progress = &mut *self.progress;
+        let start = self.start;
         let previous = progress.next_index - 1;
         if previous < self.log.base().position.index
             && progress.before_next(self.log, &start).is_none()
@@ -94,8 +95,10 @@ impl<A: Application> Sender<'_, A> {
     }
 
     fn send_entries(&mut self, now: Time, round: u64, entries: Arc<Vec<A::Entry>>) {
-        let (commit, minimum) = (self.log.committed(), self.config.election_timeout_min);
-        let (progress, start) = (&mut *self.progress, self.start);
+        let commit = self.log.committed();
+        let minimum = self.config.election_timeout_min;
+        let progress = &mut *self.progress;
+        let start = self.start;
         let (previous, previous_hash) = progress.before_next(self.log, &start).unwrap_or_else(|| {
             assert!(
                 entries.is_empty(),
@@ -189,7 +192,8 @@ impl<A: Application> Raft<A> {
         }
         // The quorum comes first, and followers that get the same entries can share them and their encoding.
         peers.sort_unstable();
-        let (mut sent, mut shared) = (false, None);
+        let mut sent = false;
+        let mut shared = None;
         for (_, id) in peers {
             let paused = self
                 .leading()
@@ -282,7 +286,8 @@ impl<A: Application> Raft<A> {
             replicator_level,
             is_watched,
         } = response;
-        let (last, start) = (self.log.last().index, self.history_start().position.index);
+        let last = self.log.last().index;
+        let start = self.history_start().position.index;
         let from_receipt = self.has(Bug::LeaseFromReceipt);
         let Role::Leader(leader_state) = &mut self.role else {
             return;

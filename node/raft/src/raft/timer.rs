@@ -43,7 +43,8 @@ impl ElectionTimer {
     }
 
     pub(super) fn reset(&mut self, now: Time, config: &Config) {
-        let (low, high) = (config.election_timeout_min, config.election_timeout_max);
+        let low = config.election_timeout_min;
+        let high = config.election_timeout_max;
         let spread = u64::try_from(high.saturating_sub(low).as_micros()).unwrap_or(u64::MAX - 1);
         self.is_halved = false;
         // A candidate votes for itself, so it must wait as long as any voter.

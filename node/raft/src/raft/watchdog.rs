@@ -142,7 +142,8 @@ impl<S: State> Leading<'_, S> {
     /// quorum has space; or the remaining members with space do not keep up, so that a follower with a full log would
     /// have to store new entries.
     pub(super) fn shortage(&self, now: Time) -> Option<Shortage> {
-        let (own, full_members) = (self.health.full.shortage(), &self.state.full_members);
+        let own = self.health.full.shortage();
+        let full_members = &self.state.full_members;
         if own.is_some() || full_members.is_empty() {
             return own;
         }

@@ -205,7 +205,8 @@ impl Replicator {
 
     /// The position that a node receives when it connects.
     pub fn position(&self) -> Position {
-        let (first, last) = (self.log.first_index(), self.log.last());
+        let first = self.log.first_index();
+        let last = self.log.last();
         Position {
             cluster_id: self.pairing.cluster(),
             member_id: self.pairing.member(),
@@ -259,7 +260,9 @@ impl Replicator {
     /// The values for `/status` and metrics.
     pub fn status(&self) -> Status {
         let position = self.position();
-        let (wal, writing, compaction) = (self.log.wal(), self.log.writing(), self.log.compaction());
+        let wal = self.log.wal();
+        let writing = self.log.writing();
+        let compaction = self.log.compaction();
         Status {
             node: self.config.log.node,
             cluster: position.cluster_id,
@@ -363,14 +366,13 @@ impl Replicator {
         if !self.is_restoring() {
             self.log.compact_when_due(self.final_executed());
         }
-        let (state, is_stopping) = (self.durable_state(), self.phase == Phase::Stopping);
+        let state = self.durable_state();
+        let is_stopping = self.phase == Phase::Stopping;
         self.log.write_when_due(&state, is_stopping, &mut self.effects);
         self.log.evict();
         self.link.report(self.progress(), &mut self.effects);
-        let (on_disk, kept) = (
-            self.log.writing().durable_executed(),
-            self.log.compaction().kept(),
-        );
+        let on_disk = self.log.writing().durable_executed();
+        let kept = self.log.compaction().kept();
         self.link.answer_snapshot_request(&mut self.effects, |effects| {
             let (position, state) =
                 self.execution
@@ -473,7 +475,8 @@ impl Replicator {
 
     /// Handles a message on the open stream.
     fn received(&mut self, stream: StreamId, message: ToReplicator) -> Result<(), Rejected> {
-        let (has_started, committed) = (self.link.started().is_some(), self.log.commit().index);
+        let has_started = self.link.started().is_some();
+        let committed = self.log.commit().index;
         let effects = &mut self.effects;
         match message {
             ToReplicator::Start {
@@ -537,7 +540,8 @@ impl Replicator {
     }
 
     fn restore_chunk(&mut self, offset: u64, data: &Bytes) -> Result<(), Rejected> {
-        let (applied, cluster) = (self.execution.applied(), self.pairing.cluster());
+        let applied = self.execution.applied();
+        let cluster = self.pairing.cluster();
         if self.link.restore_chunk(
             offset,
             data.clone(),
@@ -699,7 +703,8 @@ impl Replicator {
     }
 
     fn check_executor_state(&mut self) {
-        let (parent, is_connected) = (self.link.parent(), self.link.stream().is_some());
+        let parent = self.link.parent();
+        let is_connected = self.link.stream().is_some();
         if let Some(cluster) = self.pairing.cluster()
             && self
                 .execution
@@ -769,7 +774,8 @@ impl Replicator {
         // Only the executor lacked this state. The log goes further than the snapshot, and stays.
         if snapshot.restore().is_some() {
             self.execution.state_restored(position);
-            let (node, index) = (self.config.log.node, position.index);
+            let node = self.config.log.node;
+            let index = position.index;
             self.notice(Notice::Log(LogNotice::Restored { node, index }));
         } else {
             // The executor has no use for the snapshot, which the position may not show. The node would send it again and again.
@@ -804,7 +810,8 @@ impl Replicator {
     fn read_back(&mut self, purpose: Purpose, operations: Vec<Operation>) {
         match purpose {
             Purpose::Execution => {
-                let (commit, is_paused) = (self.log.commit().index, self.is_execution_paused());
+                let commit = self.log.commit().index;
+                let is_paused = self.is_execution_paused();
                 self.execution
                     .run_read_back(operations, commit, is_paused, &mut self.effects);
             }

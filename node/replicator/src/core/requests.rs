@@ -40,7 +40,8 @@ impl Fetches {
         log: &mut Reader<'_>,
         effects: &mut Vec<Effect>,
     ) {
-        let (first, commit) = (log.first_index(), log.commit());
+        let first = log.first_index();
+        let commit = log.commit();
         let last = to.min(commit);
         let last_cached = last.min(from.saturating_add(self.operations_max));
         let result = if from == OperationIndex(0) || from > last {
@@ -72,7 +73,8 @@ impl Fetches {
         let Some(id) = self.pending.remove(&read) else {
             return;
         };
-        let (first, commit) = (log.first_index(), log.commit());
+        let first = log.first_index();
+        let commit = log.commit();
         let result = if operations.is_empty() {
             Err(FetchError::Compacted { first })
         } else {

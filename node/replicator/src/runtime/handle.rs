@@ -245,7 +245,9 @@ impl Handle {
         let _slot = self.lookups.acquire().await.map_err(|_| Stopping)?;
         let last = index.saturating_add(OPERATIONS_MAX as u64 - 1);
         // Most submissions have a single operation.
-        let (mut hash, mut next, mut bytes_max) = (ContentHash::default(), index, 1);
+        let mut hash = ContentHash::default();
+        let mut next = index;
+        let mut bytes_max = 1;
         while let Ok((operations, _)) = self.fetch(next, last, bytes_max).await?
             && !operations.is_empty()
         {

@@ -74,8 +74,9 @@ pub(super) async fn run(
         core.listens_on(address.port());
     }
 
-    let (metrics, suppressed, mut registry) =
-        (Metrics::default(), Suppressed::default(), Registry::default());
+    let metrics = Metrics::default();
+    let suppressed = Suppressed::default();
+    let mut registry = Registry::default();
     metrics.register(&mut registry);
     metrics.configured(config.executor.kind(), config.execute_on);
     let connections_max = listener::connections_max(listener::raise_descriptor_limit());
@@ -117,7 +118,8 @@ pub(super) async fn run(
         host,
     };
     let executor = Executor::start(setup, &core, &mut registry)?;
-    let (executor_status, hashes) = (executor.task_status(), executor.hashes());
+    let executor_status = executor.task_status();
+    let hashes = executor.hashes();
     let volume = Volume::of(&config.data_dir).map_err(|error| {
         anyhow!(
             "cannot measure the volume of {}: {error}",
@@ -167,7 +169,8 @@ pub(super) async fn run(
     if let Some(notice) = raftlog_version::DEBUG_NOTICE {
         tracing::warn!("{notice}");
     }
-    let (node, name) = (config.node, config.name);
+    let node = config.node;
+    let name = config.name;
     if let Some(warning) = warning {
         tracing::warn!("Node {node}: its replicator {warning}");
     }
@@ -245,9 +248,11 @@ fn open_guard(config: &Config) -> anyhow::Result<Guard> {
 
 /// Opens the data directory. Another process that uses it may be about to end, so this waits.
 async fn open_directory(config: &Config) -> anyhow::Result<FileDisk> {
-    let (node, directory) = (config.node, config.data_dir.clone());
+    let node = config.node;
+    let directory = config.data_dir.clone();
     let waits = move |error: &OpenError| {
-        let (seconds, error) = (IN_USE_MAX.as_secs(), error.logged());
+        let seconds = IN_USE_MAX.as_secs();
+        let error = error.logged();
         info!(%error, "Node {node}: its replicator waits {seconds} s at most: {error}");
     };
     let opening = tokio::task::spawn_blocking(move || FileDisk::open_within(&directory, IN_USE_MAX, waits));

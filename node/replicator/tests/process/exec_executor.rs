@@ -437,7 +437,8 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
         };
         let count = if lines { 500 } else { 200 };
         let log = Log::numbered(count);
-        let (mut executed_before, mut recorded_before) = (Vec::new(), vec![0]);
+        let mut executed_before = Vec::new();
+        let mut recorded_before = vec![0];
         for run in 0..6 {
             fs::write(pod.path("run"), run.to_string()).unwrap();
             if run > 0 {

@@ -51,11 +51,9 @@ async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations(
     for life in 0..5 {
         let program = Program::start(directory.path());
         let (mut node, position) = MockNode::start(program.clients, log.0.len() as u64).await;
-        let (last, commit, at) = (
-            position.last.unwrap(),
-            position.commit.unwrap(),
-            position.executed.unwrap().index,
-        );
+        let last = position.last.unwrap();
+        let commit = position.commit.unwrap();
+        let at = position.executed.unwrap().index;
         let had = usize::try_from(last.index).unwrap();
         let expected = had.checked_sub(1).map_or(0, |had| log.0[had].running_hash);
         assert_eq!(last.running_hash, expected);

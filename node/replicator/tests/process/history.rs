@@ -70,7 +70,8 @@ pub(crate) async fn read_to(
     stream: &mut Streaming<WatchResponse>,
     last: u64,
 ) -> (Vec<LoggedOperation>, String) {
-    let (mut all, mut token) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut token = String::new();
     while all
         .last()
         .is_none_or(|operation: &LoggedOperation| operation.index < last)
@@ -152,7 +153,8 @@ async fn lag_includes_the_message_that_a_client_does_not_take() {
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), &[]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    let (mut stalled, mut other) = (watch(&program, from(1)).await, watch(&program, from(1)).await);
+    let mut stalled = watch(&program, from(1)).await;
+    let mut other = watch(&program, from(1)).await;
     let mut log = Log::default();
     for last in 1..=2 {
         feed(&mut node, &mut log, 1).await;
@@ -298,10 +300,8 @@ async fn a_watch_resumes_after_its_token_at_any_replicator() {
 
 #[test_support::test]
 async fn a_token_of_a_different_history_is_refused() {
-    let (ours, theirs) = (
-        Log::numbered(20),
-        Log::of((0..20).map(|index| format!("other-{index}"))),
-    );
+    let ours = Log::numbered(20);
+    let theirs = Log::of((0..20).map(|index| format!("other-{index}")));
     let directory = tempfile::tempdir().unwrap();
     let token = {
         let program = Program::start(directory.path());

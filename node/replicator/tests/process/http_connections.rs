@@ -20,7 +20,8 @@ async fn each_retry_uses_a_new_connection() {
         (2, 3) => Act::Answer(413, "Retry-After: 0\r\n", Vec::new()),
         _ => Act::status(200),
     });
-    let (serving, directory) = (endpoint.serve(None), TempDir::new().unwrap());
+    let serving = endpoint.serve(None);
+    let directory = TempDir::new().unwrap();
     let program = start(directory.path(), &serving.url(), &[]);
     let mut node = MockNode::start_with(program.clients, &Log::numbered(3)).await;
     node.progress(|progress| progress.executed_index == 3).await;
@@ -32,7 +33,8 @@ async fn each_retry_uses_a_new_connection() {
 #[test_support::test]
 async fn a_proxy_gets_http_requests_with_its_credentials() {
     let proxy = Endpoint::new(|_, times| Act::status(if times == 1 { 407 } else { 200 }));
-    let (serving, directory) = (proxy.serve(None), TempDir::new().unwrap());
+    let serving = proxy.serve(None);
+    let directory = TempDir::new().unwrap();
     let proxy_url = format!("http://user:pass%2Fword@{}", serving.address);
     let url = "http://receiver.invalid/operations";
     let program = start(directory.path(), url, &["--http-proxy", &proxy_url]);
@@ -48,7 +50,8 @@ async fn a_proxy_gets_http_requests_with_its_credentials() {
 async fn https_goes_through_a_tunnel_and_a_refusal_names_the_proxy() {
     let endpoint = Endpoint::new(|_, _| Act::status(200));
     let (tls, authority) = certified("receiver.invalid");
-    let (serving, directory) = (endpoint.serve_tls(tls), TempDir::new().unwrap());
+    let serving = endpoint.serve_tls(tls);
+    let directory = TempDir::new().unwrap();
     let ca = directory.path().join("ca.pem");
     std::fs::write(&ca, authority).unwrap();
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -98,7 +101,8 @@ async fn no_secret_of_the_url_reaches_log_status_or_dead_letters() {
         (3, _) => Act::Answer(400, "", b"path-s3cret or word-s3cret is wrong".to_vec()),
         _ => Act::status(503),
     });
-    let (serving, directory) = (endpoint.serve(None), TempDir::new().unwrap());
+    let serving = endpoint.serve(None);
+    let directory = TempDir::new().unwrap();
     let url = format!(
         "http://user:word-s3cret@{}/operations/path-s3cret?s3cret",
         serving.address

@@ -379,9 +379,11 @@ async fn the_replicator_waits_as_long_as_retry_after_says() {
 async fn headers_come_from_flags_and_files_that_are_read_again() {
     let files = TempDir::new().unwrap();
     let path = |name| files.path().join(name).to_str().unwrap().to_owned();
-    let (headers, token) = (path("headers"), path("token"));
+    let headers = path("headers");
+    let token = path("token");
     std::fs::write(&token, "first\n").unwrap();
-    let (renewed, script_headers) = (token.clone(), headers.clone());
+    let renewed = token.clone();
+    let script_headers = headers.clone();
     let script = move |index, times| match (index, times) {
         (2, 1) => {
             std::fs::write(&renewed, "second\n").unwrap();
@@ -461,7 +463,8 @@ async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
 #[test_support::test]
 async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
     let endpoint = Endpoint::new(|_, _| Act::Answer(403, "", b"no access to /?key=correct-horse".to_vec()));
-    let (serving, directory) = (endpoint.serve(None), TempDir::new().unwrap());
+    let serving = endpoint.serve(None);
+    let directory = TempDir::new().unwrap();
     let program = start(
         directory.path(),
         &format!("{}?key=correct-horse", serving.url()),
@@ -478,7 +481,8 @@ async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
 #[test_support::test]
 async fn the_replicator_uses_no_proxy() {
     let endpoint = Endpoint::new(is_done);
-    let (serving, directory) = (endpoint.serve(None), TempDir::new().unwrap());
+    let serving = endpoint.serve(None);
+    let directory = TempDir::new().unwrap();
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy_url = format!("http://{}", proxy.local_addr().unwrap());
     let mut command = command(directory.path());
@@ -498,7 +502,8 @@ async fn the_replicator_uses_no_proxy() {
 async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
     let endpoint = Endpoint::new(is_done);
     let (tls, authority) = certified("127.0.0.1");
-    let (serving, directory) = (endpoint.serve_tls(tls), TempDir::new().unwrap());
+    let serving = endpoint.serve_tls(tls);
+    let directory = TempDir::new().unwrap();
     let log = Log::numbered(3);
     {
         let unknown = start(&directory.path().join("first"), &serving.url(), &[]);
@@ -539,7 +544,8 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
 
 /// Returns an acceptor with a certificate for a name, and the certificate of its CA.
 pub(crate) fn certified(name: &str) -> (TlsAcceptor, String) {
-    let (authority_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let authority_key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let pem = params.self_signed(&authority_key).unwrap().pem();
@@ -606,10 +612,12 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
         (_, 3) => Act::HalfBody,
         _ => Act::status(200),
     };
-    let (directory, endpoint) = (TempDir::new().unwrap(), Endpoint::new(script));
+    let directory = TempDir::new().unwrap();
+    let endpoint = Endpoint::new(script);
     let serving = endpoint.serve(None);
     let log = Log::numbered(6_000);
-    let (mut executed_before, mut recorded_before) = (Vec::new(), vec![0]);
+    let mut executed_before = Vec::new();
+    let mut recorded_before = vec![0];
     loop {
         let run = executed_before.len();
         let program = start(directory.path(), &format!("{}?run={run}", serving.url()), &[]);

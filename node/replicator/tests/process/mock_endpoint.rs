@@ -167,7 +167,8 @@ impl Endpoint {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 endpoint.state().connections += 1;
-                let (endpoint, tls) = (endpoint.clone(), tls.clone());
+                let endpoint = endpoint.clone();
+                let tls = tls.clone();
                 // The task ends when the connection breaks.
                 tokio::spawn(async move {
                     match tls {

@@ -213,7 +213,9 @@ impl StateMachine for Machine {
             return Err(Status::aborted("it broke off"));
         }
         let mut state = self.state();
-        (state.index, state.cluster_id, state.bytes) = (header.applied_index, header.cluster_id, bytes);
+        state.index = header.applied_index;
+        state.cluster_id = header.cluster_id;
+        state.bytes = bytes;
         Ok(Response::new(RestoreResponse {}))
     }
 

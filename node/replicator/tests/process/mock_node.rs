@@ -37,7 +37,8 @@ impl Log {
     }
 
     pub(crate) fn push(&mut self, data: impl Into<Bytes>) {
-        let (index, data) = (self.0.len() as u64 + 1, data.into());
+        let index = self.0.len() as u64 + 1;
+        let data = data.into();
         let previous = self.0.last().map_or(0, |last| last.running_hash);
         let running_hash = running_hash(previous, OperationIndex(index), Term(1), &data);
         self.0.push(ReplicatedOperation {
@@ -56,7 +57,8 @@ impl Log {
             let submitter = Submitter::new("cn:billing".into()).unwrap();
             self.push(data.clone());
             let operation = self.0.last_mut().unwrap();
-            (operation.time_micros, operation.submission_continues) = (77, left > 0);
+            operation.time_micros = 77;
+            operation.submission_continues = left > 0;
             operation.attributes_hash = attributes_hash(
                 previous,
                 UnixMicros(77),
@@ -64,8 +66,8 @@ impl Log {
                 &submitter,
                 envelope.as_bytes(),
             );
-            (operation.submitter, operation.envelope) =
-                (submitter.into_bytes(), envelope.clone().into_bytes());
+            operation.submitter = submitter.into_bytes();
+            operation.envelope = envelope.clone().into_bytes();
         }
     }
 
@@ -336,7 +338,8 @@ impl MockNode {
         loop {
             match self.next().await.unwrap() {
                 Some(Answer::ReadIndex(request)) => {
-                    let (refused, index) = (index.is_none(), index.unwrap_or(0));
+                    let refused = index.is_none();
+                    let index = index.unwrap_or(0);
                     return self
                         .say(Message::ReadIndex(ReadIndexAnswer {
                             id: request.id,

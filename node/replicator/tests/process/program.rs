@@ -90,7 +90,8 @@ impl Program {
         let mut child = command.spawn().unwrap();
         let lines = Lines::default();
         let (held_up, reads) = channel();
-        let (stdout, seen) = (child.stdout.take().unwrap(), lines.clone());
+        let stdout = child.stdout.take().unwrap();
+        let seen = lines.clone();
         let reader = thread::spawn(move || {
             let mut stdout = BufReader::new(stdout);
             let mut line = String::new();

@@ -23,7 +23,8 @@ async fn a_client_is_answered_while_an_earlier_operation_of_another_subject_hang
         1 => Act::Hang,
         _ => Act::Answer(200, "", format!("did {index}").into_bytes()),
     });
-    let (directory, serving) = (TempDir::new().unwrap(), endpoint.serve(None));
+    let directory = TempDir::new().unwrap();
+    let serving = endpoint.serve(None);
     let flags = ["--parallel", "4", "--attempt-timeout", "1h"];
     let program = start(directory.path(), &serving.url(), &flags);
     let mut node = MockNode::start_with(program.clients, &log("aabb", 1)).await;
@@ -40,7 +41,8 @@ async fn a_client_is_answered_while_an_earlier_operation_of_another_subject_hang
 async fn a_failing_subject_that_fills_the_window_is_parked() {
     const FAILING: u64 = 68;
     let endpoint = Endpoint::new(|index, _| Act::status(if index <= FAILING { 500 } else { 200 }));
-    let (directory, serving) = (TempDir::new().unwrap(), endpoint.serve(None));
+    let directory = TempDir::new().unwrap();
+    let serving = endpoint.serve(None);
     let flags = [
         "--on-failure",
         "park",

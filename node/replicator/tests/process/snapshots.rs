@@ -62,7 +62,8 @@ fn assert_dropped(status: &Status, first: u64) {
 async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     let log = Log::numbered(110);
     let chunk = snapshot_of(&Log(log.0[..100].to_vec())).await;
-    let (snapshot, state) = (chunk.snapshot.unwrap(), chunk.data);
+    let snapshot = chunk.snapshot.unwrap();
+    let state = chunk.data;
     let directory = tempfile::tempdir().unwrap();
     // The replicator has some of the operations. A snapshot without its last byte is ignored.
     let program = Program::start(directory.path());
@@ -79,7 +80,8 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
         let program = Program::start(directory.path());
         let mut node = MockNode::open(program.clients, NODE_1).await;
         let position = node.position().await;
-        let (last, executed) = (position.last.unwrap(), position.executed.unwrap());
+        let last = position.last.unwrap();
+        let executed = position.executed.unwrap();
         if last.index == 100 {
             let place = snapshot.place.unwrap();
             assert_eq!((last, executed, position.first_index), (place, place, 0));

@@ -73,7 +73,8 @@ impl Pod {
 }
 
 async fn feed(node: &MockNode, log: &Log, from: u64, to: u64) {
-    let (first, last) = (usize::try_from(from).unwrap(), usize::try_from(to).unwrap());
+    let first = usize::try_from(from).unwrap();
+    let last = usize::try_from(to).unwrap();
     node.feed(&log.0[first - 1..last], to).await;
 }
 
@@ -83,7 +84,8 @@ async fn each_operation_is_applied_once_and_has_a_result_while_processes_are_kil
     let mut pod = Pod::start();
     let (mut node, _) = pod.node(0).await;
     for round in 0..6 {
-        let (from, to) = (round * 10 + 1, round * 10 + 10);
+        let from = round * 10 + 1;
+        let to = round * 10 + 10;
         feed(&node, &log, from, to).await;
         let results = node.results(&[to, from]).await;
         for (found, index) in results.iter().zip([from, to]) {
@@ -167,7 +169,8 @@ async fn hashes_of_results_are_served_and_follow_the_state() {
     pod.serving.take();
     {
         let mut state = pod.machine.state();
-        (state.index, state.version) = (LOST_FROM - 1, " again");
+        state.index = LOST_FROM - 1;
+        state.version = " again";
     }
     pod.serve();
     let again = timeout(LONG, async {
@@ -266,7 +269,8 @@ async fn a_state_machine_answers_queries_or_refuses_them() {
 /// Requests a snapshot, and returns it with all its bytes.
 async fn snapshot(node: &mut MockNode, id: u64) -> (Snapshot, Vec<u8>) {
     node.say(Message::TakeSnapshot(TakeSnapshot { id })).await;
-    let (mut of, mut bytes) = (None, Vec::new());
+    let mut of = None;
+    let mut bytes = Vec::new();
     loop {
         match node.next().await.unwrap() {
             Some(Answer::Snapshot(SnapshotChunk {
@@ -501,7 +505,8 @@ async fn the_state_of_another_cluster_is_refused_and_no_operation_is_applied() {
     let pod = Pod::start();
     {
         let mut state = pod.machine.state();
-        (state.cluster_id, state.index) = (0xbad, 2);
+        state.cluster_id = 0xbad;
+        state.index = 2;
     }
     let (mut node, _) = pod.node(0).await;
     feed(&node, &log, 1, 3).await;

@@ -67,7 +67,8 @@ fn indexes(operations: &[LoggedOperation]) -> Vec<u64> {
 /// Returns the indexes of the operations, and the last `searched_through`.
 async fn read(program: &Program, request: ReadRequest) -> Result<(Vec<u64>, u64), Status> {
     let mut stream = program.operation_log().await.read(request).await?.into_inner();
-    let (mut all, mut through) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut through = None;
     while let Some(message) = stream.message().await? {
         all.extend(indexes(&message.operations));
         assert!(message.searched_through >= through.max(all.last().copied()).max(Some(0)));
@@ -195,7 +196,8 @@ async fn reads_find_the_operations_of_subjects_also_after_the_index_is_damaged()
         };
         assert_eq!(read(&program, counted).await.unwrap(), (vec![], 0));
     }
-    let (mut log, mut subjects) = (Log::numbered(10), vec![String::new(); 10]);
+    let mut log = Log::numbered(10);
+    let mut subjects = vec![String::new(); 10];
     for number in 11..=3_000 {
         subjects.push(match number % 4 {
             0 => "hot".to_owned(),
@@ -266,7 +268,8 @@ async fn watches_share_one_encoding_and_their_tokens_pass_other_operations() {
     let mut log = Log::default();
     append(&mut log, "other", 1);
     feed(&mut node, &log, 0).await;
-    let (mut client, mut watches) = (program.operation_log().await, Vec::new());
+    let mut client = program.operation_log().await;
+    let mut watches = Vec::new();
     for number in 0..WATCHES {
         let request = WatchRequest {
             subject_prefixes: texts(&["all/"]),
@@ -291,7 +294,8 @@ async fn watches_share_one_encoding_and_their_tokens_pass_other_operations() {
     }
     assert!(metric(&program, "watch_messages_encoded_total") < WATCHES / 4);
 
-    let (fed, encoded) = (log.0.len(), metric(&program, "watch_messages_encoded_total"));
+    let fed = log.0.len();
+    let encoded = metric(&program, "watch_messages_encoded_total");
     append(&mut log, "other", 1);
     feed(&mut node, &log, fed).await;
     assert_eq!(metric(&program, "watch_messages_encoded_total"), encoded);
@@ -350,14 +354,16 @@ async fn a_stalled_watch_reads_its_matches_again_and_dropped_history_is_never_hi
     }
     append(&mut log, "large", MIB - 100);
     feed(&mut node, &log, fed).await;
-    let (a, end) = (vec![fed as u64 + 1, fed as u64 + 3], log.0.len() as u64);
+    let a = vec![fed as u64 + 1, fed as u64 + 3];
+    let end = log.0.len() as u64;
     assert_eq!(read(&program, of(&["a"], &[])).await.unwrap(), (a.clone(), end));
     assert_eq!(
         looked_up(&program, end, &[("a", 0)]).await,
         (vec![a[1]], dropped + 1, end)
     );
 
-    let (mut client, mut stalled) = (narrow(&program).await, Vec::new());
+    let mut client = narrow(&program).await;
+    let mut stalled = Vec::new();
     for subject in ["a"].into_iter().chain(["large"; 20]) {
         stalled.push(client.watch(with(from(0), subject)).await.unwrap().into_inner());
     }

@@ -197,7 +197,8 @@ impl Core {
             return now;
         }
         // In this order, a pause between the two cannot put the time of operations into the future.
-        let (wall_clock, now) = (wall_clock::now(), clock::now());
+        let wall_clock = wall_clock::now();
+        let now = clock::now();
         self.node.handle(now, Input::WallClock(wall_clock));
         let VolumeSpace { bytes, free_bytes } = self.edges.volume.space();
         self.node.handle(now, Input::VolumeMeasured { bytes, free_bytes });
@@ -319,7 +320,8 @@ impl Core {
             recipient,
             trace,
         } = submit;
-        let (first, count) = (self.next_request + 1, request.proposals.len());
+        let first = self.next_request + 1;
+        let count = request.proposals.len();
         for proposal in &mut request.proposals {
             self.next_request += 1;
             proposal.id = self.next_request;
@@ -335,7 +337,8 @@ impl Core {
             return self.node.handle(now, input);
         };
         let last_lookup = |node: &Node| node.raft().map(Replica::last_lookup);
-        let (first, earlier_lookup) = (commits::next_index(&self.node), last_lookup(&self.node));
+        let first = commits::next_index(&self.node);
+        let earlier_lookup = last_lookup(&self.node);
         self.node.handle(now, input);
         self.commits.trace(&self.node, first, &context);
         if let Some(lookup) = last_lookup(&self.node).filter(|&lookup| Some(lookup) != earlier_lookup) {
@@ -373,10 +376,8 @@ impl Core {
 
     /// Builds the status. If it has changed, publishes it and the metrics that follow from it.
     fn publish(&mut self, now: Time) {
-        let (before, status) = (
-            Arc::clone(&self.edges.published.borrow()),
-            self.current_status(now),
-        );
+        let before = Arc::clone(&self.edges.published.borrow());
+        let status = self.current_status(now);
         if status != *before {
             self.edges.metrics.observe_status(&before, &status);
             self.edges.published.send_replace(Arc::new(status));
@@ -449,7 +450,8 @@ impl Core {
                     self.edges.metrics.observe_snapshot(*took);
                 }
                 let term = notice.term().or(self.node.raft().map(|raft| raft.term()));
-                let (term, index) = (term.map(u64::from), notice.index().map(u64::from));
+                let term = term.map(u64::from);
+                let index = notice.index().map(u64::from);
                 if matches!(notice, Notice::OutputsForHistory { .. }) {
                     tracing::warn!(term, "{notice}");
                 } else {
@@ -480,10 +482,8 @@ impl Core {
             level,
             wall_clock,
         };
-        let (own, receiver) = (
-            self.number,
-            lines::member_name(&self.outline.standing.configuration, to),
-        );
+        let own = self.number;
+        let receiver = lines::member_name(&self.outline.standing.configuration, to);
         match body {
             Body::RequestVote(vote) => {
                 lines::sends_request_vote(own, receiver, term);

@@ -33,7 +33,8 @@ pub(crate) fn start(disk: FileDisk, metrics: Metrics) -> io::Result<DiskThread> 
     let (done, completions) = mpsc::channel(COMPLETIONS_MAX);
     let (report, lost) = oneshot::channel();
     let scanner = disk.scanner({
-        let (done, metrics) = (done.clone(), metrics.clone());
+        let done = done.clone();
+        let metrics = metrics.clone();
         move |id, result| {
             metrics.queued_disk_ops.dec();
             let _ = done.blocking_send((id, result));

@@ -42,7 +42,8 @@ impl Formation {
     /// Requests the status of a peer, and reports it to the core, or that the peer is unreachable.
     pub(crate) fn ask(&mut self, node: NodeNumber, address: String) {
         while self.calls.try_join_next().is_some() {}
-        let (core, dialer) = (self.core.clone(), self.dialer.clone());
+        let core = self.core.clone();
+        let dialer = self.dialer.clone();
         let call = self.calls.spawn(async move {
             let report = match tokio::time::timeout(CALL_TIMEOUT, status_of(&dialer, &address)).await {
                 Ok(Ok(report)) => report,

@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn submissions_wait_in_order_for_space_their_time_or_the_limit() {
-        let (mut held, now) = (Held::default(), Time::default());
+        let mut held = Held::default();
+        let now = Time::default();
         let taken = |held: &mut Held<char>, now, space| -> String {
             std::iter::from_fn(|| held.pop(now, space)).collect()
         };

@@ -223,7 +223,8 @@ impl Messages {
         if !credit.while_patient(self.fill()).await?? || self.rest.len() >= count {
             return Ok(self.split(count));
         }
-        let (mut taken, mut continues) = (Vec::with_capacity(count), true);
+        let mut taken = Vec::with_capacity(count);
+        let mut continues = true;
         while continues && taken.len() < count {
             let step_end = count.min(taken.len() + STEP_BYTES);
             let step = async {
@@ -312,7 +313,8 @@ mod tests {
     }
 
     fn budgets() -> StreamBudgets {
-        let (short, long) = (budget(8), budget(8));
+        let short = budget(8);
+        let long = budget(8);
         StreamBudgets { short, long }
     }
 
@@ -380,7 +382,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn long_message_that_stalls_does_not_delay_the_short_messages_of_other_streams() {
-        let (budgets, began) = (budgets(), Instant::now());
+        let budgets = budgets();
+        let began = Instant::now();
         let stalled = of(frames(&[b"\0\0\x04\0\0"]).chain(tokio_stream::pending()));
         let mut stalled = pin!(stalled.decoded::<Submit>(budgets.clone()));
         let mut other = pin!(of(frames(&[WHOLE])).decoded::<Submit>(budgets));

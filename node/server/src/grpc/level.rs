@@ -21,7 +21,8 @@ impl OperationsService {
                 .filter(|&holdback| own.feature_level < Some(needed) && holdback != Holdback::Raising)
                 .map(|holdback| holdback.to_string()),
             Route::Leader(leader) => {
-                let (status, needed) = (self.forwarder.status_of(leader).await?, u32::from(needed.get()));
+                let status = self.forwarder.status_of(leader).await?;
+                let needed = u32::from(needed.get());
                 if status.feature_level_max < needed {
                     return Ok(Some(Holdback::OldNode(leader.node).to_string()));
                 }

@@ -60,7 +60,8 @@ impl MemberStatuses {
             );
             error::status(Code::Unavailable, reason::FORWARD_BROKEN, message)
         };
-        let (address, is_listed) = (&member.peer_address, |id| own.configuration.member(id).is_some());
+        let address = &member.peer_address;
+        let is_listed = |id| own.configuration.member(id).is_some();
         let connection = self
             .connections
             .to(member.id, address, is_listed)

@@ -61,7 +61,8 @@ impl ClusterService {
         &self,
         request: Request<v1::ListParkedRequest>,
     ) -> Result<Response<v1::ListParkedResponse>, Status> {
-        let (node, timeout) = (request.get_ref().node, timeout_of(&request));
+        let node = request.get_ref().node;
+        let timeout = timeout_of(&request);
         let call = async {
             match self.next_hop(request, node, Permission::Read).await? {
                 Hop::Replicator(mut client, mut message) => {
@@ -88,7 +89,8 @@ impl ClusterService {
         &self,
         request: Request<v1::ControlExecutionRequest>,
     ) -> Result<Response<v1::ControlExecutionResponse>, Status> {
-        let (node, timeout) = (request.get_ref().node, timeout_of(&request));
+        let node = request.get_ref().node;
+        let timeout = timeout_of(&request);
         let call = async {
             match self.next_hop(request, node, Permission::Admin).await? {
                 Hop::Replicator(mut client, message) => {

@@ -60,7 +60,10 @@ pub(crate) async fn serve<S>(
     let (open, mut closed) = mpsc::channel::<Infallible>(1);
     while let Some(Some(connection)) = drain.run_until_cancelled(connections.next()).await {
         // A token of its own, so that connections share no lock.
-        let (service, pool, drain, open) = (service.clone(), pool.clone(), drain.child_token(), open.clone());
+        let service = service.clone();
+        let pool = pool.clone();
+        let drain = drain.child_token();
+        let open = open.clone();
         tokio::spawn(async move {
             serve_connection(connection, service, pool, drain).await;
             drop(open);
@@ -100,7 +103,8 @@ where
     };
     let mut periods = interval_at(Instant::now() + PERIOD, PERIOD);
     periods.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut drained, mut is_draining) = (pin!(drain.cancelled()), false);
+    let mut drained = pin!(drain.cancelled());
+    let mut is_draining = false;
     let mut accepted = 0;
     poll_fn(|context| {
         loop {
@@ -110,7 +114,8 @@ where
                     request.extensions_mut().insert(caller.clone());
                     let timeout = deadline::given(request.headers());
                     tokio::spawn(response::send(service.call(request), timeout, respond));
-                    (accepted, pings.quiet_periods) = (accepted + 1, 0);
+                    accepted = accepted + 1;
+                    pings.quiet_periods = 0;
                     continue;
                 }
                 Poll::Ready(_) => return Poll::Ready(()),
@@ -155,7 +160,8 @@ impl Pings {
         if self.quiet_periods < QUIET_PERIODS_MAX {
             return true;
         }
-        (self.quiet_periods, self.unanswered_for) = (0, Some(Duration::ZERO));
+        self.quiet_periods = 0;
+        self.unanswered_for = Some(Duration::ZERO);
         self.frames.send_ping(Ping::opaque()).is_ok()
     }
 }

@@ -123,7 +123,8 @@ impl Windows {
             if self.is_narrowing {
                 self.demand.narrowed.notify_waiters();
             }
-            (self.is_narrowing, self.stream) = (stream < self.stream, stream);
+            self.is_narrowing = stream < self.stream;
+            self.stream = stream;
         }
         // Wide streams would use up the space for blocked streams.
         let is_resized = whole != self.connection && stream == self.stream && !self.is_narrowing;
@@ -138,7 +139,8 @@ impl Windows {
     fn wanted(&mut self, is_member: bool) -> (u32, u32) {
         self.observe_blocked();
         if is_member && self.grant.as_ref().is_none_or(|grant| grant.pool.is_some()) {
-            let (bytes, pool) = (STREAM_WINDOW_BYTES, None);
+            let bytes = STREAM_WINDOW_BYTES;
+            let pool = None;
             self.grant = Some(Grant { bytes, pool });
         } else if self.grant.is_none()
             && !matches!(self.blocked, Blocked::Waiting { .. })
@@ -183,7 +185,8 @@ impl Windows {
         let waiting = self.observe_blocked();
         let demand = &*self.demand;
         demand.waiting_max.store(demand.waiting.load(Relaxed), Relaxed);
-        let (read, is_short) = (demand.read.swap(0, Relaxed), demand.is_short.swap(false, Relaxed));
+        let read = demand.read.swap(0, Relaxed);
+        let is_short = demand.is_short.swap(false, Relaxed);
         if waiting >= BLOCKED_MIN {
             return read;
         }

@@ -115,10 +115,13 @@ impl Announcer {
         let others: Vec<&Member> = members.filter(|member| member.id != status.member_id).collect();
         let mut calls = JoinSet::new();
         for &member in &others {
-            let (peer, client) = (&self.config.peer_address, &self.config.client_address);
+            let peer = &self.config.peer_address;
+            let client = &self.config.client_address;
             let request = wire::addresses_to_wire(cluster, status.member_id, member.id, peer, client);
-            let (core, addresses) = (self.core.clone(), Arc::clone(&self.addresses));
-            let (member, timeout) = (member.clone(), self.config.election_timeout_min);
+            let core = self.core.clone();
+            let addresses = Arc::clone(&self.addresses);
+            let member = member.clone();
+            let timeout = self.config.election_timeout_min;
             calls.spawn(async move {
                 let answer = call(&core, &addresses, &member, request, timeout).await;
                 (member.node, answer)

@@ -50,7 +50,8 @@ impl Connections {
         address: &str,
         needed: impl Fn(MemberId) -> bool,
     ) -> anyhow::Result<Connection> {
-        let (settings, mut by_member) = (self.dialer.settings(), self.lock());
+        let settings = self.dialer.settings();
+        let mut by_member = self.lock();
         by_member.retain(|&id, known| {
             let is_current = if id == member {
                 *known.address == *address

@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn only_messages_for_this_member_of_this_cluster_pass() {
-        let (cluster, own) = (ClusterId::new(5).unwrap(), MemberId::new(2).unwrap());
+        let cluster = ClusterId::new(5).unwrap();
+        let own = MemberId::new(2).unwrap();
         let header = |cluster_id, from_member, to_member| v1::Header {
             cluster_id,
             from_member,

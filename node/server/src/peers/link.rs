@@ -81,7 +81,8 @@ impl Link {
             }
             let listed = self.listed.borrow().clone();
             let dialer = &self.addresses.dialer;
-            let (settings, uses_tls) = (dialer.settings(), dialer.uses_tls());
+            let settings = dialer.settings();
+            let uses_tls = dialer.uses_tls();
             let end = match reach::reach(&self.core, &self.addresses, &listed, self.timeout).await {
                 Ok((channel, address)) => {
                     self.metrics.peer_connects.get_or_create(&self.label()).inc();

@@ -52,7 +52,8 @@ async fn look_up_all(status: &Status, addresses: &Addresses) -> bool {
         // The leader's address for clients is needed to forward requests.
         for (address, is_peer) in [(&member.peer_address, true), (&member.client_address, false)] {
             if let Some(host) = name_in(address) {
-                let (id, host) = (member.id, host.to_owned());
+                let id = member.id;
+                let host = host.to_owned();
                 lookups.spawn(async move { (id, is_peer, look_up(&host).await) });
             }
         }

@@ -74,7 +74,8 @@ impl Outbox {
 
     fn replace_configuration(&mut self, configuration: &Arc<Configuration>) {
         self.previous = std::mem::replace(&mut self.configuration, Arc::clone(configuration));
-        let (current, previous) = (&self.configuration, &self.previous);
+        let current = &self.configuration;
+        let previous = &self.previous;
         self.queues.retain(|&id, queue| {
             let listed = current.member(id).or_else(|| previous.member(id));
             if let Some(member) = listed {
@@ -91,7 +92,8 @@ impl Outbox {
 
     /// Opens the links to all other voters, so that no election waits for a TLS handshake.
     fn connect_to_voters(&mut self) {
-        let (configuration, own) = (Arc::clone(&self.configuration), self.core.published().member_id);
+        let configuration = Arc::clone(&self.configuration);
+        let own = self.core.published().member_id;
         if configuration.member(own).is_none_or(|member| !member.voter) {
             return;
         }

@@ -52,7 +52,9 @@ async fn find_first(
     let mut attempts = JoinSet::new();
     let mut delay = Duration::ZERO;
     for address in candidates {
-        let (core, dialer, member) = (core.clone(), dialer.clone(), member.clone());
+        let core = core.clone();
+        let dialer = dialer.clone();
+        let member = member.clone();
         attempts.spawn(async move {
             tokio::time::sleep(delay).await;
             let found = find(&core, &dialer, &member, &address, timeout).await;
@@ -60,7 +62,8 @@ async fn find_first(
         });
         delay += timeout / HEAD_START_PART;
     }
-    let (mut failure, mut others) = (String::new(), String::new());
+    let mut failure = String::new();
+    let mut others = String::new();
     while let Some(attempt) = attempts.join_next().await {
         match attempt {
             Ok((address, Ok(connection))) => return Ok((connection, address)),
@@ -233,7 +236,8 @@ mod tests {
             peer_address: "new:1".to_owned(),
             client_address: "clients:2".to_owned(),
         };
-        let (moved, unmoved) = (advertising(2, "new:1"), advertising(2, "old:1"));
+        let moved = advertising(2, "new:1");
+        let unmoved = advertising(2, "old:1");
         for (case, before, now, accepted) in [
             ("no process at the old address", None, &moved, true),
             ("the same process at both", Some(&moved), &moved, true),

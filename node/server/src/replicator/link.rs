@@ -103,7 +103,8 @@ impl ReplicatorLink {
             };
             // A replicator that stays unreachable is reported once, not at every attempt.
             if was_connected || why != last_reason {
-                let (node, name) = (self.config.node, &self.config.replicator_name);
+                let node = self.config.node;
+                let name = &self.config.replicator_name;
                 tracing::warn!(error = %why, "Node {node} has no connection to its replicator {name}: {why}");
                 last_reason = why;
             }

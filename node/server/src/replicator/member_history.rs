@@ -112,7 +112,8 @@ impl MemberHistory {
     }
 
     async fn ask_members(&self, question: &v1::HistoryQuestion) -> Option<Outcome> {
-        let (own, source) = (self.core.published(), *self.source());
+        let own = self.core.published();
+        let source = *self.source();
         let others = own
             .configuration
             .members()
@@ -177,9 +178,8 @@ mod tests {
 
     #[test]
     fn operations_are_gone_only_if_every_member_lacks_them() {
-        let (part, first) = (Some(Outcome::Part(v1::HistoryPart::default())), |index| {
-            Some(Outcome::FirstIndex(index))
-        });
+        let part = Some(Outcome::Part(v1::HistoryPart::default()));
+        let first = |index| Some(Outcome::FirstIndex(index));
         for (one, other, expected) in [
             (first(7), part.clone(), part.clone()),
             (None, part.clone(), part.clone()),

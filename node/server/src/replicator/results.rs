@@ -124,7 +124,8 @@ impl Results {
         let mut waiting = self.waiting();
         let accepted = waiting.add(index, answer);
         self.publish(&waiting);
-        let (has_results, executed) = (waiting.has_results, waiting.executed);
+        let has_results = waiting.has_results;
+        let executed = waiting.executed;
         drop(waiting);
         if has_results {
             self.wanted.notify_one();
@@ -138,7 +139,8 @@ impl Results {
     /// A new stream to the replicator is open. It is not known yet whether the replicator supports results.
     pub(crate) fn begin(&self) {
         let mut waiting = self.waiting();
-        (waiting.has_results, waiting.executed) = (false, OperationIndex(0));
+        waiting.has_results = false;
+        waiting.executed = OperationIndex(0);
         waiting.outcomes = None;
         waiting.unrequested = waiting.answers.keys().copied().collect();
         waiting.remove_disconnected_clients();
@@ -272,10 +274,8 @@ mod tests {
     fn clients_get_no_result_from_a_replicator_without_results() {
         let results = results();
         results.begin();
-        let (mut first, mut second) = (
-            results.wait_for(OperationIndex(5)).unwrap(),
-            results.wait_for(OperationIndex(6)).unwrap(),
-        );
+        let mut first = results.wait_for(OperationIndex(5)).unwrap();
+        let mut second = results.wait_for(OperationIndex(6)).unwrap();
         results.executed(OperationIndex(5));
         assert_eq!(first.try_recv(), Ok(Outcome::default()));
         assert_eq!(second.try_recv(), Err(TryRecvError::Empty));

@@ -90,7 +90,8 @@ async fn reply_in_time<F: Future>(
     search: impl Future<Output = Option<Vec<Found>>>,
     mut reply: impl FnMut(LookupId, Option<Found>) -> F,
 ) {
-    let (mut search, mut answers) = (std::pin::pin!(search), None);
+    let mut search = std::pin::pin!(search);
+    let mut answers = None;
     for (expired, (id, deadline)) in waiting.into_iter().enumerate() {
         if answers.is_none()
             && let Ok(found) = tokio::time::timeout_at(deadline, &mut search).await
@@ -117,7 +118,9 @@ async fn search<F: Future<Output = Option<v1::LookUpSubjectsResponse>>>(
             unchanged_since: condition.unchanged_since.0,
         }));
     }
-    let (mut last_indexes, mut first_index, mut searched_through) = (Vec::new(), 0, u64::MAX);
+    let mut last_indexes = Vec::new();
+    let mut first_index = 0;
+    let mut searched_through = u64::MAX;
     let mut asked = asked.into_iter();
     while asked.len() > 0 {
         let conditions: Vec<_> = asked.by_ref().take(LOOKED_UP_SUBJECTS_MAX).collect();
@@ -197,7 +200,8 @@ mod tests {
             first_index: OperationIndex(1),
             searched_through: OperationIndex(9),
         };
-        let (replied, mut replies) = (tokio::sync::Notify::new(), Vec::new());
+        let replied = tokio::sync::Notify::new();
+        let mut replies = Vec::new();
         let search = async {
             replied.notified().await;
             Some(vec![found(1), found(2)])

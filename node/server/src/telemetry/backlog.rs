@@ -86,7 +86,8 @@ impl Backlog {
 
     /// The time that the waiting operations take at the recent rate, if there is any.
     fn remaining(&self) -> Option<Duration> {
-        let ([(first, since), _], (executed, at)) = (self.earlier, self.executed);
+        let [(first, since), _] = self.earlier;
+        let (executed, at) = self.executed;
         let span = Some(at - since).filter(|span| *span >= RATE_SPAN)?;
         let all = span
             .as_millis()

@@ -37,7 +37,8 @@ impl Commits {
             && let Some(raft) = node.raft()
             && let Some(mut span) = Span::start("commit", Kind::Producer, Some(parent))
         {
-            let (term, last) = (raft.term(), next - 1);
+            let term = raft.term();
+            let last = next - 1;
             span.operation(term.0, first.0);
             span.number("raftlog.operations", next - first);
             operations::remember((term.0, first.0), last.0, span.context().clone());

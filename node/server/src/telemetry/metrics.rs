@@ -408,7 +408,8 @@ impl Metrics {
                 .as_ref()
                 .map_or(0, |failure| failure.attempts)
         };
-        let (before, now) = (attempts(before), attempts(now));
+        let before = attempts(before);
+        let now = attempts(now);
         self.snapshots_failing.set(u64::from(now > 0));
         // The count starts again after a success, and with a new replicator.
         self.snapshot_failures
@@ -511,11 +512,15 @@ mod tests {
         metrics.register(&mut registry);
         let follows = follower();
         let mut stands = follower();
-        (stands.role, stands.term, stands.leader) = (Role::Candidate, Term(4), None);
+        stands.role = Role::Candidate;
+        stands.term = Term(4);
+        stands.leader = None;
         let mut leads = follower();
-        (leads.role, leads.term) = (Role::Leader, Term(4));
+        leads.role = Role::Leader;
+        leads.term = Term(4);
         leads.reads.by_lease = 3;
-        (leads.sessions.evicted, leads.sessions.answers_forgotten) = (2, 5);
+        leads.sessions.evicted = 2;
+        leads.sessions.answers_forgotten = 5;
         leads.snapshot_failure = Some(snapshot_failure());
         leads.progress = vec![catching_up()];
         for pair in [&follows, &stands, &stands, &leads, &leads].windows(2) {

@@ -50,7 +50,8 @@ impl NodeProbe {
     /// The status for this client, or else for an anonymous one.
     pub(crate) fn status_for(&self, client: Option<&Identity>) -> Value {
         let is_hidden = self.guard.hides_operations_from(client);
-        let (published, name) = (self.published(is_hidden), &self.config.replicator_name);
+        let published = self.published(is_hidden);
+        let name = &self.config.replicator_name;
         let ready = readiness(&published, name, self.lifecycle.is_stopping());
         let mut status = to_json(&published, self.core.space(), name, &ready);
         if is_hidden {

@@ -404,7 +404,8 @@ pub(crate) mod tests {
             readiness(&status, "q4node1", false).why,
             "ready: follows Leader 2 in term 3; its disk is full, and its writes wait; q4node1 has 3 operations left to execute"
         );
-        (status.leader, status.leader_is_live) = (None, false);
+        status.leader = None;
+        status.leader_is_live = false;
         assert_eq!(
             readiness(&status, "q4node1", false).why,
             "not ready: its disk is full; no leader is known in term 3"

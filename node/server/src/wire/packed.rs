@@ -175,7 +175,8 @@ fn header(from: &mut &[u8]) -> Result<([u64; 5], usize, usize), TryGetError> {
 
 /// Moves the packed operations of this node's own request to `entries`, for a follower of a version that would ignore them.
 pub(crate) fn unpack(request: &mut v1::AppendEntriesRequest) {
-    let (packed, mut entries) = (std::mem::take(&mut request.packed_operations), Vec::new());
+    let packed = std::mem::take(&mut request.packed_operations);
+    let mut entries = Vec::new();
     decode(&packed, LogIndex(request.previous_log_index), &mut entries)
         .expect("the entries of a log are valid");
     request.entries.extend(entries.into_iter().map(entry_to_wire));

@@ -284,7 +284,8 @@ pub(crate) fn append_entries_from_wire(
     let last = entries.last().map_or(previous.index, |entry| entry.log_index);
     packed::decode(&request.packed_operations, last, &mut entries)?;
     packed::decode_entries(request.packed_entries, &mut entries)?;
-    let (mut index, mut entry_term) = (previous.index, previous.term);
+    let mut index = previous.index;
+    let mut entry_term = previous.term;
     for entry in &entries {
         index = index.checked_add(1).ok_or(Malformed("entries: index"))?;
         if entry.log_index != index {

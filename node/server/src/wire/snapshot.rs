@@ -210,7 +210,8 @@ mod tests {
             SnapshotAnswer::Installed,
             SnapshotAnswer::Refused("why".into()),
         ] {
-            let (term, id) = (TERM, SnapshotId::of(&manifest()));
+            let term = TERM;
+            let id = SnapshotId::of(&manifest());
             let response = InstallSnapshotResponse {
                 from,
                 to,

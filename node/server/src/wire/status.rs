@@ -22,7 +22,8 @@ pub(crate) fn status_to_wire(
     stopping: bool,
     guard: &Guard,
 ) -> v1::NodeStatus {
-    let (space, (commits, backlog)) = (core.space(), core.timings().report(clock::now()));
+    let space = core.space();
+    let (commits, backlog) = core.timings().report(clock::now());
     let security = guard.security();
     let ready = readiness::readiness(status, &config.replicator_name, stopping);
     let progress = status.progress.iter().map(|member| v1::MemberProgress {

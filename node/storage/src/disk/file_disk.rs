@@ -255,7 +255,8 @@ impl FileDisk {
     }
 
     fn fill(&mut self, name: FileName, from: u64, to: u64) -> Result<(), Failure> {
-        let (zeros, allocates) = (self.zeros.clone(), self.allocates(name));
+        let zeros = self.zeros.clone();
+        let allocates = self.allocates(name);
         let file = self.file(name).map_err(Failure::before)?;
         let length = file.metadata().map_err(Failure::before)?.len();
         let filled = zeros
@@ -330,7 +331,8 @@ impl FileDisk {
     }
 
     fn rename(&mut self, name: FileName, head: &Bytes, to: FileName) -> Result<(), Failure> {
-        let (path, new_path) = (self.path(name), self.path(to));
+        let path = self.path(name);
+        let new_path = self.path(to);
         let file = self.file(name).map_err(Failure::before)?;
         write_all(file, 0, std::slice::from_ref(head)).map_err(Failure::before)?;
         file.sync_all().map_err(Failure::fsync)?;

@@ -151,7 +151,8 @@ mod tests {
     #[test]
     fn checks_look_at_few_of_many_files() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut presence, count) = (with_segments(directory.path()), Cell::new(0));
+        let mut presence = with_segments(directory.path());
+        let count = Cell::new(0);
         let counted = |_| count.replace(count.get() + 1) > 0;
         presence.check_changed(FileName::segment(9), counted).unwrap();
         assert_eq!(count.take(), 3);

@@ -65,7 +65,8 @@ impl Scanner {
 
 impl Request {
     fn error(&self, directory: String, error: &io::Error) -> DiskError {
-        let (file, offset) = (self.file.to_string(), self.offset);
+        let file = self.file.to_string();
+        let offset = self.offset;
         if error.kind() == io::ErrorKind::NotFound {
             return DiskError {
                 kind: DiskErrorKind::Lost,

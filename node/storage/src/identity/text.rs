@@ -21,7 +21,8 @@ impl fmt::Display for Identity {
         writeln!(text, "paired = {}", or_none(self.paired))?;
         for member in &self.bootstrap {
             let role = if member.voter { "voter" } else { "learner" };
-            let (peer, client) = (Escaped(&member.peer_address), Escaped(&member.client_address));
+            let peer = Escaped(&member.peer_address);
+            let client = Escaped(&member.client_address);
             writeln!(
                 text,
                 "bootstrap = {} {} {role} {peer} {client}",

@@ -119,7 +119,8 @@ impl SnapshotFile {
     /// Reads and checks all data. Calls `seen` with the number of bytes that are checked so far.
     pub fn check(&self, seen: &mut dyn FnMut(u64)) -> Result<(), FileError> {
         let whole = self.manifest.whole;
-        let (mut crc, mut offset) = (Hasher::new(), 0);
+        let mut crc = Hasher::new();
+        let mut offset = 0;
         while offset < whole.bytes {
             let data = self.read(offset)?;
             crc.update(&data);

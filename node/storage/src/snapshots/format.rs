@@ -106,7 +106,8 @@ pub(super) fn decode_start(from: &Bytes) -> DecodedStart {
     if found != Ok(crc) {
         return DecodedStart::Bad(0, "its head does not match its CRC");
     }
-    let (index, term) = (fields.get_u64_le(), fields.get_u64_le());
+    let index = fields.get_u64_le();
+    let term = fields.get_u64_le();
     let length = usize::try_from(fields.get_u32_le()).unwrap_or(usize::MAX);
     let metadata_crc = fields.get_u32_le();
     let known = fields.get_u8() != 0;
@@ -157,8 +158,10 @@ pub(super) fn encode_frame(chunk_id: ChunkId, running: u32, data: &[u8]) -> Byte
 /// The data of a chunk with `length` bytes, and the CRC of all data up to its end; `None` if the chunk is corrupt.
 pub(super) fn decode_frame(chunk_id: ChunkId, length: usize, from: &Bytes) -> Option<(Bytes, u32)> {
     let mut head = from.get(..FRAME_HEADER_BYTES)?;
-    let (number, found) = (head.get_u64_le(), head.get_u32_le());
-    let (running, crc) = (head.get_u32_le(), head.get_u32_le());
+    let number = head.get_u64_le();
+    let found = head.get_u32_le();
+    let running = head.get_u32_le();
+    let crc = head.get_u32_le();
     let data = from.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + length)?;
     let good = number == chunk_id.number
         && usize::try_from(found) == Ok(length)

@@ -128,7 +128,8 @@ impl Files<'_> {
             DecodedStart::Bad(offset, problem) => return corruption(offset, problem),
             _ => return corruption(0, "its head is that of another file"),
         };
-        let (metadata, whole) = (manifest.metadata.len(), manifest.whole);
+        let metadata = manifest.metadata.len();
+        let whole = manifest.whole;
         if bytes < format::file_bytes(metadata, whole.bytes) {
             return corruption(bytes, "the file is cut short");
         }

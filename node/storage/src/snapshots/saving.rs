@@ -82,7 +82,8 @@ impl Saving {
         let temporary = temporary_directory(path).map_err(|error| cannot_save(path, error))?;
         let mut disk = FileDisk::open(&temporary).map_err(|error| cannot_save(path, error))?;
         let opened = begin(&mut disk, manifest).map_err(|error| cannot_save(path, error));
-        let (path, index) = (path.to_owned(), manifest.index);
+        let path = path.to_owned();
+        let index = manifest.index;
         match opened {
             Ok((snapshots, offset)) => {
                 let saving = Self {
@@ -219,7 +220,8 @@ mod tests {
     }
 
     fn receive(saving: &mut Saving, from: u64, to: u64) {
-        let (first, last) = (usize::try_from(from).unwrap(), usize::try_from(to).unwrap());
+        let first = usize::try_from(from).unwrap();
+        let last = usize::try_from(to).unwrap();
         let mut offset = from;
         for piece in data()[first..last].chunks(100_000) {
             saving.receive(offset, piece).unwrap();

@@ -304,7 +304,8 @@ impl<R: Record> Wal<R> {
     /// that are not on disk yet at once. Also returns at once, without records, if the first record does not exist
     /// because it was compacted or is beyond the last. Otherwise [`WalEvent::Read`] follows.
     pub fn read(&mut self, id: u64, first: R::Index, last: R::Index, max_bytes: usize) -> Option<Vec<R>> {
-        let (first, last): (u64, u64) = (first.into(), self.last_index.min(last.into()));
+        let first: u64 = first.into();
+        let last: u64 = self.last_index.min(last.into());
         if self.is_empty() || first < self.first_index || first > last {
             return Some(Vec::new());
         }
@@ -542,7 +543,8 @@ impl<R: Record> Wal<R> {
             problem,
         }: Corruption,
     ) -> Fatal {
-        let (file, problem) = (format!("{}/{file}", self.directory), problem.to_string());
+        let file = format!("{}/{file}", self.directory);
+        let problem = problem.to_string();
         if self.checkpoints.is_some() {
             Fatal::CorruptHistory(OpenError::Corrupt {
                 file,

@@ -75,7 +75,8 @@ impl Pending {
         let runs = self.runs.range(start..);
         runs.take_while(move |run| run.first_index <= last)
             .flat_map(move |run| {
-                let (from, through) = (first.max(run.first_index), last.min(run.end() - 1));
+                let from = first.max(run.first_index);
+                let through = last.min(run.end() - 1);
                 let records = format::items(run.items.clone()).map_while(move |item| match item {
                     Ok(Item::Record { index, body }) if index <= through => Some((index, body)),
                     _ => None,
@@ -96,7 +97,10 @@ mod tests {
         fn runs_behave_like_a_list_of_records(steps in prop::collection::vec((0..4, 1..6u64), 0..40)) {
             // Index and number of each record. The body is the number.
             let mut list: Vec<(u64, u64)> = Vec::new();
-            let (mut pending, mut next, mut newest, mut through) = (Pending::default(), 1, 0, 0);
+            let mut pending = Pending::default();
+            let mut next = 1;
+            let mut newest = 0;
+            let mut through = 0;
             for (step, count) in steps {
                 if step == 0 {
                     let mut items = Vec::new();

@@ -314,7 +314,8 @@ impl<R> Reading<R> {
             offset: excerpt.range.start,
             length: excerpt.length(),
         };
-        (self.requested, self.excerpt) = (Some(excerpt.length()), Some(excerpt));
+        self.requested = Some(excerpt.length());
+        self.excerpt = Some(excerpt);
         Some(Step::Segment(op))
     }
 

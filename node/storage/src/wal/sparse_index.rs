@@ -220,10 +220,8 @@ mod tests {
         with_batches(&mut sparse_index, (501..=1000).map(|n| (n, n - 200)));
         assert!(sparse_index.entries.len() <= 16, "{}", sparse_index.entries.len());
         for index in 1..=800 {
-            let (found, batch) = (
-                sparse_index.find(index).unwrap().sequence,
-                if index <= 300 { index } else { index + 200 },
-            );
+            let found = sparse_index.find(index).unwrap().sequence;
+            let batch = if index <= 300 { index } else { index + 200 };
             assert!(
                 found <= batch,
                 "{index} is in batch {batch}, not at or after {found}"

@@ -214,7 +214,9 @@ fn scans_are_executed_by_another_thread() {
     let (told, heard) = mpsc::channel();
     let done = move |id, result| told.send((id, result, thread::current().id())).unwrap();
     let scanner = disk.scanner(done).unwrap();
-    let (file, offset, length) = (FILE, 2, 100);
+    let file = FILE;
+    let offset = 2;
+    let length = 100;
     assert!(!scanner.takes(OpId(1), &Op::Read { file, offset, length }));
 
     assert!(scanner.takes(OpId(2), &Op::Scan { file, offset, length }));
@@ -238,7 +240,8 @@ fn zeros_are_only_written_ahead_of_short_writes() {
     let writes_zeros = |adjust: fn(FileDisk) -> FileDisk, bytes: usize| {
         let directory = tempfile::tempdir().unwrap();
         let mut disk = adjust(FileDisk::open(directory.path()).unwrap());
-        let (file, length) = (FILE, 1 << 20);
+        let file = FILE;
+        let length = 1 << 20;
         let head = Bytes::new();
         disk.execute(&Op::Create { file, head, length }).unwrap();
         for _ in 0..8 {

@@ -561,7 +561,8 @@ mod tests {
             }
             set
         };
-        let (first, at) = (settled(CertificateSet::default(), NOW, None), NOW + 10);
+        let first = settled(CertificateSet::default(), NOW, None);
+        let at = NOW + 10;
         let renewed = settled(first.clone(), at, Some(at));
         assert_eq!(renewed.trusted.len(), 2);
         let revoked = settled(renewed, at + REVOKED_WITHIN, Some(at));

@@ -164,7 +164,9 @@ mod tests {
     /// After a minute without a leader, a long pause would delay the cluster for five more.
     #[test]
     fn calls_to_nodes_are_retried_soon() {
-        let (pod, uid, why) = (String::new(), String::new(), String::new());
+        let pod = String::new();
+        let uid = String::new();
+        let why = String::new();
         let membership = Step::ChangeMembership {
             leader: 1,
             request: ChangeMembershipRequest::default(),
@@ -179,7 +181,9 @@ mod tests {
             to: 2,
             why: why.clone(),
         };
-        let (evicted, evicted_uid, evicted_why) = (pod.clone(), uid.clone(), why.clone());
+        let evicted = pod.clone();
+        let evicted_uid = uid.clone();
+        let evicted_why = why.clone();
         let evict = Step::EvictPod {
             budget: "demo".into(),
             pod: evicted,

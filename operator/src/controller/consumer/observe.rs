@@ -71,7 +71,8 @@ impl Observed {
 
     /// Whether Kubernetes has yet to delete an object of an earlier RaftConsumer of the same name.
     pub(super) fn has_leftover(&self, consumer: &RaftConsumer) -> bool {
-        let (name, uid) = (consumer.name_any(), consumer.uid().unwrap_or_default());
+        let name = consumer.name_any();
+        let uid = consumer.uid().unwrap_or_default();
         let mut objects = self.config_map.iter().chain(&self.deployment);
         objects.any(|object| ownership::is_of_predecessor::<RaftConsumer>(object, &name, &uid))
     }
@@ -96,7 +97,8 @@ pub(super) struct Observer {
 
 impl Observer {
     pub(super) async fn observe(&mut self, all: &Consumers, key: &Key, consumer: &RaftConsumer) -> Observed {
-        let (cache, now) = (&all.shared.cache, Timestamp::now());
+        let cache = &all.shared.cache;
+        let now = Timestamp::now();
         let mut pods: Vec<PodView> = cache
             .workers(key)
             .iter()

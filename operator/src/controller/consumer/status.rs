@@ -33,11 +33,9 @@ pub(super) fn status(
     now: Timestamp,
 ) -> RaftConsumerStatus {
     let consumer = context.consumer;
-    let (generation, wanted, ready) = (
-        consumer.metadata.generation,
-        consumer.spec.replicas,
-        context.ready(),
-    );
+    let generation = consumer.metadata.generation;
+    let wanted = consumer.spec.replicas;
+    let ready = context.ready();
     let mut reports = context.current().filter_map(|worker| worker.status.as_ref());
     let report = reports.find_map(|status| Some((status, status.figures.as_ref()?)));
     let figures = report.map(|(_, figures)| figures);
@@ -97,10 +95,8 @@ pub(super) fn status(
 /// Degraded, by what a pod says about the deliveries.
 fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigures)>) -> ConditionState {
     let consumer = context.consumer;
-    let (namespace, name) = (
-        consumer.namespace().unwrap_or_default(),
-        name_in_cluster(consumer),
-    );
+    let namespace = consumer.namespace().unwrap_or_default();
+    let name = name_in_cluster(consumer);
     let deployment = names::consumer(&consumer.name_any());
     let degraded = |reason, problem: &str| {
         let message = format!(

@@ -187,7 +187,8 @@ impl<'a> Task<'a> {
         if status == *last || !self.failures.may_try(STATUS, now) {
             return;
         }
-        let (shared, resource) = (&self.all.shared, raft_consumers());
+        let shared = &self.all.shared;
+        let resource = raft_consumers();
         let written = apply_status(
             &shared.client,
             &resource,

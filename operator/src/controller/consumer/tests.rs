@@ -90,7 +90,8 @@ impl World {
             plan: &self.plan(),
             failures: &Failures::default(),
         };
-        let (obstacle, last) = (context.obstacle(), RaftConsumerStatus::default());
+        let obstacle = context.obstacle();
+        let last = RaftConsumerStatus::default();
         status::status(
             context,
             obstacle.as_ref(),
@@ -117,7 +118,8 @@ type Change = fn(&mut World);
 #[test]
 fn workers_use_tls_if_the_cluster_offers_it_and_keep_their_ca_without_a_cluster() {
     let tls = |cas: &str| Some(Connection::Tls(cas.into()));
-    let (plain, formed) = (Some(Connection::Plaintext), json!({"clusterId": "1"}));
+    let plain = Some(Connection::Plaintext);
+    let formed = json!({"clusterId": "1"});
     let with_tls = json!({"clusterId": "1", "tls": {"peers": "require"}});
     for (case, cluster, stored, expected) in [
         ("no cluster yet", Cluster::Missing, None, None),
@@ -416,7 +418,8 @@ fn the_status_has_the_figures_and_each_change_has_one_event() {
 
 #[test]
 fn an_answer_outlasts_an_election_and_then_expires() {
-    let (mut observer, start) = (Observer::default(), Instant::now());
+    let mut observer = Observer::default();
+    let start = Instant::now();
     let without_figures = Some(DeliverStatus {
         problem: Some(DeliverProblem {
             reason: DeliverReason::Unreachable,

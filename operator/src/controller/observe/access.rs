@@ -64,7 +64,8 @@ impl AccessWatch {
         let mut last = std::mem::take(&mut self.pods);
         let running = pods.iter().filter(|(_, pod)| pod.started || pod.node.is_some());
         let answers = running.filter_map(|(node, pod)| {
-            let (wanted, ip) = (wanted?, pod.ip.as_ref()?.parse().ok()?);
+            let wanted = wanted?;
+            let ip = pod.ip.as_ref()?.parse().ok()?;
             let mut question = match last.remove(&pod.uid) {
                 Some(question) if question.wanted == *wanted => question,
                 Some(question) if question.answer == Applied::Yes => Question::new(wanted, Applied::No, now),

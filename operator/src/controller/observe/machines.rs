@@ -96,7 +96,9 @@ impl Machines {
         }
         if self.lookup.is_empty() && self.is_due(question, now) {
             self.asked = question.clone();
-            let (client, asked, wake) = (client.clone(), question.clone(), Arc::clone(&self.wake));
+            let client = client.clone();
+            let asked = question.clone();
+            let wake = Arc::clone(&self.wake);
             self.lookup.spawn(async move {
                 let answers = ask(&client, &asked).await;
                 wake.notify_one();
@@ -162,7 +164,8 @@ async fn usable(client: &Client, labels: &BTreeMap<String, String>) -> Result<Ve
 
 /// Whether the node is ready, and has neither a cordon nor a taint that keeps pods away.
 fn is_usable(node: &Node) -> bool {
-    let (spec, status) = (node.spec.as_ref(), node.status.as_ref());
+    let spec = node.spec.as_ref();
+    let status = node.status.as_ref();
     let mut conditions = status
         .and_then(|status| status.conditions.as_ref())
         .into_iter()
@@ -295,7 +298,8 @@ mod tests {
     /// The API server answers only after the test has allowed it.
     #[tokio::test]
     async fn a_late_answer_delays_nothing_and_is_renewed_after_ten_seconds() {
-        let (wake, allowed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let wake = Arc::new(Notify::new());
+        let allowed = Arc::new(Notify::new());
         let gate = Arc::clone(&allowed);
         let service = tower::service_fn(move |_: http::Request<kube::client::Body>| {
             let gate = Arc::clone(&gate);

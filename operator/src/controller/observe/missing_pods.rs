@@ -116,7 +116,9 @@ mod tests {
             message: Some(message.into()),
             ..Event::default()
         };
-        let (early, late, odd) = (event("999", "early"), event("1000", "late"), event("x", "odd"));
+        let early = event("999", "early");
+        let late = event("1000", "late");
+        let odd = event("x", "odd");
         for (events, expected) in [
             (vec![early.clone(), late.clone()], Some("late")),
             (vec![late, odd.clone(), early], Some("late")),

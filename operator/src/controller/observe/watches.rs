@@ -196,9 +196,11 @@ pub struct Watch {
 impl Watch {
     /// A client that notes every successful response: a resumed watch delivers no event until an object changes.
     pub fn client(&self, client: &Client) -> Client {
-        let (sender, watch) = (client.clone(), self.clone());
+        let sender = client.clone();
+        let watch = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
-            let (client, watch) = (sender.clone(), watch.clone());
+            let client = sender.clone();
+            let watch = watch.clone();
             async move {
                 let is_watch = api::is_watch(request.uri().query());
                 let response = match tokio::time::timeout(RESPONSE_MAX, client.send(request)).await {

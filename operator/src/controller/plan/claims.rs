@@ -66,7 +66,8 @@ fn after_removal(
     observed: &Observed,
     raft: &Raft<'_>,
 ) -> Option<Step> {
-    let (name, uid) = (claim.name.clone(), claim.uid.clone());
+    let name = claim.name.clone();
+    let uid = claim.uid.clone();
     let keep = |kept| Step::KeepClaim {
         claim: name.clone(),
         uid: uid.clone(),

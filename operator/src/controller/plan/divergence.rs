@@ -27,7 +27,8 @@ pub(super) fn stop(chosen: &mut Chosen, observed: &Observed) -> Option<String> {
     }
     chosen.good_template = good.cloned();
     if updated < observed.pods.len() {
-        (chosen.held, chosen.wants_rollout) = (true, false);
+        chosen.held = true;
+        chosen.wants_rollout = false;
         chosen.trouble = Some(Trouble {
             reason: "RolloutStopped",
             message: "the rollout stopped, as state machines gave different results or outputs (see the condition StateDiverged): \

@@ -20,7 +20,8 @@ pub(super) fn for_clients(of_members: &Images, observed: &Observed) -> Images {
 }
 
 fn replace_if(images: &Images, observed: &Observed, is_unfit: fn(Option<bool>) -> bool) -> Images {
-    let (levels, templates) = (observed.feature_levels(), observed.templates());
+    let levels = observed.feature_levels();
+    let templates = observed.templates();
     let choose = |container: Container| {
         let image = container.image(images);
         let substitute = levels.supporting(container, templates.iter().map(|(_, images)| images));
@@ -35,10 +36,12 @@ fn replace_if(images: &Images, observed: &Observed, is_unfit: fn(Option<bool>) -
 
 /// Reports a requested image that is not used.
 pub(super) fn too_old(desired: &Desired<'_>, observed: &Observed, levels: &FeatureLevels) -> Option<Trouble> {
-    let (requested, used) = (desired.requested_images(observed), desired.images(observed));
+    let requested = desired.requested_images(observed);
+    let used = desired.images(observed);
     let mut all = Container::ALL.into_iter();
     let container = all.find(|container| container.image(&requested) != container.image(&used))?;
-    let (image, level) = (container.image(&requested), levels.level);
+    let image = container.image(&requested);
+    let level = levels.level;
     Some(Trouble {
         reason: IMAGE_TOO_OLD,
         message: format!(

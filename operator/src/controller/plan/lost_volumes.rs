@@ -33,7 +33,8 @@ pub struct LostVolume<'a> {
 
 /// The volume of a node, if it is lost and its pod does not run.
 pub fn lost(node: u32, observed: &Observed) -> Option<LostVolume<'_>> {
-    let (claim, pod) = (observed.claims.get(&node)?, observed.pods.get(&node)?);
+    let claim = observed.claims.get(&node)?;
+    let pod = observed.pods.get(&node)?;
     if pod.node.is_some() || pod.ready {
         return None;
     }

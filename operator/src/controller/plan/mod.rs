@@ -74,7 +74,8 @@ impl Desired<'_> {
 
     /// The default images, chosen once: those of the record, or of the last status if the record was lost, or else the operator's.
     fn default_images(&self, observed: &Observed) -> Images {
-        let (recorded, last) = (&observed.record.default_images, &observed.last_status.images);
+        let recorded = &observed.record.default_images;
+        let last = &observed.last_status.images;
         let choose = |candidates: [&String; 3]| {
             let first = candidates.into_iter().find(|image| !image.is_empty());
             first.cloned().unwrap_or_default()

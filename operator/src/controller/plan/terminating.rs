@@ -12,7 +12,8 @@ pub const VOLUME_TERMINATING: &str = "VolumeTerminating";
 
 /// The PVC of a node and its pod, if only that pod keeps the PVC from being deleted.
 pub fn held_by_pod(node: u32, observed: &Observed) -> Option<(&ClaimView, &PodView)> {
-    let (claim, pod) = (observed.claims.get(&node)?, observed.pods.get(&node)?);
+    let claim = observed.claims.get(&node)?;
+    let pod = observed.pods.get(&node)?;
     let is_scheduled = pod.machine.is_some() || pod.node.is_some();
     (claim.deleting && is_scheduled && !pod.deleting).then_some((claim, pod))
 }

@@ -174,7 +174,8 @@ mod tests {
         let pod = world.observed.pods.remove(&4).unwrap();
         assert_eq!(tracker.at(400, &world), (Some(4), false));
         world.observed.pods.insert(4, pod);
-        (world.pod(4).deleting, world.pod(4).age_seconds) = (false, 1);
+        world.pod(4).deleting = false;
+        world.pod(4).age_seconds = 1;
         assert_eq!(tracker.at(401, &world), (Some(4), false));
         world.add_pod(4);
         world.status(4, |status| status.ready = true);
@@ -196,7 +197,8 @@ mod tests {
         let pod = world.observed.pods.remove(&2).unwrap();
         assert_eq!(tracker.at(3_001, &world), (None, true));
         world.observed.pods.insert(2, pod);
-        (world.pod(2).deleting, world.pod(2).age_seconds) = (false, 0);
+        world.pod(2).deleting = false;
+        world.pod(2).age_seconds = 0;
         assert_eq!(tracker.at(3_002, &world), (None, false));
         world.pod(2).age_seconds = 119;
         assert_eq!(tracker.at(3_121, &world), (None, false));
@@ -206,7 +208,8 @@ mod tests {
 
         // The kubelet does not confirm the deletion.
         let mut tracker = Tracker::new(RaftClusterStatus::default());
-        (world.pod(2).deleting, world.pod(2).overdue_seconds) = (true, 1);
+        world.pod(2).deleting = true;
+        world.pod(2).overdue_seconds = 1;
         assert_eq!(tracker.at(0, &world), (None, true));
         world.pod(2).overdue_seconds = 31;
         assert_eq!(tracker.at(30, &world), (Some(2), false));

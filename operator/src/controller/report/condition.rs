@@ -201,10 +201,8 @@ mod tests {
     #[test]
     fn the_transition_time_changes_only_with_the_status() {
         let ready = |is, reason| vec![ConditionState::new("Ready", is, reason, "")];
-        let (then, now) = (
-            Timestamp::from_second(100).unwrap(),
-            Timestamp::from_second(200).unwrap(),
-        );
+        let then = Timestamp::from_second(100).unwrap();
+        let now = Timestamp::from_second(200).unwrap();
         let previous = dated(ready(true, "A"), &[], Some(1), then);
         let same = dated(ready(true, "B"), &previous, Some(2), now);
         assert_eq!(

@@ -127,7 +127,8 @@ mod tests {
         };
         assert_eq!(samples(), [""; 0]);
 
-        let (demo, other) = (metric.of(key("demo")), metric.of(key("other")));
+        let demo = metric.of(key("demo"));
+        let other = metric.of(key("other"));
         demo.set(&conditions(&[("Ready", Some(false))]));
         demo.set(&conditions(&[("Ready", Some(true)), ("Degraded", None)]));
         other.set(&conditions(&[("Ready", Some(false))]));

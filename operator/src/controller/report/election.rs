@@ -135,9 +135,12 @@ mod tests {
                 (41, FINE, "Ready Available"),
             ],
         ] {
-            let (mut election, mut last, start) = (Election::default(), status(FINE), Instant::now());
+            let mut election = Election::default();
+            let mut last = status(FINE);
+            let start = Instant::now();
             for (seconds, state, expected) in steps {
-                let (next, now) = (status(*state), start + Duration::from_secs(*seconds));
+                let next = status(*state);
+                let now = start + Duration::from_secs(*seconds);
                 let change = election.update(&last, &next, Duration::from_secs(3), now);
                 let events = transitions(&change.from, &change.to).into_iter();
                 let reasons: Vec<String> = events.map(|(_, reason, _)| reason).collect();

@@ -240,10 +240,8 @@ mod tests {
 
         /// Updates the tracker `seconds` after its start; returns reason and message of the report.
         fn at(&mut self, seconds: u64, world: &World) -> Option<(String, String)> {
-            let (now, clock) = (
-                self.start + Duration::from_secs(seconds),
-                Timestamp::from_second(1_000 + i64::try_from(seconds).unwrap()).unwrap(),
-            );
+            let now = self.start + Duration::from_secs(seconds);
+            let clock = Timestamp::from_second(1_000 + i64::try_from(seconds).unwrap()).unwrap();
             let last_status = RaftClusterStatus::default();
             describe(
                 self.executors

@@ -46,7 +46,8 @@ impl Outcomes<'_> {
             }
             Err(error) => {
                 let attempt = Attempt::new(step, &error);
-                let (reason, message) = (attempt.reason, attempt.message.clone());
+                let reason = attempt.reason;
+                let message = attempt.message.clone();
                 self.metrics
                     .errors
                     .get_or_create(&ErrorLabel { step, reason })

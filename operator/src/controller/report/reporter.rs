@@ -129,7 +129,8 @@ impl Reporter {
         failures: &mut Failures,
         last: &RaftClusterStatus,
     ) {
-        let (now, clock) = (Instant::now(), Timestamp::now());
+        let now = Instant::now();
+        let clock = Timestamp::now();
         let raft = raft_of(&observed.pods, desired.patience());
         let disks = disks::disks(&observed.pods, last);
         let nodes = observations(&observed.pods, &raft);
@@ -231,7 +232,9 @@ impl Reporter {
         if !status::is_due(last, &status, written_at, now) || !failures.may_try(STATUS, now) {
             return false;
         }
-        let (client, key, resource) = (&self.client, &self.key, raft_clusters());
+        let client = &self.client;
+        let key = &self.key;
+        let resource = raft_clusters();
         let mut written = apply_status(client, &resource, key, uid.as_deref(), json!(status)).await;
         for reduced in status.for_released_definitions() {
             if !written.as_ref().is_err_and(CallError::may_be_undeclared_field) {

@@ -337,7 +337,8 @@ mod tests {
             (Some("1.5"), None, "1Gi"),
         ] {
             let claim = world.observed.claims.get_mut(&2).unwrap();
-            (claim.size, claim.capacity) = (size.map(str::to_owned), capacity.map(str::to_owned));
+            claim.size = size.map(str::to_owned);
+            claim.capacity = capacity.map(str::to_owned);
             assert_eq!(
                 first_status(&world).volume_size.as_deref(),
                 Some(expected),
@@ -351,7 +352,8 @@ mod tests {
         let mut world = World::formed(3);
         let mut next = |free, last: &RaftClusterStatus| {
             world.status(2, |status| {
-                (status.disk_bytes, status.disk_free_bytes) = (100, free);
+                status.disk_bytes = 100;
+                status.disk_free_bytes = free;
             });
             next_status(&world, last)
         };

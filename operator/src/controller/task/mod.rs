@@ -122,8 +122,10 @@ pub struct Task {
 impl Task {
     /// `wake` is notified of changes.
     pub fn new(shared: Shared, key: Key, wake: Arc<Notify>) -> Self {
-        let (client, cache) = (shared.client.clone(), Arc::clone(&shared.cache));
-        let (dialer, to_replicators) = (Dialer::default(), Dialer::default());
+        let client = shared.client.clone();
+        let cache = Arc::clone(&shared.cache);
+        let dialer = Dialer::default();
+        let to_replicators = Dialer::default();
         Self {
             spec_check: SpecCheck::default(),
             observer: Observer::new(

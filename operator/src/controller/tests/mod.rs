@@ -442,7 +442,9 @@ async fn objects_are_replaced_by_their_uid_and_pods_outlive_their_stateful_set()
             (name, uid, &body["propagationPolicy"], &body["gracePeriodSeconds"])
         })
         .collect();
-    let (none, orphan, at_once) = (&Value::Null, &json!("Orphan"), &json!(0));
+    let none = &Value::Null;
+    let orphan = &json!("Orphan");
+    let at_once = &json!(0);
     assert_eq!(
         seen,
         [

@@ -37,7 +37,8 @@ impl Observed {
         if ids.clone().all(|id| id != levels.cluster_id)
             && let Some(id) = ids.next()
         {
-            (levels.cluster_id, levels.level) = (id, 0);
+            levels.cluster_id = id;
+            levels.level = 0;
         }
         // A node that has restarted may not know yet what is committed.
         let own = formed.filter(|status| hex(status.cluster_id) == levels.cluster_id);

@@ -10,7 +10,8 @@ impl Observed {
     /// The first operation of a member's history: as it reports it, or else as the last status has it.
     pub fn first_index(&self, member: &Member) -> Option<u64> {
         self.status_of(member).and_then(history_from).or_else(|| {
-            let (id, mut last) = (hex(member.member_id), self.last_status.members.iter());
+            let id = hex(member.member_id);
+            let mut last = self.last_status.members.iter();
             u64::try_from(last.find(|last| last.member_id == id)?.first_index?).ok()
         })
     }

@@ -64,7 +64,8 @@ impl Observed {
     pub fn awaited_of_state_machine(&self, node: u32) -> Option<String> {
         let pod = self.pods.get(&node).filter(|pod| pod.state_machine.is_some())?;
         let restart = self.restarts.get(&node);
-        let (name, index) = (&pod.name, restart.map_or(0, |restart| restart.commit_index));
+        let name = &pod.name;
+        let index = restart.map_or(0, |restart| restart.commit_index);
         if !has_executed(pod, index) {
             return Some(format!(
                 "the state machine of {name} is connected, and has executed what was committed at its start"

@@ -86,7 +86,8 @@ impl StateMachine for Store {
 
     /// Fills another file, which replaces the current file once it is complete.
     fn restore(&mut self, position: Position, snapshot: &mut dyn Read) -> Result<(), Failed> {
-        let (new, state) = (self.directory.join("new.redb"), self.directory.join("state.redb"));
+        let new = self.directory.join("new.redb");
+        let state = self.directory.join("state.redb");
         remove(&new)?;
         let restored = create(&new).and_then(|database| fill(database, position, snapshot));
         let Ok(database) = restored else {

@@ -161,7 +161,8 @@ impl Channels {
             })?
         };
         if self.outage.is_due() {
-            let (outage, connection) = (Arc::clone(&self.outage), connection.clone());
+            let outage = Arc::clone(&self.outage);
+            let connection = connection.clone();
             tokio::spawn(async move { outage.prepare(connection).await });
         }
         Ok(connection)
@@ -197,7 +198,9 @@ impl Channels {
             options: *options,
             deaths: Arc::clone(&self.deaths),
         };
-        let (outage, open, key) = (Arc::clone(&self.outage), Arc::clone(&self.open), endpoint.clone());
+        let outage = Arc::clone(&self.outage);
+        let open = Arc::clone(&self.open);
+        let key = endpoint.clone();
         let mut connecting = Box::pin(async move {
             let connected = outage.connect(dialer, timeout).await;
             connected.inspect(|connection| open.insert(key, connection.clone()))
@@ -305,8 +308,10 @@ mod tests {
 
     #[tokio::test]
     async fn endpoints_are_found_without_dns_unless_another_cluster_is_there() {
-        let (works, cluster) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicU64::new(5)));
-        let (dns, answers) = (Arc::clone(&works), Arc::clone(&cluster));
+        let works = Arc::new(AtomicBool::new(true));
+        let cluster = Arc::new(AtomicU64::new(5));
+        let dns = Arc::clone(&works);
+        let answers = Arc::clone(&cluster);
         let names = Names::new(Arc::new(move |_| {
             let answer = if dns.load(Ordering::Relaxed) {
                 Ok(vec![SocketAddr::from(([127, 0, 0, 1], 0))])
@@ -324,7 +329,8 @@ mod tests {
         let endpoints = Endpoint::parse_list(&format!("node1:{port},node2:{port}")).unwrap();
         let security = Security::new(Credentials::default(), &endpoints).unwrap();
         let channels = Channels::new(&endpoints, security, names, cluster_of);
-        let (options, timeout) = (Options::default(), Duration::from_secs(20));
+        let options = Options::default();
+        let timeout = Duration::from_secs(20);
         let channel = channels.get(&endpoints[0], &options, timeout).await.unwrap();
         channels.outage.prepare(channel).await;
         works.store(false, Ordering::Relaxed);
@@ -356,7 +362,8 @@ mod tests {
             names,
             Arc::new(|_| Box::pin(async { None })),
         );
-        let (options, wait) = (Options::default(), Duration::from_millis(100));
+        let options = Options::default();
+        let wait = Duration::from_millis(100);
         let attempts = async { while channels.get(&endpoints[0], &options, wait).await.is_err() {} };
         tokio::time::timeout(LATE_MAX, attempts).await.unwrap();
     }

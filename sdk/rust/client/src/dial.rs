@@ -73,10 +73,13 @@ impl Dialer {
             .keep_alive_timeout(NEVER)
             .initial_connection_window_size(8 << 20)
             .initial_stream_window_size(4 << 20);
-        let (identity, activity) = (self.identity.clone(), Arc::<Activity>::default());
-        let (shared, mut first) = (Arc::clone(&activity), Some(addresses));
+        let identity = self.identity.clone();
+        let activity = Arc::<Activity>::default();
+        let shared = Arc::clone(&activity);
+        let mut first = Some(addresses);
         let dial: Dial = Box::new(move || {
-            let (dialer, activity) = (self.clone(), Arc::clone(&shared));
+            let dialer = self.clone();
+            let activity = Arc::clone(&shared);
             match first.take() {
                 Some(addresses) => Box::pin(dialer.connect(addresses, activity)),
                 None => Box::pin(dialer.reconnect(activity)),
@@ -142,7 +145,8 @@ impl Dialer {
     /// Fails once all addresses have failed, or with the first error of TLS. An attempt includes the handshake of TLS, because a server that
     /// hangs still takes connections.
     async fn first_to_accept(&self, addresses: Vec<SocketAddr>) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
-        let (mut attempts, mut untried) = (JoinSet::new(), addresses.into_iter());
+        let mut attempts = JoinSet::new();
+        let mut untried = addresses.into_iter();
         let mut failure = io::Error::other("the name has no address");
         loop {
             if let Some(address) = untried.next() {

@@ -115,7 +115,8 @@ impl InFlight {
 
     /// Marks all unanswered operations as unsent after the connection broke.
     pub(crate) fn connection_lost(&mut self) {
-        (self.sent, self.is_answered) = (0, false);
+        self.sent = 0;
+        self.is_answered = false;
     }
 
     /// Removes answered operations. Fails if the answer does not match the operations that were sent.

@@ -95,7 +95,8 @@ impl Watchdog {
     /// Waits until the server has been silent for `keep_alive` after a ping, and returns the signs of life until then. This counts checks
     /// and not time, because the process may have been paused.
     async fn ping_unanswered(&self) -> usize {
-        let (mut signs, mut silent) = (self.activity.signs_of_life(), 0);
+        let mut signs = self.activity.signs_of_life();
+        let mut silent = 0;
         while silent < 2 * CHECKS {
             sleep(self.interval).await;
             let before = std::mem::replace(&mut signs, self.activity.signs_of_life());

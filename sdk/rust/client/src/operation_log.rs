@@ -265,7 +265,9 @@ impl OperationLog {
         let shared = Arc::clone(&self.shared);
         let endpoints = shared.targets().count();
         let attempts = Attempts::new(shared.options.backoff, endpoints, false, true);
-        let (source, failing_since, not_held) = (None, None, None);
+        let source = None;
+        let failing_since = None;
+        let not_held = None;
         let resume_token = selection.resume_token.take();
         if resume_token.is_some() {
             selection.since_micros = 0;
@@ -581,7 +583,8 @@ impl Watch {
                 }
                 continue;
             };
-            let (shared, is_finite) = (Arc::clone(&self.shared), self.is_finite());
+            let shared = Arc::clone(&self.shared);
+            let is_finite = self.is_finite();
             let endpoint = connection.endpoint.clone();
             let message = tokio::select! {
                 biased;
@@ -680,7 +683,9 @@ impl Watch {
     }
 
     fn progressed(&mut self) {
-        (self.failing_since, self.not_held, self.explained) = (None, None, None);
+        self.failing_since = None;
+        self.not_held = None;
+        self.explained = None;
         self.attempts.progressed();
     }
 

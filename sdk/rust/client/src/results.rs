@@ -56,7 +56,8 @@ impl ResultComparison {
                 .entry(response.node)
                 .or_insert_with(|| ascending(response).peekable());
         }
-        let (mut nodes, mut apart) = (BTreeSet::new(), BTreeSet::new());
+        let mut nodes = BTreeSet::new();
+        let mut apart = BTreeSet::new();
         let mut results = Vec::new();
         while let Some(index) = known.values_mut().filter_map(|next| Some(next.peek()?.0)).min() {
             results.clear();

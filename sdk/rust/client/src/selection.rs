@@ -51,7 +51,8 @@ impl Selection {
 
     /// Starts at this index instead of 1.
     pub fn from_index(mut self, index: u64) -> Self {
-        (self.from_index, self.resume_token) = (index, None);
+        self.from_index = index;
+        self.resume_token = None;
         self
     }
 
@@ -66,7 +67,8 @@ impl Selection {
     /// Starts after the operation or batch that had this token, instead of at an index or a time. It cannot be combined with
     /// [`Selection::to_index`], [`Selection::limit`] or [`Selection::last`].
     pub fn resume(mut self, resume_token: impl Into<String>) -> Self {
-        (self.from_index, self.resume_token) = (0, Some(resume_token.into()));
+        self.from_index = 0;
+        self.resume_token = Some(resume_token.into());
         self
     }
 

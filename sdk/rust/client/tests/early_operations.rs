@@ -203,7 +203,8 @@ async fn error_for_operations_dropped_by_all_contains_the_lowest_held_index() {
 
 #[tokio::test]
 async fn watch_continues_at_replicators_with_and_without_tokens() {
-    let (new, old) = (Tokens::Supported, Tokens::Ignored);
+    let new = Tokens::Supported;
+    let old = Tokens::Ignored;
     for tokens in [[new, new], [new, old], [old, new], [old, old]] {
         let replicators = tokens.map(|tokens| Replicator { first: 1, tokens });
         let log = start(&replicators, Duration::from_secs(30)).await;
@@ -215,7 +216,8 @@ async fn watch_continues_at_replicators_with_and_without_tokens() {
 
 #[tokio::test]
 async fn resumed_watch_needs_a_replicator_that_supports_tokens() {
-    let (new, old) = (Tokens::Supported, Tokens::Ignored);
+    let new = Tokens::Supported;
+    let old = Tokens::Ignored;
     for (tokens, expected) in [
         ([new, new], None),
         ([new, old], None),

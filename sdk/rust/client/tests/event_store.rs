@@ -145,7 +145,8 @@ async fn start(script: Script, answers: usize) -> (Client, Node) {
             TcpListenerStream::new(listener),
         )
     };
-    let ((address, of_node), (replicator, of_replicator)) = (listen().await, listen().await);
+    let (address, of_node) = listen().await;
+    let (replicator, of_replicator) = listen().await;
     node.script.lock().unwrap().replicator = replicator;
     tokio::spawn(
         Server::builder()

@@ -102,7 +102,8 @@ impl Operations for Node {
         self.accept(&request)?;
         let token = self.state.lock().unwrap().token.clone();
         let (answers, stream) = mpsc::channel(1);
-        let (node, mut messages) = (self.clone(), request.into_inner());
+        let node = self.clone();
+        let mut messages = request.into_inner();
         tokio::spawn(async move {
             while let Some(Ok(message)) = messages.next().await {
                 let is_valid = node.state.lock().unwrap().token == token;
@@ -246,7 +247,8 @@ async fn submit(client: &Client) -> Result<(), Error> {
 
 #[tokio::test]
 async fn token_is_replaced_without_a_failed_call() {
-    let (pki, node) = (Pki::new(), Node::default());
+    let pki = Pki::new();
+    let node = Node::default();
     let port = pki.serve(node.clone()).await;
     let client = client("localhost", port, pki.credentials()).unwrap();
     submit(&client).await.unwrap();
@@ -278,7 +280,8 @@ async fn token_is_replaced_without_a_failed_call() {
 
 #[tokio::test]
 async fn stream_continues_with_a_new_token() {
-    let (pki, node) = (Pki::new(), Node::default());
+    let pki = Pki::new();
+    let node = Node::default();
     let port = pki.serve(node.clone()).await;
     let client = client("localhost", port, pki.credentials()).unwrap();
     let (operations, mut answers) = client.session("a", 1).unwrap().into_stream();
@@ -299,7 +302,8 @@ async fn stream_continues_with_a_new_token() {
 
 #[tokio::test]
 async fn certificate_is_replaced_without_a_failed_call() {
-    let (pki, node) = (Pki::new(), Node::default());
+    let pki = Pki::new();
+    let node = Node::default();
     let port = pki.serve(node.clone()).await;
     let client = client("localhost", port, pki.credentials()).unwrap();
     submit(&client).await.unwrap();
@@ -317,7 +321,9 @@ async fn certificate_is_replaced_without_a_failed_call() {
 
 #[tokio::test]
 async fn leader_is_followed_with_tls() {
-    let (pki, follower, leader) = (Pki::new(), Node::default(), Node::default());
+    let pki = Pki::new();
+    let follower = Node::default();
+    let leader = Node::default();
     let port = pki.serve(follower.clone()).await;
     let address = format!("localhost:{}", pki.serve(leader.clone()).await);
     address.clone_into(&mut follower.state.lock().unwrap().leader);
@@ -338,7 +344,8 @@ async fn leader_is_followed_with_tls() {
 
 #[tokio::test]
 async fn errors_say_which_credentials_are_missing() {
-    let (pki, node) = (Pki::new(), Node::default());
+    let pki = Pki::new();
+    let node = Node::default();
     let port = pki.serve(node.clone()).await;
     let trusting = |authority: &str| Credentials::default().with_authorities(pki.path(authority));
     for (host, credentials, part) in [
@@ -364,7 +371,8 @@ async fn errors_say_which_credentials_are_missing() {
 
 #[tokio::test]
 async fn token_is_never_sent_without_tls() {
-    let (pki, node) = (Pki::new(), Node::default());
+    let pki = Pki::new();
+    let node = Node::default();
     let port = pki.serve(node.clone()).await;
     let token = || Credentials::default().with_token_file(pki.path("token"));
     let error = client("127.0.0.1", port, token()).unwrap_err().to_string();

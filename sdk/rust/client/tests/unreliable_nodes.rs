@@ -206,10 +206,12 @@ impl Node {
         mut messages: Streaming<SubmitStreamRequest>,
         answers: &mpsc::Sender<Result<SubmitStreamResponse, Status>>,
     ) -> Result<(), Status> {
-        let (mut client_id, mut sequence) = (String::new(), 0);
+        let mut client_id = String::new();
+        let mut sequence = 0;
         while let Some(message) = messages.message().await? {
             if let Some(header) = message.header {
-                (client_id, sequence) = (header.client_id, header.first_sequence);
+                client_id = header.client_id;
+                sequence = header.first_sequence;
             }
             let mut runs = Vec::new();
             let mut failure = None;
@@ -364,7 +366,8 @@ async fn concurrent_submissions_in_a_session_are_appended_once() {
 async fn submission_without_a_session_is_not_retried_after_an_unknown_outcome() {
     for seed in seeds() {
         let (client, cluster) = start(seed, 3).await;
-        let (mut acknowledged, mut unknown) = (BTreeSet::new(), BTreeSet::new());
+        let mut acknowledged = BTreeSet::new();
+        let mut unknown = BTreeSet::new();
         for number in 1..=300 {
             match client.submit(Submission::new(operation(number))).await {
                 Ok(_) => acknowledged.insert(operation(number)),

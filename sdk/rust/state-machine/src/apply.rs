@@ -221,7 +221,9 @@ fn messages(before: u64, applied_index: u64, results: Vec<Vec<u8>>) -> Vec<Apply
             ..ApplyResults::default()
         }];
     }
-    let (mut messages, mut message, mut bytes) = (Vec::new(), ApplyResults::default(), 0);
+    let mut messages = Vec::new();
+    let mut message = ApplyResults::default();
+    let mut bytes = 0;
     for (index, result) in (before + 1..).zip(results) {
         bytes += result.len() + RESULT_FIXED_BYTES;
         if bytes > RESULTS_BYTES && !message.results.is_empty() {

@@ -277,7 +277,8 @@ mod tests {
 
     #[test]
     fn output_stays_in_state_and_snapshots_until_the_log_has_it() {
-        let (mut first, mut second) = (InMemory::default(), InMemory::<Diary>::default());
+        let mut first = InMemory::default();
+        let mut second = InMemory::<Diary>::default();
         apply(&mut first, &[("emits=1", 1), ("", 2), ("emits=1", 2)]);
         assert_eq!(apply(&mut first, &[("output", 3)]), [b""]);
         let json = snapshot(&mut first);
@@ -342,7 +343,8 @@ mod tests {
 
     #[test]
     fn snapshot_has_state_and_timers_and_an_incomplete_snapshot_changes_nothing() {
-        let (mut first, mut second) = (InMemory::default(), InMemory::default());
+        let mut first = InMemory::default();
+        let mut second = InMemory::default();
         assert_eq!(snapshot(&mut first), r#"{"state":[],"timers":[]}"#);
         apply(&mut first, &[("x", 1), ("a=7", 1), ("b=2", 1)]);
         let json = snapshot(&mut first);

@@ -316,7 +316,8 @@ mod tests {
 
     #[test]
     fn full_queue_refuses_outputs_also_after_a_restore() {
-        let (mut outputs, large) = (Outputs::default(), Output::new("", vec![0_u8; 1 << 20]));
+        let mut outputs = Outputs::default();
+        let large = Output::new("", vec![0_u8; 1 << 20]);
         for _ in 0..64 {
             outputs.push(large.clone()).unwrap();
         }

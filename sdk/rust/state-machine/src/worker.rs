@@ -225,7 +225,8 @@ impl<M: StateMachine> WorkerThread<M> {
     }
 
     fn outputs(&mut self, after: u64) -> Result<Vec<Output>, Failed> {
-        let (mut outputs, mut bytes) = (Vec::new(), 0);
+        let mut outputs = Vec::new();
+        let mut bytes = 0;
         for number in (1..=OUTPUTS_MAX).map_while(|count| after.checked_add(count)) {
             let Some(output) = self.machine.queued_output(number)? else {
                 break;

@@ -142,7 +142,8 @@ fn delays(written: &[Written], arrivals: &[Vec<Instant>], unmeasured: usize) -> 
     };
     let commits = written.iter().skip(unmeasured);
     let commits: Vec<f64> = commits.map(|it| milliseconds(it.due, it.committed)).collect();
-    let (commit, event) = (Quantiles::of(&commits), since(|it| it.committed));
+    let commit = Quantiles::of(&commits);
+    let event = since(|it| it.committed);
     vec![
         ("p50 of a commit in ms", commit.p50),
         ("p99 of a commit in ms", commit.p99),
@@ -154,10 +155,12 @@ fn delays(written: &[Written], arrivals: &[Vec<Instant>], unmeasured: usize) -> 
 
 /// Submits an operation in each interval, without waiting for the one before.
 async fn write(client: Client, operation: Bytes, interval: Duration, count: usize) -> Result<Vec<Written>> {
-    let (mut pace, mut calls) = (tokio::time::interval(interval), Vec::new());
+    let mut pace = tokio::time::interval(interval);
+    let mut calls = Vec::new();
     for _ in 0..count {
         let due = pace.tick().await.into_std();
-        let (client, operation) = (client.clone(), operation.clone());
+        let client = client.clone();
+        let operation = operation.clone();
         calls.push(tokio::spawn(async move {
             Ok(Written {
                 index: client.submit(Submission::new(operation)).await?.index,
@@ -175,7 +178,9 @@ async fn read(mut body: Incoming, first: u64, count: usize) -> Result<Vec<Instan
     struct Operation {
         index: u64,
     }
-    let (mut arrivals, mut unread, mut next) = (Vec::with_capacity(count), Vec::new(), first);
+    let mut arrivals = Vec::with_capacity(count);
+    let mut unread = Vec::new();
+    let mut next = first;
     while arrivals.len() < count {
         let frame = body.frame().await.context("the node ended a stream")?;
         let now = Instant::now();

@@ -131,7 +131,9 @@ impl Flags {
         let mut watch = client
             .log()
             .watch_selected(Selection::new().subject(SUBJECT).from_index(1), false);
-        let (span, mut commits, mut outputs) = (self.times.span(), Vec::new(), Vec::new());
+        let span = self.times.span();
+        let mut commits = Vec::new();
+        let mut outputs = Vec::new();
         while Instant::now() < span.until {
             let begin = Instant::now();
             client
@@ -150,7 +152,8 @@ impl Flags {
             sleep(PAUSE).await;
         }
         ensure!(!commits.is_empty(), "no operation is measured: raise --duration");
-        let (commit, output) = (Quantiles::of(&commits), Quantiles::of(&outputs));
+        let commit = Quantiles::of(&commits);
+        let output = Quantiles::of(&outputs);
         Ok(vec![
             ("p50 of a commit in ms", commit.p50),
             ("p50 from submission to output in ms", output.p50),

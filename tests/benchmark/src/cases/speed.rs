@@ -165,7 +165,8 @@ impl Flags {
                 Case::Executed => Arc::new(UntilExecuted(cluster.client()?)),
                 _ => Arc::new(cluster.client()?),
             };
-            let (operation, span) = (operation(self.sizes.payload), self.times.span());
+            let operation = operation(self.sizes.payload);
+            let span = self.times.span();
             let outcome = closed::run(&[connection], self.clients.into(), &operation, span, |_| {}).await;
             Ok((outcome, span))
         };

@@ -134,7 +134,8 @@ fn every_alert_has_a_runbook() {
 
 #[test_support::test]
 fn panels_of_the_dashboard_have_their_own_positions() {
-    let (mut ids, mut taken) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut taken = BTreeSet::new();
     for panel in panels() {
         let title = panel["title"].as_str().unwrap();
         assert!(
@@ -174,10 +175,8 @@ fn promtool(arguments: &[&str]) -> Result<(), String> {
 #[test_support::test]
 fn alerts_fire_when_they_should() {
     requirements::binary("promtool");
-    let (cluster, operator) = (
-        format!("{ALERTS}/cluster.yaml"),
-        format!("{ALERTS}/operator.yaml"),
-    );
+    let cluster = format!("{ALERTS}/cluster.yaml");
+    let operator = format!("{ALERTS}/operator.yaml");
     promtool(&[
         "check",
         "rules",

@@ -27,7 +27,8 @@ use crate::{Chunk, input, node, replicator};
 /// Target, name, input.
 pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     let (entries, replicated_state) = log();
-    let (mut state, mut record) = (Vec::new(), Vec::new());
+    let mut state = Vec::new();
+    let mut record = Vec::new();
     replicated_state.encode(&mut state);
     OperationRecord(operations().swap_remove(1)).encode(&mut record);
     let mut seeds = vec![

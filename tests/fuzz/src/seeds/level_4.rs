@@ -133,7 +133,8 @@ fn table() -> Changes {
 
 /// The next leader gets that table. The owner drops the parked operation, a worker finishes the other, and the leader hands over.
 fn loaded() -> Vec<u8> {
-    let (mut part, name) = (Vec::new(), || NAME.to_owned());
+    let mut part = Vec::new();
+    let name = || NAME.to_owned();
     table().encode(&mut part);
     let calls = [
         Request::List(v1::ListConsumersRequest::default()),

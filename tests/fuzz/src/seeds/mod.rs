@@ -483,7 +483,9 @@ fn node_follower() -> Vec<u8> {
 /// The leader sends a different running hash for the second to last entry, and another member confirms it.
 fn comparison() -> Vec<Chunk> {
     use node::kind;
-    let (log_index, log_term, running_hash) = (5, 3, 77);
+    let log_index = 5;
+    let log_term = 3;
+    let running_hash = 77;
     let append = v1::AppendEntriesRequest {
         term: 3,
         previous_log_index: log_index,

@@ -185,12 +185,11 @@ fn a_secret_is_erased(old: &RaftCluster<'_>, archive: &Value, bucket: &Path) {
 
 /// Searches all files on the volume of a node, in a pod next to it. `None` without the image of the ledger, the only one with a shell.
 fn is_on_volume(cluster: &RaftCluster<'_>, node: u32, text: &str) -> Option<bool> {
-    let (installed, member) = (cluster.installation(), cluster.pod(node));
+    let installed = cluster.installation();
+    let member = cluster.pod(node);
     let image = installed.images().ledger.as_ref()?;
-    let (name, beside) = (
-        format!("search-{member}"),
-        installed.object("pod", &member).unwrap(),
-    );
+    let name = format!("search-{member}");
+    let beside = installed.object("pod", &member).unwrap();
     // The first search shows that the files can be read.
     let script = format!(
         "grep -rqF saved-1 /data/node || exit 1; grep -rlF --exclude-dir=lost+found {text} /data; echo code $?"

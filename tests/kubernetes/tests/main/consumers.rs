@@ -278,10 +278,8 @@ fn the_rejected_customer_is_parked(installed: &Installation, team: &Team, pendin
         "{queues}"
     );
     assert!(text(&queue["error"]).contains("422"), "{queues}");
-    let (shell, object) = (
-        Shell::new(installed),
-        format!("raftconsumer/hook --namespace={}", team.namespace()),
-    );
+    let shell = Shell::new(installed);
+    let object = format!("raftconsumer/hook --namespace={}", team.namespace());
     shell.expect(&format!("consumer {object} queues"), 0, REJECTED);
     shell.expect(&format!("logs {object}"), 0, &team.consumer());
 }
@@ -316,7 +314,8 @@ fn a_team_cannot_use_the_consumer_of_another(installed: &Installation, team: &Te
 pub(crate) fn conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_a_restore(images: &Images) {
     let python = requirements::image("ledger", images.ledger.as_deref());
     team::require_library();
-    let (machines, s3) = (Machines::given(), requirements::go_binary(archives::BINARY));
+    let machines = Machines::given();
+    let s3 = requirements::go_binary(archives::BINARY);
     let installed = Installation::new("consumer", images);
     let team = Team::new(&installed, 'b');
     watch(&installed, &[&team]);

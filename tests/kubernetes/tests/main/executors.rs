@@ -200,7 +200,8 @@ impl<'a> Machines<'a> {
     /// Waits until each state machine returns this answer itself.
     fn all_answer(&self, query: &str, expected: &str) {
         for node in 1..=REPLICAS {
-            let (pod, name) = (self.cluster.pod(node), self.cluster.name());
+            let pod = self.cluster.pod(node);
+            let name = self.cluster.name();
             let endpoint = format!("{pod}.{name}-peers:5001");
             eventually(&format!("'{expected}' from {pod}"), || {
                 let flags = [

@@ -28,7 +28,8 @@ pub(crate) fn deleting_the_leader_pod_transfers_leadership_without_loss(images: 
     cluster.until_ready(REPLICAS);
     let toolbox = Toolbox::new(&installed, None);
     let writer = Writer::start(&toolbox, &cluster);
-    let (mut gaps, mut services) = (Vec::new(), Vec::new());
+    let mut gaps = Vec::new();
+    let mut services = Vec::new();
     for _ in 0..requirements::rounds(5) {
         let old = leading(&cluster);
         let deleted = uid(&installed, &old).unwrap();

@@ -71,7 +71,8 @@ impl Life<'_> {
     /// Does something, waits until the cluster is ready again, and reports how long that took, and the longest time
     /// without an acknowledgement.
     fn step(&self, what: &str, act: impl FnOnce()) {
-        let (began, clock) = (now_ms(), Instant::now());
+        let began = now_ms();
+        let clock = Instant::now();
         act();
         let replicas = self.wanted_replicas();
         self.cluster.until_ready(replicas);

@@ -22,10 +22,8 @@ pub(crate) struct Shell<'a> {
 
 impl<'a> Shell<'a> {
     pub(crate) fn new(installed: &'a Installation) -> Self {
-        let (directory, raftctl) = (
-            tempfile::tempdir().unwrap(),
-            format!("{}/raftctl", terminal::binaries()),
-        );
+        let directory = tempfile::tempdir().unwrap();
+        let raftctl = format!("{}/raftctl", terminal::binaries());
         for name in ["kubectl-raft", "raftctl"] {
             symlink(&raftctl, directory.path().join(name)).unwrap();
         }
@@ -87,7 +85,8 @@ impl Page {
     }
 
     fn get(&self) -> std::io::Result<String> {
-        let (mut stream, mut answer) = (TcpStream::connect(&self.address)?, String::new());
+        let mut stream = TcpStream::connect(&self.address)?;
+        let mut answer = String::new();
         stream.set_read_timeout(Some(PATIENCE))?;
         write!(stream, "GET /cluster HTTP/1.0\r\nHost: {}\r\n\r\n", self.address)?;
         stream.read_to_string(&mut answer)?;

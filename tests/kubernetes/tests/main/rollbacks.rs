@@ -198,7 +198,8 @@ pub(crate) fn fields_that_helm_rollback_prunes_stall_their_cluster(images: &Imag
     events.until_ready(1);
     hooks.until_ready(1);
     let pods = || [events.pod_uids(), hooks.pod_uids()];
-    let (pods_before, template_before) = (pods(), template(&hooks));
+    let pods_before = pods();
+    let template_before = template(&hooks);
 
     rollback(&installed, "1").unwrap();
     until_pruned(&events, "/replicator/retention/all");

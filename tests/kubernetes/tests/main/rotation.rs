@@ -79,7 +79,8 @@ pub(crate) fn a_cluster_serves_with_certificates_near_expiry_and_without_an_oper
         let ca = Ca::create("years ago", then).unwrap();
         let hosts = format!("*.demo-peers.{}.svc", installed.namespace());
         let own = ca.issue("demo", &[hosts, "localhost".into()], Purpose::Member, then);
-        let (signer, own) = (ca.pair(), own.unwrap());
+        let signer = ca.pair();
+        let own = own.unwrap();
         let trust = json!({"data": {"ca.crt": signer.certificate}});
         patch(&installed, "configmap/demo-peer-trust", &trust);
         let data = json!({"ca.crt": signer.certificate, "ca.key": signer.key});

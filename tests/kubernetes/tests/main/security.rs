@@ -74,10 +74,8 @@ pub(crate) fn removed_rules_and_leaked_keys_stop_working(images: &Images) {
     give_tokens(&installed);
     let call = |node: u32, command: &[&str]| {
         let host = format!("https://{}.demo-peers", cluster.pod(node));
-        let (node, replicator) = (
-            format!("--endpoints={host}:5001"),
-            format!("--replicators={host}:6001"),
-        );
+        let node = format!("--endpoints={host}:5001");
+        let replicator = format!("--replicators={host}:6001");
         let run = [
             "exec",
             "operations",
@@ -265,7 +263,8 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
     let ca = Ca::create("company", SystemTime::now()).unwrap();
     let names = [format!("demo.{namespace}")];
     let issue = || ca.issue("demo", &names, Purpose::Server, SystemTime::now());
-    let (own, other) = (issue().unwrap(), issue().unwrap());
+    let own = issue().unwrap();
+    let other = issue().unwrap();
     let secret = |key: &str| {
         let data = json!({"tls.crt": own.certificate, "tls.key": key});
         let secret =

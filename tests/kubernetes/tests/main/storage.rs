@@ -242,10 +242,8 @@ impl Permission {
         let name = permission.0.as_str();
         let resources = "--resource=nodes,persistentvolumes";
         installed.kubectl(&["create", "clusterrole", name, "--verb=get,list", resources]);
-        let (role, account) = (
-            format!("--clusterrole={name}"),
-            format!("--serviceaccount={name}:{RELEASE}"),
-        );
+        let role = format!("--clusterrole={name}");
+        let account = format!("--serviceaccount={name}:{RELEASE}");
         installed.kubectl(&["create", "clusterrolebinding", name, &role, &account]);
         permission
     }

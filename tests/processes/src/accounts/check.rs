@@ -115,7 +115,9 @@ impl Positions<'_> {
 
 /// Replays the log. This does not rely on conditions and indexes, so it also finds reads that have missed an operation.
 fn check_values(log: &[LoggedOperation]) -> Result<(), Violation> {
-    let (mut counters, mut accounts, mut time) = (BTreeMap::new(), BTreeMap::new(), 0);
+    let mut counters = BTreeMap::new();
+    let mut accounts = BTreeMap::new();
+    let mut time = 0;
     for operation in log {
         if operation.time_micros < std::mem::replace(&mut time, operation.time_micros) {
             return Err(Violation::TimeWentBack(operation.index));
@@ -167,7 +169,8 @@ mod tests {
 
         fn commit(&mut self, operations: &[(&str, &str)], since: u64) {
             let conditions: Vec<_> = operations.iter().map(|&(subject, _)| (subject, since)).collect();
-            let (submission, first) = (submission(operations, &conditions), self.log.len() as u64 + 1);
+            let submission = submission(operations, &conditions);
+            let first = self.log.len() as u64 + 1;
             let logged = submission
                 .operations
                 .iter()

@@ -59,7 +59,8 @@ impl Accounts {
         let mut sdks = sdks.into_iter().flat_map(|(sdk, built)| {
             std::iter::repeat_n((sdk, ThroughSdk::new(built.start(&addresses))), CLIENTS_OF_AN_SDK)
         });
-        let (stop, mut clients) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+        let stop = Arc::new(AtomicBool::new(false));
+        let mut clients = JoinSet::new();
         for number in 1..=CLIENTS {
             let client = Client {
                 name: format!("accounts-{number}"),
@@ -167,7 +168,8 @@ impl Client {
         }
         let mut request = AppendRequest::default();
         if self.has_session {
-            (request.client_id, request.acknowledged_through) = (self.name.clone(), sequence - 1);
+            request.client_id = self.name.clone();
+            request.acknowledged_through = sequence - 1;
             submission.sequence = sequence;
         } else {
             submission.idempotency_key = format!("{}/{sequence}", self.name);

@@ -113,7 +113,8 @@ async fn read(client: &Client, call: &Value) -> Result<Value, Error> {
 
 async fn watch(client: &Client, call: &Value) -> Result<Value, Error> {
     let count = usize::try_from(number(&call["count"])).expect("a small number");
-    let (mut watch, mut operations) = (client.log().watch_selected(selection(call), false), Vec::new());
+    let mut watch = client.log().watch_selected(selection(call), false);
+    let mut operations = Vec::new();
     while operations.len() < count {
         operations.extend(watch.next().await?.expect("a watch has no end").operations);
     }

@@ -39,7 +39,8 @@ impl Workers {
             .concurrency(usize::try_from(number(&call["concurrency"])).expect("a small number"))
             .stop_timeout(Duration::ZERO);
         let worker = items(&call["prefixes"]).map(text).fold(worker, Worker::prefix);
-        let (name, stop) = (text(&call["worker"]), self.stop(call));
+        let name = text(&call["worker"]);
+        let stop = self.stop(call);
         let handler = move |delivery| Arc::clone(&self).handle(name.clone(), delivery);
         // Applications spawn workers, so the call has to be `Send`.
         let running = tokio::spawn(async move { client.consume(worker, stop.notified(), handler).await });

@@ -88,7 +88,8 @@ pub fn values(log: &[Logged]) -> BTreeMap<String, Option<String>> {
 }
 
 fn replay(log: &[Logged]) -> (BTreeMap<u64, String>, BTreeMap<String, Values>) {
-    let (mut results, mut histories) = (BTreeMap::new(), BTreeMap::<String, Values>::new());
+    let mut results = BTreeMap::new();
+    let mut histories = BTreeMap::<String, Values>::new();
     for logged in log {
         let text = String::from_utf8_lossy(&logged.data);
         let words: Vec<&str> = text.split(' ').collect();

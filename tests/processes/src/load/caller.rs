@@ -23,7 +23,8 @@ pub(super) async fn run(
     mut random: ChaCha8Rng,
     shared: Arc<Shared>,
 ) -> Outcomes {
-    let (mut outcomes, mut sequences) = (Outcomes::default(), 1_u64..);
+    let mut outcomes = Outcomes::default();
+    let mut sequences = 1_u64..;
     while !shared.stop.load(Ordering::Relaxed) {
         let submitted_micros = micros_since(shared.began);
         let calls = (0..BURST).zip(&mut sequences).map(|(_, sequence)| {

@@ -149,10 +149,8 @@ async fn data_of_a_pod_run_in_another_namespace_only_after_a_recovery() {
 async fn a_leader_is_elected_while_names_cannot_be_resolved() {
     requirements::root("create mount namespaces");
     let directory = tempfile::tempdir().expect("cannot make a temporary directory");
-    let (hosts, sources) = (
-        directory.path().join("hosts"),
-        directory.path().join("nsswitch.conf"),
-    );
+    let hosts = directory.path().join("hosts");
+    let sources = directory.path().join("nsswitch.conf");
     fs::write(&hosts, "127.0.0.1 raft-1 raft-2 raft-3\n").expect("a file can be written");
     fs::write(&sources, "hosts: files\n").expect("a file can be written");
     let script = format!(

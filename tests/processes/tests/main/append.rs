@@ -315,10 +315,8 @@ async fn results_come_for_each_operation_or_the_outcome_says_why_not() {
     ];
     options.replicator_flags.extend(flags.map(str::to_owned));
     let mut cluster = Cluster::start(options).await;
-    let (good, bad) = (
-        keyed("k", submission(&[("s", "a"), ("s", "b")], &[])),
-        submission(&[("", "c"), ("", "bad")], &[]),
-    );
+    let good = keyed("k", submission(&[("s", "a"), ("s", "b")], &[]));
+    let bad = submission(&[("", "c"), ("", "bad")], &[]);
     let executed = |submissions: &[AppendSubmission]| AppendRequest {
         wait_for: WaitFor::Executed.into(),
         ..request(submissions)

@@ -34,10 +34,8 @@ fn number(of: &Value, field: &str) -> u64 {
 
 /// Restores the data directory of a node from a file, and returns the output of raftctl.
 async fn restore(cluster: &mut Cluster, file: &Path, node: u32, more: &[&str]) -> Finished {
-    let (directory, id) = (
-        cluster.node(node).directory().display().to_string(),
-        node.to_string(),
-    );
+    let directory = cluster.node(node).directory().display().to_string();
+    let id = node.to_string();
     let flags = ["--data-dir", &directory, "--id", &id];
     snapshot(cluster, "restore", file, &[&flags[..], more].concat()).await
 }

@@ -150,10 +150,8 @@ async fn another_members_directory_is_refused() {
         .expect("the cluster works");
     cluster.settled_logs(&cluster.numbers()).await;
     cluster.kill_all().await;
-    let (one, two) = (
-        cluster.node(1).directory().to_owned(),
-        cluster.node(2).directory().to_owned(),
-    );
+    let one = cluster.node(1).directory().to_owned();
+    let two = cluster.node(2).directory().to_owned();
     let aside = cluster.directory().join("aside");
     swap(&one, &two, &aside);
     let refused = restart(&mut cluster, "raft-node", 1).await;
@@ -194,10 +192,8 @@ async fn another_clusters_replicator_directory_is_refused() {
     cluster.submit(1, "ours").await.expect("the cluster works");
     cluster.settled_logs(&[1]).await;
     cluster.kill_all().await;
-    let (ours, theirs) = (
-        cluster.replicator(1).directory().to_owned(),
-        foreign.path().join("q4node1"),
-    );
+    let ours = cluster.replicator(1).directory().to_owned();
+    let theirs = foreign.path().join("q4node1");
     let aside = cluster.directory().join("aside");
     swap(&ours, &theirs, &aside);
     cluster.start_all();
@@ -229,10 +225,8 @@ async fn a_node_with_another_clusters_directory_does_not_join() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     cluster.submit(1, "ours").await.expect("the cluster works");
     cluster.node(1).kill().await;
-    let (ours, theirs) = (
-        cluster.node(1).directory().to_owned(),
-        foreign.path().join("node1"),
-    );
+    let ours = cluster.node(1).directory().to_owned();
+    let theirs = foreign.path().join("node1");
     let aside = cluster.directory().join("aside");
     swap(&ours, &theirs, &aside);
     cluster.node(1).start();

@@ -359,10 +359,8 @@ async fn a_read_only_volume_is_reported() {
 
 async fn assert_refused(directories: &[PathBuf]) {
     let cluster = Cluster::prepare(Options::quick()).await;
-    let (listen, http) = (
-        format!("127.0.0.1:{}", cluster.spare_port(1)),
-        format!("127.0.0.1:{}", cluster.spare_port(2)),
-    );
+    let listen = format!("127.0.0.1:{}", cluster.spare_port(1));
+    let http = format!("127.0.0.1:{}", cluster.spare_port(2));
     for directory in directories {
         let directory = directory.display().to_string();
         for program in ["raft-node", "raft-replicator"] {

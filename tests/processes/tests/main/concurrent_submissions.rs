@@ -83,9 +83,11 @@ async fn concurrent_appends_with_conditions_survive_the_death_of_their_leader() 
     let (progress, mut appended) = tokio::sync::watch::channel(0);
     let mut callers = JoinSet::new();
     for caller in 0..CALLERS {
-        let (client, progress) = (client.clone(), progress.clone());
+        let client = client.clone();
+        let progress = progress.clone();
         callers.spawn(async move {
-            let (subject, mut indexes) = (format!("callers/{caller}"), Vec::new());
+            let subject = format!("callers/{caller}");
+            let mut indexes = Vec::new();
             for number in 0..EACH / 2 {
                 let mut append = Append::new([NewOperation::new("x").subject(&subject)])
                     .unchanged_since(&subject, indexes.last().copied().unwrap_or(0));

@@ -137,10 +137,8 @@ async fn expect_json(browser: &mut Browser, client: &Client) {
 /// Appends the events 155 to 157, and opens their subject, which is the only one with its prefix.
 async fn expect_any_data(browser: &mut Browser, client: &Client) {
     let subject = "<img src=x onerror=failures.push(1)> +&?#%\u{202e}cba";
-    let (text, large) = (
-        "<script>failures.push(2)</script>\u{1b}\u{2066}",
-        "漢".repeat(3_000),
-    );
+    let text = "<script>failures.push(2)</script>\u{1b}\u{2066}";
+    let large = "漢".repeat(3_000);
     let data = [text.as_bytes(), b"\x00\xffA", large.as_bytes()];
     let events = data.map(|data| {
         NewOperation::new(data.to_vec())

@@ -152,7 +152,8 @@ async fn the_demo_serves_a_page_that_shows_its_cluster() {
 async fn the_demo_prints_commands_that_work_and_admits_listed_origins() {
     let curl = test_support::requirements::binary("curl");
     test_support::requirements::binary("jq");
-    let (demo, origin) = (Demo::prepare(), "http://localhost:3000");
+    let demo = Demo::prepare();
+    let origin = "http://localhost:3000";
     for more in [&["--cors-origin", origin][..], &["--tls"]] {
         let mut process = demo.start(&[&["--nodes", "1"], more].concat());
         let is_last = |line: &str| line.ends_with(" consumer list");

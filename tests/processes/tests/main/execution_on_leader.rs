@@ -63,7 +63,8 @@ fn begins(node: u32, line: &str) -> Option<Leadership> {
 /// Checks that operations are executed in order and without gaps. Only operations after the mark at which a leader
 /// starts may be repeated.
 fn check(leaderships: &[Leadership], log: &[Logged]) {
-    let (mut executed, mut after) = (0, 0);
+    let mut executed = 0;
+    let mut after = 0;
     for leadership in leaderships {
         assert!(
             (after..=executed).contains(&leadership.after),

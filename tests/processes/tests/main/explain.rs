@@ -155,7 +155,8 @@ async fn explain_names_full_disks() {
 #[test_support::test]
 async fn explain_recognizes_wrong_addresses() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
-    let (node, unused) = (cluster.address(1).to_string(), cluster.spare_port(0));
+    let node = cluster.address(1).to_string();
+    let unused = cluster.spare_port(0);
     let explain = async |endpoints: String| {
         let binary = processes::binaries::path("raftctl");
         processes::process::run(binary, &["explain", "--endpoints", &endpoints], &[]).await

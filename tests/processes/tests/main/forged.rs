@@ -13,7 +13,8 @@ pub(crate) fn rewrite<R: Record>(directory: &Path, change: impl FnOnce(&mut Vec<
         .expect("the identity can be read")
         .expect("there is an identity");
     let options = WalOptions::new(identity.log_owner().get());
-    let (mut records, mut state) = (Vec::<R>::new(), Bytes::new());
+    let mut records = Vec::<R>::new();
+    let mut state = Bytes::new();
     let opened = Wal::open(&mut disk, options, &mut |visit| {
         match visit {
             Visit::Truncate(from) => records.retain(|record: &R| record.index() < from),

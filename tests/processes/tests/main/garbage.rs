@@ -137,7 +137,8 @@ async fn malformed_messages_are_refused_by_every_method() {
     let mut cluster = Cluster::start(Options::with_default_timings()).await;
     let before = cluster.leader_among(&cluster.numbers()).await;
     let node = before.node;
-    let (to_node, to_replicator) = (cluster.port(node), cluster.replicator_port(node));
+    let to_node = cluster.port(node);
+    let to_replicator = cluster.replicator_port(node);
     let methods = [
         (to_node, "Operations/SubmitClientRequest"),
         (to_node, "Operations/SubmitStream"),

@@ -53,7 +53,9 @@ async fn call_compressed(port: u16, path: &'static str) -> Code {
 #[test_support::test]
 async fn every_server_takes_gzip_and_only_grpc() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
-    let (node, replicator, machine) = (cluster.port(1), cluster.replicator_port(1), cluster.spare_port(0));
+    let node = cluster.port(1);
+    let replicator = cluster.replicator_port(1);
+    let machine = cluster.spare_port(0);
     let listen = Listen::Tcp(([127, 0, 0, 1], machine).into());
     tokio::spawn(async move { serve_until(&listen, Stateless::default(), std::future::pending()).await });
     eventually("the state machine to listen", async || {
@@ -105,10 +107,8 @@ async fn every_server_takes_gzip_and_only_grpc() {
         ] {
             let mut client = Grpc::new(api::channel(port)).send_compressed(Gzip);
             client.ready().await.unwrap();
-            let (request, codec) = (
-                tonic::Request::new("x".repeat(1 << 20)),
-                ProstCodec::<String, ()>::default(),
-            );
+            let request = tonic::Request::new("x".repeat(1 << 20));
+            let codec = ProstCodec::<String, ()>::default();
             let refusal = match client
                 .server_streaming(request, path.parse().unwrap(), codec)
                 .await

@@ -124,7 +124,9 @@ impl Ledgers {
     }
 
     async fn strike(&mut self, victim: Victim, away: Duration) {
-        let (ledgers, replicators, nodes) = (victim.ledgers(), victim.replicators(), victim.nodes());
+        let ledgers = victim.ledgers();
+        let replicators = victim.replicators();
+        let nodes = victim.nodes();
         let mut programs = self.machines.of_all(&ledgers);
         programs.extend(self.cluster.nodes_of(&nodes));
         kill_together(programs).await;
@@ -193,7 +195,8 @@ impl Ledgers {
         self.settle().await;
         let mut journals = Vec::new();
         for node in 1..=NODES {
-            let (journal, balances) = (self.journal(node).await, self.balances(node).await);
+            let journal = self.journal(node).await;
+            let balances = self.balances(node).await;
             if let Err(violation) = ledger::check(&told.acknowledged, &told.unanswered, &journal, &balances) {
                 panic!("ledger {node}: {violation:#?}");
             }

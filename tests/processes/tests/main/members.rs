@@ -183,7 +183,8 @@ async fn changes_that_would_lose_the_quorum_are_refused() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&[leader]);
-    let (dead, alive) = (others[0].to_string(), others[1].to_string());
+    let dead = others[0].to_string();
+    let alive = others[1].to_string();
     cluster
         .raftctl(&["member", "remove", "9"])
         .await

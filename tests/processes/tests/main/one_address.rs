@@ -51,7 +51,8 @@ async fn gauge(cluster: &Cluster, name: &str) -> u64 {
 #[test_support::test]
 async fn a_node_answers_as_its_replicator_and_says_when_either_goes_away() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let (port, direct) = (cluster.port(1), cluster.replicator_port(1));
+    let port = cluster.port(1);
+    let direct = cluster.replicator_port(1);
     let mut live = watch(port).await;
     for (index, data) in (1..).zip([vec![b'a'; 1], vec![b'b'; 1 << 20]]) {
         api::submit(port, data.clone()).await.expect("the cluster works");

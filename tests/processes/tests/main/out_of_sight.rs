@@ -26,7 +26,8 @@ rules:
 async fn start(options: Options, release: Option<&Released>) -> Cluster {
     let mut cluster = Cluster::prepare(options.of(3).with_node_flags(&["--advertise", "NOWHERE"])).await;
     for number in 1..=3_u16 {
-        let (node, nowhere) = (number.into(), format!("127.0.0.1:{}", cluster.spare_port(number)));
+        let node = number.into();
+        let nowhere = format!("127.0.0.1:{}", cluster.spare_port(number));
         cluster
             .node(node)
             .change_arguments(|flag| flag.replace("NOWHERE", &nowhere));
@@ -177,7 +178,8 @@ async fn follower_of_version_0_2_confirms_its_leader() {
 async fn page_keeps_its_members_while_a_load_balancer_changes_its_backend() {
     let nginx = requirements::binary("nginx");
     let cluster = start(Options::quick(), None).await;
-    let (directory, port) = (tempfile::tempdir().unwrap(), cluster.spare_port(0));
+    let directory = tempfile::tempdir().unwrap();
+    let port = cluster.spare_port(0);
     let servers: String = (1..=3)
         .map(|node| format!("server {};", cluster.address(node)))
         .collect();

@@ -229,10 +229,8 @@ async fn with_every_node_a_failing_member_fills_the_log_instead_of_skipping() {
     std::fs::write(directory.path().join("down-3"), "").unwrap();
     let data = "x".repeat(1 << 20);
     eventually("node 3 to make the leader refuse", async || {
-        let (leader, is_full) = (
-            cluster.leader().await,
-            cluster.status(3).await.is_ok_and(|status| status.log_full),
-        );
+        let leader = cluster.leader().await;
+        let is_full = cluster.status(3).await.is_ok_and(|status| status.log_full);
         match cluster.submit(leader, data.clone()).await {
             Err(status)
                 if is_full

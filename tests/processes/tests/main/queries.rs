@@ -44,7 +44,8 @@ async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
         cluster.wait_until_ready().await;
     }
     load.wait_for_acknowledgements(100).await;
-    let (told, read) = (load.finish().await, readers.finish().await);
+    let told = load.finish().await;
+    let read = readers.finish().await;
     let asked: BTreeSet<u32> = read.queries.iter().map(|query| query.replicator).collect();
     println!(
         "{} queries were answered, {} reads",

@@ -34,7 +34,8 @@ pub(crate) async fn park(cluster: &Cluster, name: &str, mut queues: u32, error: 
             error: error.to_owned(),
             ..Acknowledgement::default()
         });
-        let (name, acks) = (name.to_owned(), acks.collect());
+        let name = name.to_owned();
+        let acks = acks.collect();
         let lost = client.acknowledge(AcknowledgeRequest { name, acks }).await;
         assert_eq!(lost, Ok(Vec::new()));
     }
@@ -142,7 +143,8 @@ async fn consumers_are_managed_and_a_failing_one_leaves_the_cluster_healthy() {
     .await;
     for line in ["health", "explain 1"] {
         let report = json(&cluster, line).await;
-        let (mailer, finding) = (&report["consumers"][0], &report["findings"][0]);
+        let mailer = &report["consumers"][0];
+        let finding = &report["findings"][0];
         assert!(
             finding["problem"] == "consumer-parked"
                 && mailer["problems"] == json!(["consumer-parked"])

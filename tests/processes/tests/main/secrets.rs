@@ -88,8 +88,12 @@ async fn no_parser_quotes_a_broken_or_misplaced_key() {
     let certificates = Certificates::create(directory.path());
     let path = |name| certificates.path(name).display().to_string();
     let key = fs::read_to_string(path("peer.key")).expect("the key");
-    let (certificate, ca, data) = (path("peer.crt"), path("peer-ca.crt"), path("data"));
-    let (bad, bad_ca, root) = (path("peer-ca.key"), path("bad"), path(""));
+    let certificate = path("peer.crt");
+    let ca = path("peer-ca.crt");
+    let data = path("data");
+    let bad = path("peer-ca.key");
+    let bad_ca = path("bad");
+    let root = path("");
     let node = [
         "--id=1",
         "--listen=127.0.0.1:0",
@@ -134,7 +138,9 @@ async fn a_secret_in_place_of_its_file_is_not_repeated() {
     let certificates = Certificates::create(directory.path());
     let path = |name| certificates.path(name).display().to_string();
     let key = fs::read_to_string(path("peer.key")).expect("the key");
-    let (certificate, ca, data) = (path("peer.crt"), path("peer-ca.crt"), path("data"));
+    let certificate = path("peer.crt");
+    let ca = path("peer-ca.crt");
+    let data = path("data");
     let server = [
         "--id=1",
         "--listen=127.0.0.1:0",
@@ -236,7 +242,8 @@ async fn an_invalid_flag_is_reported_without_its_password() {
 #[test_support::test]
 async fn the_operator_does_not_quote_a_broken_kubeconfig() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (file, key) = (directory.path().join("config"), directory.path().join("key"));
+    let file = directory.path().join("config");
+    let key = directory.path().join("key");
     let joined = format!("-----BEGIN PRIVATE KEY----- {PASSWORD} -----END PRIVATE KEY-----\n");
     fs::write(&key, joined).expect("a new file");
     let key = key.display();

@@ -196,7 +196,9 @@ impl Pod {
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let local = |offset| format!("127.0.0.1:{}", ports.at(offset));
         let location = |name| directory.path().join(name).display().to_string();
-        let (data, http, listen) = (location("q4node1"), local(1), local(2));
+        let data = location("q4node1");
+        let http = local(1);
+        let listen = local(2);
         let defaults = [
             ("RAFT_ID", "1"),
             ("REPLICATOR_DATA_DIR", &data),
@@ -205,7 +207,9 @@ impl Pod {
         ];
         let replicator = spawn("raft-replicator", &[&defaults[..], replicator].concat());
         let url = format!("http://{listen}");
-        let (data, http, listen) = (location("node1"), local(3), local(4));
+        let data = location("node1");
+        let http = local(3);
+        let listen = local(4);
         let peers = format!("1={listen}");
         let defaults = [
             ("RAFT_ID", "1"),

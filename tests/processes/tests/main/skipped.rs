@@ -123,7 +123,8 @@ async fn stream(cluster: &Cluster) -> [Vec<u64>; 2] {
         runs.into_iter()
             .flat_map(|run| run.first_index..run.first_index + run.count)
     };
-    let (mut skipped, mut unknown) = (Vec::new(), Vec::new());
+    let mut skipped = Vec::new();
+    let mut unknown = Vec::new();
     while let Some(response) = responses.message().await.expect("the stream succeeds") {
         assert!(response.has_outcomes || response.runs.is_empty(), "{response:?}");
         skipped.extend(indexes(response.skipped));

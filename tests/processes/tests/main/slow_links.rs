@@ -34,15 +34,18 @@ impl Link {
     /// Starts a relay, and returns its address and the number of its connections. It takes all bytes at once, like a proxy, so a sender
     /// cannot see how far they have got.
     async fn to(self, target: impl Into<SocketAddr>) -> (String, Arc<AtomicUsize>) {
-        let (listener, target) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), target.into());
-        let (address, connections) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = target.into();
+        let address = listener.local_addr().unwrap();
+        let connections = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&connections);
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await
                 && let Ok(far) = TcpStream::connect(target).await
             {
                 counted.fetch_add(1, Ordering::Relaxed);
-                let (near, far) = (near.into_split(), far.into_split());
+                let near = near.into_split();
+                let far = far.into_split();
                 tokio::spawn(self.pass(near.0, far.1));
                 tokio::spawn(self.pass(far.0, near.1));
             }
@@ -58,7 +61,8 @@ impl Link {
                 let _ = to.write_all(&chunk).await;
             }
         });
-        let (mut buffer, mut sent_at) = (vec![0; 8 << 10], Instant::now());
+        let mut buffer = vec![0; 8 << 10];
+        let mut sent_at = Instant::now();
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
             sent_at = sent_at.max(Instant::now()) + self.time_per_byte * u32::try_from(length).unwrap();
             let _ = chunks.send((sent_at + self.delay, buffer[..length].to_vec()));
@@ -93,7 +97,9 @@ async fn tell_slow_from_hanging(sdk: Sdk) {
     events::append(cluster.address(leader), events::request([long]))
         .await
         .unwrap();
-    let (appender, reader, watcher) = (appender.start(&slow), reader.start(&slow), watcher.start(&slow));
+    let appender = appender.start(&slow);
+    let reader = reader.start(&slow);
+    let watcher = watcher.start(&slow);
     let (appended, read, watched) = tokio::join!(
         appender.call(long_append(), LONG),
         reader.call(json!({"call": "read", "subjects": ["long"]}), LONG),

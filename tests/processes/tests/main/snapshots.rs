@@ -16,7 +16,8 @@ async fn a_replaced_member_starts_from_a_snapshot() {
         for node in 1..=3 {
             let status = cluster.status(node).await.map_err(|error| error.to_string())?;
             if status.first_index <= 1 {
-                let (first, last) = (status.first_index, status.commit_index);
+                let first = status.first_index;
+                let last = status.commit_index;
                 return Err(format!("node {node} holds {first} to {last}"));
             }
         }
@@ -25,7 +26,8 @@ async fn a_replaced_member_starts_from_a_snapshot() {
     .await;
 
     let leader = cluster.leader().await;
-    let (lost, other) = (cluster.others(&[leader])[0], cluster.others(&[leader])[1]);
+    let lost = cluster.others(&[leader])[0];
+    let other = cluster.others(&[leader])[1];
     cluster.node(lost).kill().await;
     cluster.replicator(lost).kill().await;
     cluster.node(lost).delete_directory();
@@ -57,7 +59,8 @@ async fn a_replaced_member_starts_from_a_snapshot() {
     let history = load.stop().await;
     let logs = cluster.settled_logs(&[leader, other]).await;
     assert_eq!(processes::history::check(&history, &logs), Ok(()));
-    let (whole, at) = (&logs[&other], cluster.replicator_address(lost));
+    let whole = &logs[&other];
+    let at = cluster.replicator_address(lost);
     eventually(
         "the new member's replicator to hold the end of the same log",
         async || {

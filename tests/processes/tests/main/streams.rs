@@ -109,7 +109,9 @@ async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let ports = cluster.ports(&cluster.numbers());
     let client = tokio::spawn(async move {
-        let (mut answered, mut breaks, pause) = (Vec::new(), 0, Duration::from_millis(50));
+        let mut answered = Vec::new();
+        let mut breaks = 0;
+        let pause = Duration::from_millis(50);
         let began = Instant::now();
         for port in ports.into_iter().cycle() {
             let (indexes, outcome) = stream(port, "stream", answered.len() as u64 + 1, pause).await;
@@ -194,7 +196,8 @@ async fn operations_before_an_unreadable_message_are_answered() {
         let requests = tokio_stream::iter([first, too_long]);
         let answers = client.submit_stream(requests).await.expect("the stream begins");
         let mut answers = answers.into_inner();
-        let (mut answered, mut end) = (0, None);
+        let mut answered = 0;
+        let mut end = None;
         while end.is_none() {
             match answers.message().await {
                 Ok(Some(answer)) => answered += answer.runs.iter().map(|run| run.count).sum::<u64>(),
@@ -292,7 +295,8 @@ async fn committed_operations_are_reported_while_they_are_not_executed() {
 async fn submit_concurrently(ports: &[u16], sequences: &[u64]) -> BTreeMap<u64, u64> {
     let mut clients = JoinSet::new();
     for (part, &port) in sequences.chunks(50).zip(ports.iter().cycle()) {
-        let (part, mut client) = (part.to_vec(), processes::api::operations(port));
+        let part = part.to_vec();
+        let mut client = processes::api::operations(port);
         clients.spawn(async move {
             let mut indexes = Vec::new();
             for sequence in part {

@@ -376,7 +376,8 @@ impl Members {
 
 #[test_support::test]
 async fn timers_and_keys_outlast_clocks_that_are_all_ahead_for_a_while() {
-    let (library, directory) = (requirements::faketime(), tempfile::tempdir().unwrap());
+    let library = requirements::faketime();
+    let directory = tempfile::tempdir().unwrap();
     let clock = directory.path().join("clock");
     let set_clocks = |offset: &str| {
         let aside = clock.with_extension("new");

@@ -36,10 +36,8 @@ fn traced(nodes: u32, url: &str, executor: &[&str]) -> Options {
 
 /// Runs `raftctl submit` at a node. Variables and arguments are separated by spaces.
 async fn submit(cluster: &Cluster, node: u32, variables: &str, arguments: &str) -> Finished {
-    let (raftctl, address) = (
-        binaries::path("raftctl").to_str().expect("a path in UTF-8"),
-        cluster.address(node).to_string(),
-    );
+    let raftctl = binaries::path("raftctl").to_str().expect("a path in UTF-8");
+    let address = cluster.address(node).to_string();
     let mut words: Vec<&str> = variables.split_whitespace().collect();
     words.extend([raftctl, "--endpoints", &address, "submit"]);
     words.extend(arguments.split(' '));
@@ -123,10 +121,8 @@ async fn concurrent_submissions_and_streams_keep_their_traces() {
     let session = std::sync::Arc::new(client.open_session().await.unwrap());
     let mut submissions = JoinSet::new();
     for number in 1..=50 {
-        let (session, context) = (
-            session.clone(),
-            TraceContext::parse(&traceparent(number, "01"), ""),
-        );
+        let session = session.clone();
+        let context = TraceContext::parse(&traceparent(number, "01"), "");
         submissions.spawn(scope(context, async move {
             (number, session.submit("same").await.unwrap())
         }));
@@ -196,7 +192,8 @@ async fn commands_get_the_context_even_if_it_is_not_sampled() {
 
 #[test_support::test]
 async fn export_needs_no_system_cas_and_ignores_proxies() {
-    let (collector, proxy) = (Collector::start().await, Collector::start().await);
+    let collector = Collector::start().await;
+    let proxy = Collector::start().await;
     let cluster = Cluster::start(Options::quick().of(1)).await;
     for (number, protocol) in [(1, "grpc"), (2, "http/protobuf")] {
         let variables = format!(

@@ -246,7 +246,8 @@ async fn upgrade_and_roll_back(cluster: &mut Cluster, release: &Released) {
 async fn consumers_work_once_the_level_is_raised_from_3_under_load() {
     let release = Released::unpack(Version::V0_2);
     let names = ["raft-node", "raft-replicator"];
-    let (old, new) = (names.map(|name| release.path(name)), names.map(binaries::path));
+    let old = names.map(|name| release.path(name));
+    let new = names.map(binaries::path);
     let (mut cluster, _machines) = start(&release).await;
     let load = start_load(&cluster).await;
     let leader = cluster.leader().await;
@@ -298,11 +299,10 @@ async fn has_no_consumers(cluster: &Cluster, node: u32, words: &str) {
 async fn upgrade_rollback_and_raise_lose_nothing() {
     let release = Released::unpack(Version::V0_1);
     let released = |name: &str| release.path(name);
-    let (old_node, old_replicator) = (released("raft-node"), released("raft-replicator"));
-    let (old, new) = (
-        [&*old_node, &*old_replicator],
-        ["raft-node", "raft-replicator"].map(binaries::path),
-    );
+    let old_node = released("raft-node");
+    let old_replicator = released("raft-replicator");
+    let old = [&*old_node, &*old_replicator];
+    let new = ["raft-node", "raft-replicator"].map(binaries::path);
     let (mut cluster, _machines) = start(&release).await;
     let mut watcher = Process::spawn(
         "watch",

@@ -21,7 +21,8 @@ const POSITIONS: usize = 34;
 /// that the replicator itself cannot detect it.
 fn forge(directory: &Path, index: u64, change: fn(&mut OperationRecord)) {
     forged::rewrite(directory, |operations: &mut Vec<OperationRecord>, state| {
-        let (mut hash, mut attributes_hash) = (0, 0);
+        let mut hash = 0;
+        let mut attributes_hash = 0;
         for record in operations.iter_mut() {
             if record.0.index == OperationIndex(index) {
                 change(record);
@@ -41,7 +42,8 @@ fn forge(directory: &Path, index: u64, change: fn(&mut OperationRecord)) {
 
 /// The replicator's state has three positions, each an index, a term, a running hash and an attributes hash.
 fn with_hashes_of(operations: &[OperationRecord], state: &Bytes) -> Bytes {
-    let (head, mut rest) = (state.slice(..POSITIONS), state.slice(POSITIONS..));
+    let head = state.slice(..POSITIONS);
+    let mut rest = state.slice(POSITIONS..);
     let mut forged = head.to_vec();
     for _ in 0..3 {
         let [index, term, _, _] = [(); 4].map(|()| rest.get_u64_le());

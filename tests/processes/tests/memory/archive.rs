@@ -116,7 +116,8 @@ async fn fill(cluster: &Cluster, s3: &S3, operations: u32) -> u64 {
         ..ClientOptions::default()
     });
     let session = client.session("writer", 1).expect("a session");
-    let (operation, mut memory) = (Bytes::from(vec![7; MEBIBYTE]), 0);
+    let operation = Bytes::from(vec![7; MEBIBYTE]);
+    let mut memory = 0;
     for number in 0..=operations {
         session
             .submit_and_wait(operation.clone(), WaitFor::Executed)
@@ -133,7 +134,8 @@ async fn fill(cluster: &Cluster, s3: &S3, operations: u32) -> u64 {
 
 /// Waits for the success of a process, and returns its most resident memory in MiB.
 async fn finish(mut process: Process) -> u64 {
-    let (file, mut kibibytes) = (format!("/proc/{}/status", process.id()), 0);
+    let file = format!("/proc/{}/status", process.id());
+    let mut kibibytes = 0;
     let status = eventually_within(PATIENCE, "the process to end", async || {
         let status = fs::read_to_string(&file).unwrap_or_default();
         let peak = status.lines().find_map(|line| {

@@ -36,7 +36,8 @@ impl Replacement {
                 return true;
             }
         }
-        let (number, address) = (self.node.to_string(), cluster.address(self.node).to_string());
+        let number = self.node.to_string();
+        let address = cluster.address(self.node).to_string();
         let arguments = ["member", "replace", &number, &address, "--timeout", "10s"];
         self.raftctl = Some(cluster.start_raftctl("replace", &arguments));
         false

@@ -234,7 +234,8 @@ impl Run {
             .extend(attempts.iter().flatten().flat_map(possibly_appended));
         if let Some(curls) = self.curls.take() {
             let of_curl = curls.finish().await;
-            let (acknowledged, unknown) = (of_curl.acknowledged.len(), of_curl.unanswered.len());
+            let acknowledged = of_curl.acknowledged.len();
+            let unknown = of_curl.unanswered.len();
             println!(
                 "curl: {acknowledged} acknowledged, {} refused, {unknown} unknown",
                 of_curl.refused
@@ -373,7 +374,9 @@ impl Run {
 
     /// Starts the killed processes again. No other process may have ended.
     fn start_killed_programs(&mut self, round: &Round) {
-        let (mut nodes, mut replicators, mut machines) = (Group::new(), Group::new(), Group::new());
+        let mut nodes = Group::new();
+        let mut replicators = Group::new();
+        let mut machines = Group::new();
         for fault in &round.faults {
             if let Fault::KillMachines(group) | Fault::KillPods(group) = fault {
                 machines.extend(group);
@@ -486,7 +489,8 @@ async fn check_accounts(cluster: &Cluster, attempts: &[Attempt]) {
             .filter(|it| matches!(it.answer, Answer::Committed(_)))
             .count()
     };
-    let (increments, transfers) = (committed(1), committed(2));
+    let increments = committed(1);
+    let transfers = committed(2);
     let conflicts = attempts
         .iter()
         .filter(|it| matches!(it.answer, Answer::Conflict(..)))

@@ -83,10 +83,8 @@ fn command(flags: &Flags) -> String {
         every,
         output: _,
     } = flags;
-    let (sync, every) = (
-        humantime::format_duration(*sync),
-        humantime::format_duration(*every),
-    );
+    let sync = humantime::format_duration(*sync);
+    let every = humantime::format_duration(*every);
     format!(
         "cargo run --release -p simulation --example wan -- --seed {seed} --sync {sync} --operations {operations} --bytes {bytes} --every {every}"
     )

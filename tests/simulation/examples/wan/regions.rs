@@ -39,7 +39,8 @@ pub(crate) fn distances(members: NodeNumber, sync: Duration) -> Distances {
 }
 
 fn round_trip(one: usize, other: usize) -> Duration {
-    let (first, second) = (one.min(other), one.max(other));
+    let first = one.min(other);
+    let second = one.max(other);
     let row = ROUND_TRIPS.get(first).copied().unwrap_or_default();
     let time = second.checked_sub(first + 1).and_then(|at| row.get(at));
     Duration::from_millis(time.copied().unwrap_or_default())

@@ -77,15 +77,13 @@ impl Cluster {
 
     /// The core of a running replicator.
     fn server(&mut self, number: NodeNumber) -> Option<(&mut Server, &mut World)> {
-        let (
-            Consuming {
-                world,
-                limits,
-                servers,
-                ..
-            },
-            pod,
-        ) = (self.consuming.as_mut()?, &self.pods[&number]);
+        let Consuming {
+            world,
+            limits,
+            servers,
+            ..
+        } = self.consuming.as_mut()?;
+        let pod = &self.pods[&number];
         pod.replicator.as_ref()?;
         if servers
             .get(&number)
@@ -139,8 +137,10 @@ impl Cluster {
 
     /// Counts why an epoch takes over consumers.
     fn count_epoch(&mut self, number: NodeNumber) -> Option<()> {
-        let (pod, consuming) = (&self.pods[&number], self.consuming.as_mut()?);
-        let (term, life) = (pod.node.as_ref()?.node.raft()?.term(), pod.replicator_life);
+        let pod = &self.pods[&number];
+        let consuming = self.consuming.as_mut()?;
+        let term = pod.node.as_ref()?.node.raft()?.term();
+        let life = pod.replicator_life;
         let last = consuming.last_epoch.replace((term, life));
         let (last_term, last_life) = last.filter(|_| consuming.world.table().bytes() > 0)?;
         if term != last_term {
@@ -155,7 +155,8 @@ impl Cluster {
     }
 
     pub(super) fn consumers_turn(&mut self) {
-        let (is_calm, last) = (self.has_healed(), self.invariants.operations());
+        let is_calm = self.has_healed();
+        let last = self.invariants.operations();
         let Some(Consuming {
             world,
             fetches,
@@ -165,7 +166,8 @@ impl Cluster {
         else {
             return;
         };
-        (world.clients.is_calm, world.prints_story) = (is_calm, self.prints_story);
+        world.clients.is_calm = is_calm;
+        world.prints_story = self.prints_story;
         *delivered = (is_calm && world.is_delivered().is_ok()).then_some(last);
         let next = self.now + world.clients.span(if is_calm { 100 } else { 500 });
         self.agenda.add(next, Target::World, Happening::ConsumersTurn);
@@ -222,7 +224,9 @@ impl Cluster {
             .raft()?
             .log()
             .committed_operations();
-        let (now, shown, first) = (self.now, self.shown(number), self.first_kept(number)?);
+        let now = self.now;
+        let shown = self.shown(number);
+        let first = self.first_kept(number)?;
         let world = self.server(number)?.1;
         for errand in world.clients.turn(now, commit, &mut world.coverage) {
             let (server, world) = self.server(number)?;
@@ -237,7 +241,8 @@ impl Cluster {
     fn measure_volume(&mut self) -> Option<()> {
         let number = self.consuming.as_ref()?.nearly_full.or_else(|| self.leader());
         let number = number.filter(|number| self.is_awake(*number))?;
-        let (now, bytes) = (self.shown(number), self.options.volume_bytes);
+        let now = self.shown(number);
+        let bytes = self.options.volume_bytes;
         let Consuming {
             world: World { clients, .. },
             nearly_full,
@@ -261,9 +266,11 @@ impl Cluster {
 
     /// Polls the core of a replicator, and begins its reads. The caller settles the pod.
     pub(super) fn serve_consumers(&mut self, number: NodeNumber) -> Option<()> {
-        let (now, (_, commit)) = (self.shown(number), self.searchable(number)?);
+        let now = self.shown(number);
+        let (_, commit) = self.searchable(number)?;
         let (server, world) = self.server(number)?;
-        let (polled, reads) = (server.poll(now, commit, world), server.take_reads(commit, world));
+        let polled = server.poll(now, commit, world);
+        let reads = server.take_reads(commit, world);
         match (polled, self.pods[&number].stream.id) {
             (Ok(Some(checkpoint)), Some(stream)) => {
                 self.say_to_node(number, stream, FromReplicator::Checkpoint(checkpoint));
@@ -341,7 +348,8 @@ impl Cluster {
             },
             (Some(holder), _, Some(from)) => {
                 consuming.last_fetch += 1;
-                let (id, until) = (FetchId(consuming.last_fetch), self.now + FETCH_WAIT);
+                let id = FetchId(consuming.last_fetch);
+                let until = self.now + FETCH_WAIT;
                 consuming.fetches.insert(id.0, Fetch { reader, read, until });
                 let fetch = Event::Fetch {
                     id,
@@ -363,15 +371,15 @@ impl Cluster {
     /// Takes the operations that a replicator has read, or none if that has failed.
     pub(super) fn fetched_for_consumers(&mut self, id: FetchId, fetched: &[Operation]) -> Option<()> {
         let Fetch { reader, read, .. } = self.consuming.as_mut()?.fetches.remove(&id.0)?;
-        let (mut operations, mut bytes, mut through) = (Vec::new(), 0, None);
+        let mut operations = Vec::new();
+        let mut bytes = 0;
+        let mut through = None;
         for operation in fetched {
             through = Some(operation.index);
             if read.selection.matches(operation.subject()) {
-                let (index, subject, data) = (
-                    operation.index.0,
-                    operation.subject().into(),
-                    operation.data.clone(),
-                );
+                let index = operation.index.0;
+                let subject = operation.subject().into();
+                let data = operation.data.clone();
                 let logged = LoggedOperation {
                     index,
                     data,

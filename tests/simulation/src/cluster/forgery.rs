@@ -72,7 +72,8 @@ impl Cluster {
         let Some(raft) = process.node.raft() else {
             return false;
         };
-        let (log, last) = (raft.log(), raft.log().last());
+        let log = raft.log();
+        let last = raft.log().last();
         // The leader may have replaced the changed entries, because the terms in its log or snapshot differ.
         let is_right = log
             .running_hash_at(last.index)
@@ -132,7 +133,8 @@ impl Cluster {
 fn read(disk: &mut MemoryDisk) -> Option<(Vec<Entry>, Bytes)> {
     let identity = Identity::load(disk).ok()??;
     let options = WalOptions::new(identity.log_owner().get());
-    let (mut entries, mut state) = (Vec::<Entry>::new(), Bytes::new());
+    let mut entries = Vec::<Entry>::new();
+    let mut state = Bytes::new();
     let opened = Wal::open(disk, options, &mut |visit| {
         match visit {
             Visit::Truncate(from) => entries.retain(|entry: &Entry| entry.log_index < from),

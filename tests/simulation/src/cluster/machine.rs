@@ -94,7 +94,8 @@ impl Cluster {
         let pod = self.pod(number);
         pod.executing.clear();
         pod.machine.epoch += 1;
-        (pod.machine.copy_requested, pod.machine.copying) = (None, None);
+        pod.machine.copy_requested = None;
+        pod.machine.copying = None;
         let event = match std::mem::take(&mut pod.machine.link) {
             Link::Disconnected => None,
             Link::Attached => Some(Event::Executor(ExecutorEvent::ExecutorDetached)),
@@ -381,7 +382,8 @@ impl Cluster {
                 message: "the state machine is not connected".to_owned(),
             });
         }
-        let (applied, value) = (machine.state.applied, machine.state.register(register));
+        let applied = machine.state.applied;
+        let value = machine.state.register(register);
         let verdict =
             self.invariants
                 .queried_machine(number, executed, applied, SeenRegister { register, value });

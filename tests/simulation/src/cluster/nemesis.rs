@@ -60,7 +60,8 @@ impl Cluster {
             Fault::ClockJump => self.jump_clock(number),
             Fault::ClockDrift => {
                 self.count(Seen::ClockDrifted);
-                let (now, rate) = (self.now, self.any_rate());
+                let now = self.now;
+                let rate = self.any_rate();
                 self.pod(number).clock.drift(now, rate);
                 self.settle(number);
             }
@@ -198,7 +199,8 @@ impl Cluster {
         self.ambush_succeeds(number);
         let is_hit = self.options.faults.contains_key(&Fault::FreshLeader) && !self.has_healed();
         if is_hit && !self.one_in(4) {
-            let (delay, disk) = (self.options.delay_max, self.options.disk_max);
+            let delay = self.options.delay_max;
+            let disk = self.options.disk_max;
             let delay_max =
                 [Duration::ZERO, delay / 2, delay * 2, delay * 6 + disk * 4][self.random.random_range(0..4)];
             let at = self.soon(delay_max);
@@ -412,11 +414,9 @@ impl Cluster {
         self.network = std::mem::take(&mut self.network).healed();
         self.leader_cut.clear();
         self.ambush = None;
-        (
-            self.options.lost_of,
-            self.options.duplicated_of,
-            self.options.late_of,
-        ) = (0, 0, 0);
+        self.options.lost_of = 0;
+        self.options.duplicated_of = 0;
+        self.options.late_of = 0;
         let others: Vec<NodeNumber> = self
             .pods
             .keys()

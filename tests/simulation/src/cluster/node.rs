@@ -34,7 +34,8 @@ impl Cluster {
             return self.start_node(number);
         }
         self.show_wall_clock(number);
-        let (true_time, now) = (self.now, self.shown(number));
+        let true_time = self.now;
+        let now = self.shown(number);
         let Some(process) = &mut self.pod(number).node else {
             return;
         };
@@ -129,7 +130,8 @@ impl Cluster {
 
     /// Reports the wall clock to a node, unless it is of the earlier version, whose messages have none.
     pub(super) fn show_wall_clock(&mut self, number: NodeNumber) {
-        let (now, wall_clock) = (self.shown(number), self.wall_clocks.shown(number, self.now));
+        let now = self.shown(number);
+        let wall_clock = self.wall_clocks.shown(number, self.now);
         let pod = self.pod(number);
         if let Some(process) = &mut pod.node
             && pod.supports.max() >= FeatureLevel::ATTRIBUTES
@@ -141,7 +143,8 @@ impl Cluster {
     /// Invites a new member to the cluster when the first message of a leader arrives.
     fn invite(&mut self, number: NodeNumber, cluster_id: ClusterId, level: FeatureLevel) {
         self.count(Seen::Invited);
-        let (now, bootstrap) = (self.shown(number), self.bootstrap.clone());
+        let now = self.shown(number);
+        let bootstrap = self.bootstrap.clone();
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(
                 now,
@@ -171,7 +174,8 @@ impl Cluster {
     }
 
     fn node_disk_done(&mut self, number: NodeNumber) {
-        let (now, shown) = (self.now, self.shown(number));
+        let now = self.now;
+        let shown = self.shown(number);
         let Some(pod) = self.pods.get_mut(&number) else {
             return;
         };
@@ -205,7 +209,8 @@ impl Cluster {
     }
 
     fn append(&mut self, number: NodeNumber, ids: &[RequestId]) {
-        let (now, request) = (self.shown(number), self.appends(ids));
+        let now = self.shown(number);
+        let request = self.appends(ids);
         if let Some(process) = &mut self.pod(number).node {
             process.node.handle(
                 now,

@@ -50,7 +50,8 @@ impl Cluster {
             return;
         };
         let base = raft.log().base().position;
-        let (level_before, level) = (self.invariants.known_level(member), raft.feature_level());
+        let level_before = self.invariants.known_level(member);
+        let level = raft.feature_level();
         let checkpoints = raft.log().replicated_state().table_revision;
         let has_lost_checkpoint =
             self.consuming.is_some() && Some(checkpoints) < self.invariants.known_checkpoints(member);
@@ -67,7 +68,8 @@ impl Cluster {
         }
         let before = self.invariants.known(member).0;
         let configuration = self.invariants.configuration(member);
-        let (version, joined) = (raft.configuration().version, raft.configuration().is_joint());
+        let version = raft.configuration().version;
+        let joined = raft.configuration().is_joint();
         let (earlier, was_joint) = configuration.map_or((LogIndex(0), false), |c| (c.version, c.is_joint()));
         let times = self.wall_clocks.plausible(self.now);
         let verdict = observe_changes(&mut self.invariants, member, number, raft, &times);
@@ -315,7 +317,8 @@ fn observe_changes(
             _ => {}
         }
     }
-    let (last, supports) = (log.last(), raft.config().supports);
+    let last = log.last();
+    let supports = raft.config().supports;
     seen.replicated_state(member, last, supports, || {
         seen_replicated_state(log.replicated_state())
     })?;

@@ -138,7 +138,8 @@ impl Cluster {
 
     /// Retries a few parked operations, or lets an administrator drop one.
     pub(super) fn attend_to_parked(&mut self, number: NodeNumber, turn_number: u64) {
-        let (drops, id) = (self.one_in(4), CommandId(self.events));
+        let drops = self.one_in(4);
+        let id = CommandId(self.events);
         let turn = self.pods.get_mut(&number).and_then(|pod| pod.turn.as_mut());
         let Some(turn) = turn.filter(|turn| turn.number == turn_number) else {
             return;
@@ -168,7 +169,8 @@ impl Cluster {
         else {
             return;
         };
-        let (index, mut report) = (indexes[0], Report::default());
+        let index = indexes[0];
+        let mut report = Report::default();
         if turn.parked.remove(&index) {
             turn.drops.insert(id, index);
             self.book(number).closed(index);
@@ -187,7 +189,8 @@ impl Cluster {
             let verdict = self.invariants.acknowledged(&operation.data, index);
             self.judge(verdict);
             self.judge_attributes(&operation);
-            let (succeeds, status) = (self.has_healed() || self.one_in(3), self.any_status());
+            let succeeds = self.has_healed() || self.one_in(3);
+            let status = self.any_status();
             let Some(turn) = self
                 .pod(number)
                 .turn
@@ -231,7 +234,8 @@ impl Cluster {
         {
             return None;
         }
-        let (index, fails) = (operation.index, !self.has_healed() && self.one_in(6));
+        let index = operation.index;
+        let fails = !self.has_healed() && self.one_in(6);
         if fails && self.one_in(20) {
             self.book(number).closed(index);
             return Some(Change::Skipped(index));
@@ -253,7 +257,8 @@ impl Cluster {
     }
 
     fn park(&mut self, number: NodeNumber, operation: &Operation) -> Option<Change> {
-        let (index, status) = (operation.index, self.any_status());
+        let index = operation.index;
+        let status = self.any_status();
         let turn = self.pod(number).turn.as_mut()?;
         if !turn.may_park || turn.parked.len() >= PARKED_MAX || !turn.passed.insert(index) {
             return None;

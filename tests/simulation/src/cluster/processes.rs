@@ -178,10 +178,8 @@ impl Cluster {
             return;
         };
         let Some(raft) = process.node.raft() else { return };
-        let (member, known) = (
-            process.node.member_id(),
-            self.invariants.known(process.node.member_id()).0,
-        );
+        let member = process.node.member_id();
+        let known = self.invariants.known(process.node.member_id()).0;
         if raft.log().last().index < known {
             self.coverage.count(Seen::LogShortened);
         }
@@ -220,7 +218,8 @@ impl Cluster {
             return;
         }
         let mut random = ChaCha8Rng::from_rng(&mut self.random);
-        let (bytes_max, planted) = (self.options.replicator_bytes_max, self.options.planted);
+        let bytes_max = self.options.replicator_bytes_max;
+        let planted = self.options.planted;
         // Little is kept for clients, so that logs are compacted.
         let (trailing_bytes, segment_bytes) = match self.options.history {
             History::Short => (Some(0), Some(SHORT_SEGMENT_BYTES)),

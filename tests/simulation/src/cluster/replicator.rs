@@ -84,7 +84,8 @@ impl Cluster {
             self.serve_consumers(number);
             return;
         }
-        let (life, executed) = (pod.replicator_life, replicator.progress().executed_index);
+        let life = pod.replicator_life;
+        let executed = replicator.progress().executed_index;
         let leading = match &said {
             ToReplicator::Leading(leading) => Some(*leading),
             _ => None,
@@ -256,7 +257,8 @@ impl Cluster {
         let (Some(first), Some(last)) = (operations.first(), operations.last()) else {
             return;
         };
-        let (first, last) = (first.index, last.index);
+        let first = first.index;
+        let last = last.index;
         if self.options.execute_on_leader {
             let verdict = self.invariants.given(number, leader_term, first, last);
             self.judge(verdict);
@@ -341,7 +343,8 @@ impl Cluster {
             } else {
                 Seen::Executed
             });
-            let (index, data) = (operation.index, &operation.data);
+            let index = operation.index;
+            let data = &operation.data;
             let verdict = match leader_term {
                 Some(term) => self.invariants.executed_for_all(number, term, index, data),
                 None => self.invariants.executed(number, life, index, data),

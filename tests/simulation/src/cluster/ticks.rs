@@ -38,7 +38,9 @@ impl Cluster {
         let Some(raft) = raft.filter(|_| self.leads(number)) else {
             return;
         };
-        let (log, term, now) = (raft.log(), raft.term(), self.shown(number));
+        let log = raft.log();
+        let term = raft.term();
+        let now = self.shown(number);
         let entries = (known + 1)
             .through(log.last().index)
             .filter_map(|index| log.entry(index));

@@ -88,7 +88,8 @@ impl Cluster {
             let sequence = self.writer(writer).last_sequence;
             self.begin_submission(writer, sequence);
         }
-        let (now, pending) = (self.now, self.writer(writer).pending.clone());
+        let now = self.now;
+        let pending = self.writer(writer).pending.clone();
         let acknowledged_through = pending
             .keys()
             .next()
@@ -126,10 +127,8 @@ impl Cluster {
 
     /// Makes a submission pending. It may repeat an earlier submission, or reuse its key or its sequence.
     fn begin_submission(&mut self, writer: u32, sequence: u64) {
-        let (protection, remembered) = (
-            self.writer(writer).protection,
-            self.writer(writer).remembered.len(),
-        );
+        let protection = self.writer(writer).protection;
+        let remembered = self.writer(writer).remembered.len();
         let earlier = (remembered > 0 && self.one_in(3)).then(|| {
             let at = self.random.random_range(0..remembered);
             self.writer(writer).remembered[at]
@@ -236,12 +235,12 @@ impl Cluster {
         };
         self.judge(verdict);
         let Ok(committed) = result else { return };
-        let (submissions, first) = (&self.invariants.submissions, committed.operation_index);
-        let (append, is_new) = (submissions.get(attempt.number), first > attempt.committed);
-        let (has_key, count) = (
-            append.key.is_some(),
-            append.operations.as_ref().map_or(0, Operations::count),
-        );
+        let submissions = &self.invariants.submissions;
+        let first = committed.operation_index;
+        let append = submissions.get(attempt.number);
+        let is_new = first > attempt.committed;
+        let has_key = append.key.is_some();
+        let count = append.operations.as_ref().map_or(0, Operations::count);
         for (seen, occurs) in [
             (Seen::SubmissionAcknowledged, true),
             (Seen::LargeSubmission, is_new && count > 16),
@@ -276,7 +275,9 @@ impl Cluster {
                 .map_or(0, Operations::count);
             self.known = self.known.max(committed.operation_index + (count - 1));
         }
-        let (now, gives_up, has_healed) = (self.now, self.one_in(2), self.has_healed());
+        let now = self.now;
+        let gives_up = self.one_in(2);
+        let has_healed = self.has_healed();
         let own = self.writer(writer);
         if own
             .pending

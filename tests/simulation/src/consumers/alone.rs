@@ -246,10 +246,8 @@ impl Run {
         self.epoch += 1;
         self.plan(300, Happening::Begin(self.epoch));
         if self.world.clients.goes_wrong(2) {
-            (self.process, self.server) = (
-                self.process + 1,
-                Server::new(self.limits, self.planted, &mut self.world),
-            );
+            self.process = self.process + 1;
+            self.server = Server::new(self.limits, self.planted, &mut self.world);
         }
         self.control(ConsumersControl::End)
     }
@@ -291,7 +289,8 @@ impl Run {
         if self.world.clients.goes_wrong(5) {
             through = OperationIndex(self.world.clients.random.random_range(read.from.0..=through.0));
         }
-        let (mut operations, mut bytes) = (Vec::new(), 0);
+        let mut operations = Vec::new();
+        let mut bytes = 0;
         for index in read.from.through(through) {
             let subject = self.world.log.of(index.0);
             if read.selection.matches(subject) {

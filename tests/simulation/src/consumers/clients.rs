@@ -148,7 +148,8 @@ impl Clients {
     fn acknowledge(&mut self, at: usize, coverage: &mut Coverage) -> Option<Errand> {
         let is_due = |held: &mut Held| self.is_calm || held.answer_at <= self.now;
         let due: Vec<_> = self.teams[at].held.extract_if(.., is_due).collect();
-        let (mut acks, mut leases) = (Vec::new(), Vec::new());
+        let mut acks = Vec::new();
+        let mut leases = Vec::new();
         for held in due {
             let action = if self.goes_wrong(self.fails_of) {
                 use LeaseAction::{Extend, Nack, Park, Release};

@@ -134,7 +134,8 @@ impl Model {
 
     /// Checks the invariant in both directions.
     pub(super) fn check(&self, stored: &Stored, log: &Subjects) -> Verdict {
-        let (seen, own) = (stored.settings.to_wire(), &self.settings);
+        let seen = stored.settings.to_wire();
+        let own = &self.settings;
         demand(
             (&seen.filter, seen.order, seen.max_attempts) == (&own.filter, own.order, own.max_attempts),
             "a consumer has the settings that were declared last",

@@ -195,7 +195,8 @@ impl Server {
         states: [Option<&Stored>; 2],
         world: &mut World,
     ) -> Verdict {
-        let (name, log) = (errand.name, &world.log);
+        let name = errand.name;
+        let log = &world.log;
         self.check(name, states[0], world)?;
         let models = &mut self.epoch.models;
         let begins_anew = match (&errand.request, models.get_mut(name), states) {

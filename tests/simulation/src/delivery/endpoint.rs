@@ -54,7 +54,8 @@ impl Endpoint<'_> {
                 retry_after,
                 Kind::Fenced,
             ];
-            let (kind, why) = (kinds[random.random_range(0..kinds.len())], "down".to_owned());
+            let kind = kinds[random.random_range(0..kinds.len())];
+            let why = "down".to_owned();
             return (
                 Err(Failed::new(kind, why)),
                 kind == Kind::Unreached && random.random_bool(0.3),

@@ -249,7 +249,8 @@ impl<'a> Run<'a> {
 
     /// With room for parked operations, only a failing operation holds up its subject.
     fn check_other_subjects(&self) -> Verdict {
-        let (scenario, config) = (self.scenario, &self.scenario.config);
+        let scenario = self.scenario;
+        let config = &self.scenario.config;
         if !config.parks() || config.policy.attempts_max.is_some() || self.scheduler.status().is_parking_full
         {
             return Ok(());

@@ -129,7 +129,8 @@ fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(Operation, Opti
         ("e", None),
     ];
     let subjects = &all[..one_of(random, &[2, 5, 9])];
-    let (burst_max, mut operations) = (one_of(random, &[1, 4, 24]), Vec::new());
+    let burst_max = one_of(random, &[1, 4, 24]);
+    let mut operations = Vec::new();
     while operations.len() < OPERATIONS {
         let (subject, poison) = one_of(random, subjects);
         for _ in 0..random.random_range(1..=burst_max) {

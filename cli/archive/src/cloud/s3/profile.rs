@@ -81,10 +81,8 @@ impl Profile {
     pub(super) fn find(variable: Variable<'_>) -> Self {
         let in_home = |file| Some(Path::new(&variable("HOME")?).join(file)).filter(|path| path.is_file());
         let path = |name, default| variable(name).map(PathBuf::from).or_else(|| in_home(default));
-        let (name, credentials) = (
-            variable("AWS_PROFILE"),
-            path("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials"),
-        );
+        let name = variable("AWS_PROFILE");
+        let credentials = path("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials");
         Self {
             is_expected: name.is_some() || credentials.is_some(),
             name: name.unwrap_or_else(|| "default".to_owned()),
@@ -160,7 +158,8 @@ impl Profile {
             });
             values.last().filter(|value| !value.is_empty())
         };
-        let (id, secret) = (value("aws_access_key_id")?, value("aws_secret_access_key")?);
+        let id = value("aws_access_key_id")?;
+        let secret = value("aws_secret_access_key")?;
         let has_role = profiles.is_some_and(|profiles| {
             profiles
                 .get("role_arn")
@@ -171,7 +170,9 @@ impl Profile {
     }
 
     fn parse(&self, contents: &Contents) -> Result<ProfileSet, Failure> {
-        let (fs, env, files) = (Fs::from_slice(&[]), Env::from_slice(&[]), contents.files());
+        let fs = Fs::from_slice(&[]);
+        let env = Env::from_slice(&[]);
+        let files = contents.files();
         let parsing = aws_config::profile::load(&fs, &env, &files, Some(self.name.clone().into()));
         // Without files to read, it never waits. Its events quote lines.
         let parsed = parsing.with_subscriber(Dispatch::none()).now_or_never();
@@ -273,10 +274,8 @@ mod tests {
     #[test]
     fn keys_of_the_credentials_file_are_used_whatever_else_the_files_contain() {
         let directory = tempfile::tempdir().unwrap();
-        let (config, credentials) = (
-            directory.path().join("config"),
-            directory.path().join("credentials"),
-        );
+        let config = directory.path().join("config");
+        let credentials = directory.path().join("credentials");
         for (name, before, settings) in [
             ("default", "\u{feff}", ""),
             ("default", "// comment\n[other]\nregion: x\n", ""),

@@ -28,7 +28,9 @@ pub(super) fn undelivered(restore: &Restore<'_>) -> Option<Undelivered> {
         Delivery::Before(first) => (first, true),
         Delivery::Unknown => (1, false),
     };
-    let (kind, last, after) = (executor.kind(), restore.target.index, restore.history_after());
+    let kind = executor.kind();
+    let last = restore.target.index;
+    let after = restore.history_after();
     let start = if from_index > after {
         from_index.to_string()
     } else {

@@ -37,7 +37,8 @@ impl Keep {
 
 /// Days are the longest unit, because months and years have no fixed length.
 fn in_words(period: Duration) -> String {
-    let (seconds, nanoseconds) = (period.as_secs(), u64::from(period.subsec_nanos()));
+    let seconds = period.as_secs();
+    let nanoseconds = u64::from(period.subsec_nanos());
     let parts = [
         (seconds / 86_400, "day"),
         (seconds / 3600 % 24, "hour"),

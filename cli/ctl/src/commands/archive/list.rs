@@ -27,7 +27,8 @@ struct ChainView {
 }
 
 pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
-    let (mut views, mut has_problems) = (Vec::new(), false);
+    let mut views = Vec::new();
+    let mut has_problems = false;
     for cluster in store.clusters().await? {
         let found = inventory::view(store, cluster).await?;
         warn(&found.problems);

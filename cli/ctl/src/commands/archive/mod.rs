@@ -27,7 +27,8 @@ use crate::{common::Common, failure::Failure, text};
 const WARNINGS_MAX: usize = 10;
 
 pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), Failure> {
-    let (url, options) = (arguments.url.clone(), arguments.bucket.clone().into());
+    let url = arguments.url.clone();
+    let options = arguments.bucket.clone().into();
     let open = |location, create| open(location, create, &options);
     match arguments.command.clone() {
         None if arguments.http_listen.is_some() => {

@@ -93,9 +93,11 @@ impl Monitor {
         match event {
             Event::Begun(cluster, end) => {
                 if state.cluster_id.replace(text::id(*cluster)) != Some(text::id(*cluster)) {
-                    (state.restorable, state.damage) = (None, None);
+                    state.restorable = None;
+                    state.damage = None;
                 }
-                (state.snapshot_problem, state.consumers_problem) = (None, None);
+                state.snapshot_problem = None;
+                state.consumers_problem = None;
                 self.archived(&mut state, end.index);
             }
             Event::Archived(end) => self.archived(&mut state, end.index),
@@ -131,7 +133,8 @@ impl Monitor {
             }
             Event::Restorable => (state.restorable, state.damage) = (Some(true), None),
             Event::Unrestorable(error) => {
-                (state.restorable, state.damage) = (Some(false), Some(error.to_string()));
+                state.restorable = Some(false);
+                state.damage = Some(error.to_string());
             }
             Event::Repaired(first, last) => {
                 self.metrics

@@ -46,7 +46,8 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) ->
             store.url()
         )));
     }
-    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
+    let mut output = Output::stdout();
+    let mut records = Records::new(common.output);
     let mut print = |_: &Head, operations: Vec<Operation>| {
         for operation in operations {
             logged_operation::print(&LoggedOperation::from(operation), None, &mut output, &mut records)?;

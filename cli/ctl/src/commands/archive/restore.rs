@@ -254,7 +254,8 @@ fn warnings(restore: &Restore<'_>) -> Vec<String> {
 
 /// Describes the target, the loss, and the steps to confirm.
 fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Member) -> String {
-    let (index, cluster) = (restore.target.index, text::id(restore.cluster));
+    let index = restore.target.index;
+    let cluster = text::id(restore.cluster);
     let received = match (own_time(restore), restore.received) {
         (Some(time), _) => format!(", the last with the time {time}"),
         (None, Some(time)) => format!(", received at {}", utc(time)),

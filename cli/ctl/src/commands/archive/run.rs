@@ -83,7 +83,8 @@ pub(super) async fn archive(
     let stop = async {
         signals.next().await;
     };
-    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
+    let mut output = Output::stdout();
+    let mut records = Records::new(common.output);
     let mut printed = Ok(());
     let mut report = |event| {
         note(&event);

@@ -10,8 +10,11 @@ use crate::{
 };
 
 pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
-    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
-    let (mut problems, mut unavailable, mut unrestorable) = (Vec::new(), 0, None);
+    let mut output = Output::stdout();
+    let mut records = Records::new(common.output);
+    let mut problems = Vec::new();
+    let mut unavailable = 0;
+    let mut unrestorable = None;
     let clusters = store.clusters().await?;
     if clusters.is_empty() && store.read(names::CHECK).await?.is_none() {
         return Err(Failure::failed(format!(
@@ -29,7 +32,8 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
         bar.finish_and_clear();
         let verified = verified?;
         if common.output == Format::Table {
-            let (operations, snapshots) = (verified.operations, verified.snapshots);
+            let operations = verified.operations;
+            let snapshots = verified.snapshots;
             output.line(&format!(
                 "cluster {}: {} and {} are intact",
                 verified.cluster,

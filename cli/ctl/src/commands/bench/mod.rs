@@ -160,7 +160,8 @@ async fn measure(
 }
 
 fn report(arguments: &BenchArgs, outcome: &Outcome, floor: Floor) -> Report {
-    let (operations, seconds) = (outcome.answered, arguments.duration.as_secs_f64());
+    let operations = outcome.answered;
+    let seconds = arguments.duration.as_secs_f64();
     let latency = outcome.latencies.summary();
     Report {
         clients: arguments.clients,

@@ -21,7 +21,8 @@ use crate::{
 };
 
 pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(), Failure> {
-    let (client, format) = (common.client_within(arguments.timeout)?, common.output);
+    let client = common.client_within(arguments.timeout)?;
+    let format = common.output;
     match arguments.command.clone() {
         ConsumerCommand::Add(add) => self::add(&client, format, &add).await,
         ConsumerCommand::List => {

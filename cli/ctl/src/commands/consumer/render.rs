@@ -72,10 +72,8 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
         ConsumerOrder::Log => "log",
         ConsumerOrder::Subject | ConsumerOrder::Unspecified => "subject",
     };
-    let (backoff_min, backoff_max) = (
-        settings.backoff_min_milliseconds(),
-        settings.backoff_max_milliseconds(),
-    );
+    let backoff_min = settings.backoff_min_milliseconds();
+    let backoff_max = settings.backoff_max_milliseconds();
     let attempts = Some(settings.max_attempts()).filter(|attempts| *attempts > 0);
     let facts = [
         ("Name", observed.consumer.name.clone()),

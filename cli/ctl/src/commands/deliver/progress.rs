@@ -53,14 +53,17 @@ impl Progress {
         if self.bar.is_hidden() {
             return std::future::pending().await;
         }
-        let (mut since, mut before) = (Instant::now(), 0);
+        let mut since = Instant::now();
+        let mut before = 0;
         loop {
             let status = monitor.current();
             let milliseconds = since.elapsed().as_millis().max(1);
             let rate = u128::from(status.delivered - before) * 1_000 / milliseconds;
-            (since, before) = (Instant::now(), status.delivered);
+            since = Instant::now();
+            before = status.delivered;
             // A terminal that is paused must not pause the worker.
-            let (bar, line) = (self.bar.clone(), line(&status, rate));
+            let bar = self.bar.clone();
+            let line = line(&status, rate);
             let _ = tokio::task::spawn_blocking(move || bar.set_message(line)).await;
             tokio::time::sleep(INTERVAL).await;
         }

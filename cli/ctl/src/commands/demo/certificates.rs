@@ -26,7 +26,8 @@ impl Certificates {
                 directory.create_ca(name)
             }
         });
-        let (peers, clients) = (peers?, clients?);
+        let peers = peers?;
+        let clients = clients?;
         let issue = |ca: &Ca, name: &str, hosts: &[String], purpose| {
             if has(directory, name) {
                 return Ok(());
@@ -51,7 +52,8 @@ impl Certificates {
 
     /// The flags of a node and its replicator.
     pub(super) fn flags_of_member(&self, number: u16) -> Vec<OsString> {
-        let (directory, name) = (self.directory(), node(number));
+        let directory = self.directory();
+        let name = node(number);
         vec![
             "--tls-cert".into(),
             directory.certificate(&name).into(),

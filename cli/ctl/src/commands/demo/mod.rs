@@ -260,7 +260,8 @@ impl Demo {
     async fn watch(&mut self, options: &plan::Options<'_>, signals: &mut Signals) -> End {
         let commands = examples::commands(options, self.children.binary());
         let ready = async { ready::wait(options).await + "\n" + &commands };
-        let (mut ready, mut is_ready) = (Box::pin(ready), false);
+        let mut ready = Box::pin(ready);
+        let mut is_ready = false;
         let mut executed = None;
         loop {
             if executed.is_none() {
@@ -303,10 +304,8 @@ impl Demo {
                 Some(Event::Ended { child, status }) => {
                     self.children.ended(child);
                     if !self.may_end(child, &status) {
-                        let (cause, status) = (
-                            self.children.cause_of_exit(child, &status),
-                            child::describe_exit(&status),
-                        );
+                        let cause = self.children.cause_of_exit(child, &status);
+                        let status = child::describe_exit(&status);
                         if let Some(end) = self.restart_later(child, status, cause, signals).await {
                             return end;
                         }

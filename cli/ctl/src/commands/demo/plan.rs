@@ -144,10 +144,8 @@ fn state_machine(options: &Options<'_>, number: u16) -> Option<Process> {
 
 fn replicator(options: &Options<'_>, number: u16) -> Process {
     let name = format!("q4node{number}");
-    let (listen, http) = (
-        port(options, number, REPLICATOR_OFFSET),
-        port(options, number, REPLICATOR_HTTP_OFFSET),
-    );
+    let listen = port(options, number, REPLICATOR_OFFSET);
+    let http = port(options, number, REPLICATOR_HTTP_OFFSET);
     let mut arguments = vec![
         "--id".into(),
         number.to_string().into(),
@@ -182,7 +180,8 @@ pub(super) fn node_name(number: u16) -> String {
 
 fn node(options: &Options<'_>, number: u16) -> Process {
     let name = node_name(number);
-    let (listen, http) = (port(options, number, 0), port(options, number, NODE_HTTP_OFFSET));
+    let listen = port(options, number, 0);
+    let http = port(options, number, NODE_HTTP_OFFSET);
     let peers: Vec<String> = (1..=options.nodes)
         .map(|peer| format!("{peer}={}", address(options, port(options, peer, 0))))
         .collect();
@@ -235,7 +234,8 @@ pub(super) fn page_port(options: &Options<'_>) -> u16 {
 
 /// The addresses of all nodes, for `--endpoints`.
 pub(super) fn all_nodes(options: &Options<'_>) -> String {
-    let (first, last) = (port(options, 1, 0), port(options, options.nodes, 0));
+    let first = port(options, 1, 0);
+    let last = port(options, options.nodes, 0);
     format!("{}..{last}", address(options, first))
 }
 

@@ -88,7 +88,8 @@ async fn find_leader(client: &Client, statuses: &[NodeStatus]) -> Option<NodeSta
     }
     let mut requests = JoinSet::new();
     for endpoint in client.endpoints() {
-        let (client, id) = (client.clone(), leader.member_id);
+        let client = client.clone();
+        let id = leader.member_id;
         requests.spawn(async move { client.probe_member(&endpoint, id, ANSWER_TIMEOUT).await });
     }
     requests.join_all().await.into_iter().flatten().find(is_leader)

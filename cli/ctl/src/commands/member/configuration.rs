@@ -85,7 +85,8 @@ impl ChangeView {
     }
 
     pub(super) fn text(&self) -> String {
-        let (before, after) = (self.before.text(), self.after.text());
+        let before = self.before.text();
+        let after = self.after.text();
         let heading = if self.dry_run {
             "after (not changed: dry run)"
         } else {

@@ -145,7 +145,8 @@ pub(crate) async fn run(common: &Common, command: MemberCommand) -> Result<(), F
 fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(), Failure> {
     // Versions without feature levels report 0, which stands for level 1.
     let level = cluster.max(1);
-    let (min, max) = (node.feature_level_min.max(1), node.feature_level_max.max(1));
+    let min = node.feature_level_min.max(1);
+    let max = node.feature_level_max.max(1);
     if (min..=max).contains(&level) {
         let replicator = node
             .replicator
@@ -327,7 +328,8 @@ impl<'a> MembershipUpdate<'a> {
                 voter.node, old.node
             )));
         }
-        let (new_id, old_id) = (new.member_id, old.member_id);
+        let new_id = new.member_id;
+        let old_id = old.member_id;
         let add = Change::AddLearner(new);
         let exchange = vec![Change::Promote(new_id), Change::Remove(old_id)];
         // The leader checks all steps before it makes the first. Forced, as the new member cannot have caught up yet.

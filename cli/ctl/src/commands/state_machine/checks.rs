@@ -190,7 +190,8 @@ async fn queries(instances: &Instances, reference: &Reference<'_>, input: &Input
             if let Ok(answer) = instance.query(query).await?
                 && answer.applied_index != index
             {
-                let (query, reported) = (quote(query), answer.applied_index);
+                let query = quote(query);
+                let reported = answer.applied_index;
                 bail!("the answer to {query} after operation {index} has the index {reported}");
             }
         }

@@ -203,7 +203,9 @@ impl<'a> Instance<'a> {
     /// Kills it, and starts it again with the same directory.
     pub(super) async fn restart(self) -> anyhow::Result<Self> {
         self.kill();
-        let (instances, launch, node) = (self.instances, self.launch.clone(), self.node);
+        let instances = self.instances;
+        let launch = self.launch.clone();
+        let node = self.node;
         drop(self);
         let started = Self::start(instances, launch, node).await;
         started.map_err(|error| anyhow!("at the start after a kill, {error}"))
@@ -259,7 +261,8 @@ impl<'a> Instance<'a> {
         };
         let greeted = self.instances.in_time("answer the hello", greeting).await;
         let (client, responses, position) = self.explain(greeted).await?;
-        let (version, cluster) = (position.protocol_version, position.cluster_id);
+        let version = position.protocol_version;
+        let cluster = position.cluster_id;
         if !(1..=PROTOCOL_VERSION).contains(&version) {
             bail!("it reports protocol version {version}, and not 1 to {PROTOCOL_VERSION}");
         }
@@ -315,7 +318,8 @@ impl<'a> Instance<'a> {
                 }
                 _ => bail!("it ended the Apply stream, or answered without results"),
             };
-            let (index, count) = (answer.applied_index, answer.results.len() as u64);
+            let index = answer.applied_index;
+            let count = answer.results.len() as u64;
             if !(self.applied..=last).contains(&index) {
                 bail!("it acknowledged operation {index} instead of {last}");
             }
@@ -324,7 +328,8 @@ impl<'a> Instance<'a> {
                 bail!("it gave {} for {operations}", text::count(count, "result"));
             }
             all.extend((self.applied + 1..).zip(answer.results));
-            (self.applied, self.is_compared) = (index, false);
+            self.applied = index;
+            self.is_compared = false;
             self.wake_at = if self.has_timers { answer.wake_at_micros } else { 0 };
             self.last_output = if self.knows_outputs { answer.last_output } else { 0 };
         }
@@ -462,7 +467,8 @@ fn log_of(launch: &Launch) -> PathBuf {
 
 fn last_line(log: &Path) -> Option<String> {
     const TAIL_BYTES: u64 = 4 << 10;
-    let (mut file, mut tail) = (File::open(log).ok()?, Vec::new());
+    let mut file = File::open(log).ok()?;
+    let mut tail = Vec::new();
     let start = file.metadata().ok()?.len().saturating_sub(TAIL_BYTES);
     file.seek(SeekFrom::Start(start)).ok()?;
     file.take(TAIL_BYTES).read_to_end(&mut tail).ok()?;

@@ -65,7 +65,8 @@ pub(crate) async fn run(format: Format, command: &StateMachineCommand) -> Result
     let input = input::read(arguments)?;
     let listen =
         |kind| signal(kind).map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")));
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
     let instances = Instances::new(arguments.command.clone(), arguments.timeout)?;
     let by_shell =
         |command: OsString| Instances::new(vec!["/bin/sh".into(), "-c".into(), command], arguments.timeout);

@@ -50,7 +50,8 @@ impl Outputs {
 
     /// Fetches and checks what the first instance has emitted since the last call.
     pub(super) async fn take_new(&mut self, instance: &Instance<'_>) -> anyhow::Result<()> {
-        let (before, last) = (self.queue().last, instance.last_output);
+        let before = self.queue().last;
+        let last = instance.last_output;
         ensure!(
             last >= before,
             "its last_output goes back from {before} to {last}"
@@ -104,7 +105,9 @@ impl Outputs {
 
 /// The outputs from the number after `after` through the last that the instance has reported.
 async fn fetch(instance: &Instance<'_>, after: u64) -> anyhow::Result<Vec<StateMachineOutput>> {
-    let (mut outputs, mut through, last) = (Vec::new(), after, instance.last_output);
+    let mut outputs = Vec::new();
+    let mut through = after;
+    let last = instance.last_output;
     while through < last {
         let more = instance.outputs(through).await?;
         ensure!(

@@ -147,7 +147,8 @@ impl<'a> Reference<'a> {
     }
 
     async fn apply(&mut self, line: &AppliedOperation, time: u64) -> Result<(), Broken> {
-        let (index, due) = (self.last() + 1, self.deadline().filter(|due| *due <= time));
+        let index = self.last() + 1;
+        let due = self.deadline().filter(|due| *due <= time);
         let operation = AppliedOperation {
             index,
             term: 1,
@@ -170,7 +171,8 @@ impl<'a> Reference<'a> {
                 || is_output(line)
                 || wake_at < time && wake_at % 1_000 == SUFFIX_MICROS)
         {
-            let (deadline, time) = (deadline(wake_at), deadline(time));
+            let time = deadline(time);
+            let deadline = deadline(wake_at);
             let error = format!("{at} it still reports the deadline {deadline}, although the time is {time}");
             return Err(Broken(Rule::Timers, error));
         }
@@ -298,8 +300,9 @@ impl<'a> Reference<'a> {
                 if let Some(step) = self.step(index).filter(|_| !self.instance.results_may_differ)
                     && let Some(expected) = step.result.as_ref().filter(|expected| **expected != result)
                 {
-                    let (operation, result, expected) =
-                        (describe(&step.operation), quote(&result), quote(expected));
+                    let operation = describe(&step.operation);
+                    let result = quote(&result);
+                    let expected = quote(expected);
                     bail!("{operation} gave {result} instead of {expected}");
                 }
             }
@@ -368,7 +371,9 @@ impl<'a> Reference<'a> {
         let answers = self.answers(instance).await?;
         for ((query, answer), expected) in self.queries.iter().zip(&answers).zip(&checkpoint.answers) {
             if answer != expected {
-                let (query, answer, expected) = (quote(query), show(answer), show(expected));
+                let query = quote(query);
+                let answer = show(answer);
+                let expected = show(expected);
                 bail!("after operation {index}, the query {query} gave {answer} instead of {expected}");
             }
         }
@@ -400,7 +405,8 @@ impl<'a> Reference<'a> {
 
     /// Whether the first instance still gives the same snapshot. Otherwise snapshots contain more than the state, such as their time.
     async fn repeats_snapshot(&self) -> bool {
-        let (again, last) = (self.instance.snapshot().await, self.checkpoints.last());
+        let again = self.instance.snapshot().await;
+        let last = self.checkpoints.last();
         matches!((again, last), (Ok(again), Some(last)) if is_alike(&again, &last.snapshot))
     }
 

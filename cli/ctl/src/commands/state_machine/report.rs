@@ -187,7 +187,8 @@ impl Summary {
         let detail = |finding: &Finding| finding.detail.clone().unwrap_or_default();
         if !self.passed {
             let describe = |finding: &Finding| {
-                let (rule, sentence) = (finding.rule, finding.message.unwrap_or_default());
+                let rule = finding.rule;
+                let sentence = finding.message.unwrap_or_default();
                 format!("broken rule {rule}: {sentence}\n  {}\n", detail(finding))
             };
             return self.broken().map(describe).collect();

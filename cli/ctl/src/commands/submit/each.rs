@@ -81,7 +81,8 @@ pub(super) async fn run(
         .map(|operation| printable(operation).chars().count());
     let width = widths.fold("OPERATION".len(), usize::max);
     let session = short_session(client)?;
-    let (mut output, mut records) = (Output::stdout(), Records::new(format));
+    let mut output = Output::stdout();
+    let mut records = Records::new(format);
     let together = if options.is_single() {
         operations.len().max(1)
     } else {

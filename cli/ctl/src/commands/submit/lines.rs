@@ -99,7 +99,8 @@ impl<R: BufRead> Lines<R> {
     /// Removes the bytes that do not belong to the text of a line.
     fn clean(&mut self, line: &mut Vec<u8>, is_terminated: bool) -> anyhow::Result<()> {
         if plain_text::remove_marks_of_files(line) {
-            (self.has_marks, self.has_crlf) = (true, None);
+            self.has_marks = true;
+            self.has_crlf = None;
         } else if self.line == 1 {
             plain_text::reject_utf_16(line, "standard input")?;
         }
@@ -150,7 +151,8 @@ impl<R: BufRead> Lines<R> {
         let input = (&mut self.ahead).chain(&mut self.reader);
         let read = input.take(limit).read_until(self.end, &mut line)?;
         if self.line == 0 && !self.is_raw && !self.has_cr_ends() && self.is_cr_file(&line)? {
-            (self.end, self.ahead) = (b'\r', Cursor::new(line));
+            self.end = b'\r';
+            self.ahead = Cursor::new(line);
             return self.read_line();
         }
         Ok((read > 0).then_some(line))

@@ -335,7 +335,8 @@ impl Groups<'_> {
     /// The lines of the next submission; none at the end. If all have to be in one, they are read until they exceed its limits.
     async fn next(&mut self, tally: &RefCell<Tally>) -> Result<Vec<Line>, Error> {
         let is_single = self.options.is_single();
-        let (mut group, mut bytes) = (Vec::new(), 0);
+        let mut group = Vec::new();
+        let mut bytes = 0;
         loop {
             let must_wait = is_single || group.is_empty();
             let input = match self.ahead.take() {

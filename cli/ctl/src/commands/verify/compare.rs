@@ -150,7 +150,8 @@ impl<H: Hashes> Comparison<'_, H> {
         }
         let begin = ranges.map(|held| if held.first == 0 { held.commit } else { held.first });
         let begin = begin.into_iter().max().unwrap_or(last);
-        let (mut equal, mut differs) = (begin - 1, last);
+        let mut equal = begin - 1;
+        let mut differs = last;
         while differs - equal > 1 {
             let middle = equal + (differs - equal) / 2;
             if self.hash(longer, middle).await? == self.hash(other, middle).await? {

@@ -239,7 +239,8 @@ impl Lookup<'_> {
         let deadline = Instant::now() + LAG_MAX;
         loop {
             let requests = self.replicators.iter().cloned().map(|endpoint| {
-                let (log, timeout) = (self.log.clone(), self.timeout);
+                let log = self.log.clone();
+                let timeout = self.timeout;
                 tokio::spawn(async move { log.status_of(&endpoint, timeout).await })
             });
             let statuses = join_all(requests.collect()).await;
@@ -266,7 +267,8 @@ impl Lookup<'_> {
                 .filter_map(|(&replica, held)| Some((self.replicators.get(replica)?.clone(), held.commit)));
             let (endpoints, commits): (Vec<_>, Vec<_>) = replicas.unzip();
             let requests = endpoints.into_iter().map(|endpoint| {
-                let (log, timeout) = (self.log.clone(), self.timeout);
+                let log = self.log.clone();
+                let timeout = self.timeout;
                 tokio::spawn(async move { log.result_hashes_of(&endpoint, 0, timeout).await })
             });
             let answers = join_all(requests.collect()).await.into_values().zip(commits);

@@ -262,7 +262,8 @@ impl Report {
             return Some(problem);
         }
         let not_compared = self.not_compared();
-        let (first, more) = (not_compared.first()?, not_compared.len() - 1);
+        let first = not_compared.first()?;
+        let more = not_compared.len() - 1;
         let others = if more == 0 {
             String::new()
         } else {

@@ -31,7 +31,8 @@ pub(super) async fn committed_index(
     listening::wait_for_names(replicators, arguments.timeout).await;
     let mut requests = JoinSet::new();
     for replicator in replicators {
-        let (log, replicator) = (log.clone(), replicator.clone());
+        let log = log.clone();
+        let replicator = replicator.clone();
         let timeout = ANSWER_TIMEOUT.min(arguments.timeout);
         requests.spawn(async move { log.status_of(&replicator, timeout).await });
     }

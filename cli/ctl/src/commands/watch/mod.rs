@@ -140,7 +140,8 @@ pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Fa
         }
         (None, Some(count)) => {
             let last = last::committed_index(&log, &replicators, arguments).await?;
-            let (first, to) = (last.saturating_sub(count) + 1, printer.to);
+            let first = last.saturating_sub(count) + 1;
+            let to = printer.to;
             if first > to {
                 return Err(Failure::failed(format!(
                     "--last {count} starts at index {first}, after --to {to}: give --from instead of --last, or a higher --to"

@@ -48,7 +48,8 @@ impl Checkpoints {
             self.0.pop_front();
         }
         let previous = self.0.back().map_or(applied_through, |(at, _)| at.index);
-        let (last, state) = (log.last(), log.replicated_state());
+        let last = log.last();
+        let state = log.replicated_state();
         let entries = last.index.since(previous);
         // Whether these entries are more than so many parts of the time between two snapshots.
         let exceed = |after: LogIndex, through: LogIndex, parts: u64| {
@@ -120,7 +121,8 @@ mod tests {
 
     #[test]
     fn copies_stay_near_the_executed_operation() {
-        let (mut checkpoints, mut log) = (Checkpoints::default(), Log::new(ReplicatedState::default(), 0));
+        let mut checkpoints = Checkpoints::default();
+        let mut log = Log::new(ReplicatedState::default(), 0);
         append(&mut checkpoints, &mut log, 200, Term(1), 55);
         assert!(
             checkpoints
@@ -139,7 +141,8 @@ mod tests {
 
     #[test]
     fn many_sessions_are_copied_once_before_a_snapshot_is_due() {
-        let (mut checkpoints, mut log) = (Checkpoints::default(), Log::new(ReplicatedState::default(), 0));
+        let mut checkpoints = Checkpoints::default();
+        let mut log = Log::new(ReplicatedState::default(), 0);
         for index in (1..=200).map(LogIndex) {
             log.push(
                 log.replicated_state()
@@ -154,7 +157,8 @@ mod tests {
 
     #[test]
     fn copy_of_a_truncated_entry_is_not_used() {
-        let (mut checkpoints, mut log) = (Checkpoints::default(), Log::new(ReplicatedState::default(), 0));
+        let mut checkpoints = Checkpoints::default();
+        let mut log = Log::new(ReplicatedState::default(), 0);
         append(&mut checkpoints, &mut log, 25, Term(1), 0);
         log.truncate(LogIndex(15));
         append(&mut checkpoints, &mut log, 25, Term(2), 0);

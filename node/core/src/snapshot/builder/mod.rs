@@ -364,7 +364,8 @@ impl SnapshotBuilder {
         snapshots: &mut Snapshots,
         now: Time,
     ) -> anyhow::Result<()> {
-        let (log, position) = (progress.log, state.position);
+        let log = progress.log;
+        let position = state.position;
         let held = log.replicated_state().operation_index;
         if position.index > held {
             bail!(

@@ -312,7 +312,8 @@ impl<E: Endpoint> CallingExecutor<E> {
             let now = self.now();
             // The next leader decides whether operations are given up.
             let epoch = self.epoch.as_mut().filter(|epoch| !epoch.abort.is_cancelled())?;
-            let (effects, report) = (epoch.scheduler.effects(now), epoch.scheduler.report());
+            let effects = epoch.scheduler.effects(now);
+            let report = epoch.scheduler.report();
             let wake_at = epoch.scheduler.wake_at(now);
             // A load may ask for an operation that only this report parks.
             let (loads, effects): (Vec<_>, Vec<_>) = effects
@@ -377,7 +378,8 @@ impl<E: Endpoint> CallingExecutor<E> {
             timeout: self.setup.config.attempt_timeout,
         };
         let mut endpoint = self.idle.pop().unwrap_or_else(|| self.model.another());
-        let (abort, metrics) = (epoch.abort.clone(), self.setup.metrics.clone());
+        let abort = epoch.abort.clone();
+        let metrics = self.setup.metrics.clone();
         self.tasks.spawn(async move {
             let answer = tokio::select! {
                 biased;
@@ -394,10 +396,8 @@ impl<E: Endpoint> CallingExecutor<E> {
     /// Records a dead letter.
     async fn record(&mut self, operation: Operation, failure: Failure) -> anyhow::Result<()> {
         let letters = self.setup.dead_letters.take();
-        let (directory, bytes_max) = (
-            self.setup.directory.clone(),
-            self.setup.config.dead_letters_bytes_max,
-        );
+        let directory = self.setup.directory.clone();
+        let bytes_max = self.setup.config.dead_letters_bytes_max;
         let recording = spawn_blocking(move || {
             let mut letters = match letters {
                 Some(letters) => letters,

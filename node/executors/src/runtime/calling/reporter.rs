@@ -128,7 +128,9 @@ impl Reporter {
             let has_changed =
                 status.failure != failure || status.stopped != now.is_stopped || is_reached_again;
             if has_changed {
-                (status.failure, status.stopped, status.connected) = (failure, now.is_stopped, connected);
+                status.failure = failure;
+                status.stopped = now.is_stopped;
+                status.connected = connected;
             }
             has_changed
         });
@@ -173,7 +175,8 @@ impl Reporter {
     }
 
     pub(super) fn note(&mut self, notice: &Notice, leader_term: Option<Term>) {
-        let (node, endpoint) = (self.node, &self.endpoint);
+        let node = self.node;
+        let endpoint = &self.endpoint;
         let failure = match notice {
             Notice::Halved => {
                 self.metrics.halved.inc();

@@ -82,7 +82,8 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     let Some(Effect::Attempt { id, .. }) = scheduler.effects(Time(0)).pop() else {
         panic!("the operation is attempted");
     };
-    let (answer, random) = (Answer::Whole(Err(Failed::never("400"))), 1.0);
+    let answer = Answer::Whole(Err(Failed::never("400")));
+    let random = 1.0;
     executor.handle(Event::Answered { id, answer, random });
     // It gets room and is released at once.
     executor.handle(Event::MayPark(true));

@@ -14,7 +14,8 @@ use crate::scheduler::{Change, Report, Takeover};
 
 impl Executor {
     pub(super) fn take_report(&mut self, mut report: Report, core: &mut impl Core) {
-        let (results, executed) = (std::mem::take(&mut report.results), report.executed);
+        let results = std::mem::take(&mut report.results);
+        let executed = report.executed;
         self.done.extend(results.iter().map(|(index, _)| *index));
         self.results.finish(results, executed);
         if !report.changes.is_empty() || !report.answers.is_empty() {
@@ -120,7 +121,8 @@ impl Executor {
     where
         Node: Copy,
     {
-        let (mut messages, mut waiting) = (Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut waiting = 0;
         for (node, wanted) in nodes {
             wanted.check(self.done.iter().copied());
             for mut results in self

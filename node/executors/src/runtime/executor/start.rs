@@ -53,12 +53,15 @@ impl Executor {
             compacted,
             host,
         } = setup;
-        let (node, kind) = (config.node, config.executor);
+        let node = config.node;
+        let kind = config.executor;
         let may_skip = executor.skips()
             || config.parks
             || core.parking().counts().has_fates
             || (!kind.has_state() && DeadLetters::exist_in(data_dir));
-        let (results, hashes, metrics) = (Results::default(), ResultHashes::default(), Metrics::default());
+        let results = Results::default();
+        let hashes = ResultHashes::default();
+        let metrics = Metrics::default();
         metrics.register(registry);
         results.register(registry);
         hashes.register(registry);

@@ -140,7 +140,8 @@ async fn spool(
     let mut pieces = response.map_err(refused)?.into_inner();
     let failed = |error: std::io::Error| anyhow!("cannot write it in {}: {error}", directory.display());
     let mut file: Option<AsyncFile> = None;
-    let (mut begun, mut bytes) = (Some(begun), 0_u64);
+    let mut begun = Some(begun);
+    let mut bytes = 0_u64;
     loop {
         let piece = timeout(SILENCE_MAX, pieces.message()).await.map_err(silent)?;
         let Some(piece) = piece.map_err(refused)? else {

@@ -111,7 +111,8 @@ impl Node {
         if rest.is_empty() {
             return Ok(None);
         }
-        let (shared, further) = (length(&mut rest)?, length(&mut rest)?);
+        let shared = length(&mut rest)?;
+        let further = length(&mut rest)?;
         if shared > self.subject.len() || shared + further > SUBJECT_BYTES_MAX {
             return Err(INVALID);
         }

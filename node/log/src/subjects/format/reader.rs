@@ -115,7 +115,8 @@ impl<S: Source> FileReader<S> {
             let (rest, length) = before.split_last_chunk()?;
             let (rest, found) = rest.split_last_chunk()?;
             let start = rest.len().checked_sub(u16::from_le_bytes(*length).into())?;
-            let (content, seed) = (&rest[start..], self.footer.coverage.seed(offset + start as u64));
+            let content = &rest[start..];
+            let seed = self.footer.coverage.seed(offset + start as u64);
             (!S::HAS_CHECKSUMS || *found == checksum(content, seed)).then(|| content.to_vec())
         };
         Ok(Times::new(checked().unwrap_or_default()))
@@ -174,7 +175,8 @@ impl<S: Source> Walk<'_, S> {
             if !page.begins_after(&node.subject) {
                 if before == node.subject && child.highest <= last {
                     // The child has a single subject, so a subject with many operations is passed without reading them.
-                    let (index, time) = (child.highest, None);
+                    let index = child.highest;
+                    let time = None;
                     page.offer(&node.subject, Latest { index, time });
                 } else if child.lowest <= last && child.highest >= first {
                     self.list(child.at, below, &before, page)?;
@@ -236,7 +238,8 @@ impl<S: Source> Walk<'_, S> {
 
 /// Offers the latest operation of each subject of a leaf.
 fn list_leaf(mut leaf: Node, mut times: Times, page: &mut Page) -> Result<(), Damaged> {
-    let (mut subject, mut latest) = (Vec::new(), None);
+    let mut subject = Vec::new();
+    let mut latest = None;
     while let Some(index) = leaf.next_operation()? {
         let time = times.take();
         if leaf.subject != subject {
@@ -302,7 +305,8 @@ impl<S: Source> Entries<'_, S> {
                 return Ok(());
             };
             if is_leaf && let Some(index) = node.next_operation()? {
-                (self.index, self.time) = (index, self.times.take());
+                self.index = index;
+                self.time = self.times.take();
                 return Ok(());
             }
             if !is_leaf && let Some(child) = node.next_child()? {

@@ -107,7 +107,8 @@ impl<W: Write> Writer<W> {
     }
 
     fn block(&mut self, content: &[u8]) -> io::Result<Extent> {
-        let (offset, length) = (self.offset, content.len() as u64);
+        let offset = self.offset;
+        let length = content.len() as u64;
         self.out.write_all(content)?;
         self.out
             .write_all(&checksum(content, self.coverage.seed(offset)))?;

@@ -27,12 +27,14 @@ impl Source for Counted<'_> {
 
 /// A log and its file.
 fn written(operations: usize, random: &mut ChaCha8Rng) -> (Vec<Operation>, Vec<u8>) {
-    let (mut log, mut table) = (Vec::new(), Table::after(OperationPosition::default()));
+    let mut log = Vec::new();
+    let mut table = Table::after(OperationPosition::default());
     for _ in 0..operations {
         append(&mut log, &any_subject(random), random);
         table.add(log.last().unwrap());
     }
-    let (first, last) = (table.first, table.last);
+    let first = table.first;
+    let last = table.last;
     let mut writer = Writer::new(Vec::new(), Coverage { first, last }, table.subjects());
     for (subject, entry) in table.entries() {
         writer.add(subject, entry.index, entry.time).unwrap();

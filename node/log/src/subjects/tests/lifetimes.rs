@@ -284,8 +284,10 @@ impl Process {
 
     /// Waits until the upkeep has nothing to do.
     pub(super) async fn settled(&self) {
-        let (shared, (dropped, last)) = (&self.index.0, self.counts());
-        let (dropped, last) = (OperationIndex(dropped as u64), OperationIndex(last as u64));
+        let shared = &self.index.0;
+        let (dropped, last) = self.counts();
+        let dropped = OperationIndex(dropped as u64);
+        let last = OperationIndex(last as u64);
         let mut changes = shared.loaded().await.unwrap();
         shared
             .indexed
@@ -344,11 +346,14 @@ fn answers_stay_right_through_crashes_damage_compaction_and_other_histories() {
     let mut discarded = 0;
     for seed in 0..6 {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
-        let (directory, log, mut seen) = (tempfile::tempdir().unwrap(), Arc::default(), Vec::new());
+        let directory = tempfile::tempdir().unwrap();
+        let log = Arc::default();
+        let mut seen = Vec::new();
         for _ in 0..8 {
             live(directory.path(), &log, async |process| {
                 for _ in 0..8 {
-                    let ((dropped, last), count) = (process.counts(), random.random_range(1..500));
+                    let (dropped, last) = process.counts();
+                    let count = random.random_range(1..500);
                     match random.random_range(0..30) {
                         0 => process.commit(&subjects(count, random), true, random),
                         1..=2 => process.drop_through(random.random_range(dropped..=last)),
@@ -382,7 +387,8 @@ fn answers_stay_right_through_crashes_damage_compaction_and_other_histories() {
 #[test]
 fn files_are_merged_kept_over_a_restart_and_dropped_with_the_log() {
     let random = &mut ChaCha8Rng::seed_from_u64(1);
-    let (temporary, log) = (tempfile::tempdir().unwrap(), Arc::default());
+    let temporary = tempfile::tempdir().unwrap();
+    let log = Arc::default();
     let directory = temporary.path();
     live(directory, &log, async |process| {
         process.commit(&vec![String::new(); 5_000], false, random);
@@ -413,7 +419,8 @@ fn without_a_disk_memory_is_bounded_and_nothing_counts_as_absent() {
     let directory = temporary.path().join("later");
     live(&directory, &Arc::default(), async |process| {
         process.commit(&subjects(3_000, random), false, random);
-        let (index, last) = (&process.index, OperationIndex(3_000));
+        let index = &process.index;
+        let last = OperationIndex(3_000);
         let unused = [("unused", OperationIndex(0))];
         assert_eq!(index.look_up(&unused, last).await, Err(NotLookedUp::Late));
         let range = SearchRange::new(OperationIndex(2_000), last, Direction::Forward).unwrap();
@@ -433,7 +440,8 @@ fn a_gap_is_filled_from_its_end() {
     let log = History::slow(16_000, &mut ChaCha8Rng::seed_from_u64(1));
     let directory = tempfile::tempdir().unwrap();
     live(directory.path(), &log, async |process| {
-        let (shared, since) = (&process.index.0, OperationIndex(15_500));
+        let shared = &process.index.0;
+        let since = OperationIndex(15_500);
         let mut changes = shared.loaded().await.unwrap();
         while shared.parts().gaps(since).count() > 0 {
             changes.changed().await.unwrap();

@@ -24,7 +24,8 @@ async fn page(
     process: &Process,
     request: &v1::ListSubjectsRequest,
 ) -> Result<v1::ListSubjectsResponse, ReadError> {
-    let (reader, to) = (process.reader(), OperationIndex(request.to_index));
+    let reader = process.reader();
+    let to = OperationIndex(request.to_index);
     loop {
         match reader
             .list_subjects(
@@ -64,7 +65,8 @@ async fn check(process: &Process, mut request: v1::ListSubjectsRequest) -> usize
             expected.insert(subject.to_owned(), listed);
         }
     }
-    let (mut found, mut pages) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut pages = 0;
     loop {
         let page = page(process, &request).await.unwrap();
         assert!(page.subjects.len() <= request.limit as usize && page.searched_through == request.to_index);
@@ -89,7 +91,8 @@ fn all(to_index: u64) -> v1::ListSubjectsRequest {
 
 fn any_request(first: u64, last: u64, random: &mut ChaCha8Rng) -> v1::ListSubjectsRequest {
     let mut text = |letters| any_subject(random).chars().take(letters).collect();
-    let (prefix, after) = (text(8), text(12));
+    let prefix = text(8);
+    let after = text(12);
     let to_index = [last, random.random_range(first..=last)][random.random_range(0..2)];
     v1::ListSubjectsRequest {
         prefix,
@@ -103,7 +106,8 @@ fn any_request(first: u64, last: u64, random: &mut ChaCha8Rng) -> v1::ListSubjec
 
 #[test]
 fn pages_have_the_latest_operation_of_each_subject_in_their_range() {
-    let (directory, random) = (tempfile::tempdir().unwrap(), &mut ChaCha8Rng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
     let mut log = History::default();
     for subject in subjects(3_000, random) {
         append(&mut log.operations, &subject, random);
@@ -137,7 +141,8 @@ fn pages_have_the_latest_operation_of_each_subject_in_their_range() {
 
 #[test]
 fn a_page_ends_at_its_limit_of_bytes_and_the_list_with_its_last_subject() {
-    let (directory, random) = (tempfile::tempdir().unwrap(), &mut ChaCha8Rng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
     let mut log = History::default();
     for number in 0..6 {
         append(&mut log.operations, &number.to_string(), random);
@@ -203,8 +208,10 @@ fn mean_blocks(file: &[u8], subjects: u64) -> f64 {
 #[test]
 fn a_page_among_many_subjects_or_behind_many_operations_reads_at_most_twice_the_blocks() {
     let many = std::env::var("RAFT_TEST_SUBJECTS").map_or(400_000, |count| count.parse().unwrap());
-    let (small, large) = (file(10_000, 0, true), file(many, 0, true));
-    let (usual, among_many) = (mean_blocks(&small, 10_000), mean_blocks(&large, many));
+    let small = file(10_000, 0, true);
+    let large = file(many, 0, true);
+    let usual = mean_blocks(&small, 10_000);
+    let among_many = mean_blocks(&large, many);
     println!(
         "blocks among 10000: {usual}; among {many}, in {} bytes: {among_many}",
         large.len()

@@ -57,7 +57,8 @@ struct Question {
 
 impl Question {
     fn any(first: u64, last: u64, random: &mut ChaCha8Rng) -> Self {
-        let (mut subjects, mut prefixes) = (Vec::new(), Vec::new());
+        let mut subjects = Vec::new();
+        let mut prefixes = Vec::new();
         while subjects.len() + prefixes.len() == 0 || random.random_bool(0.4) {
             let subject = any_subject(random);
             match random.random_range(0..3) {
@@ -89,7 +90,8 @@ impl Question {
 
     /// Checks an answer. Returns whether it names the matches.
     fn check(&self, found: &Found, log: &[Operation]) -> bool {
-        let (start, filter) = (self.range.at(0), self.filter());
+        let start = self.range.at(0);
+        let filter = self.filter();
         assert!(
             self.range.within(found.reached, found.reached).is_some(),
             "{self:?}: {found:?}"

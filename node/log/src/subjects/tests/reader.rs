@@ -17,13 +17,16 @@ async fn check_counts(process: &Process, ranges: impl Iterator<Item = (u64, u64)
     let reader = process.reader();
     for (first, last) in ranges {
         let question = Question::any(first, last, random);
-        let (from, to) = (question.range.first, question.range.last);
+        let from = question.range.first;
+        let to = question.range.last;
         for filter in [Some(question.filter()), None] {
-            let (mut next, mut count) = (from, 0);
+            let mut next = from;
+            let mut count = 0;
             while next <= to {
                 let (matches, through) = reader.count_subjects(filter.as_ref(), next, to).await.unwrap();
                 assert!((next..=to).contains(&through), "{question:?}");
-                (next, count) = (through + 1, count + matches);
+                next = through + 1;
+                count = count + matches;
             }
             let is_match = |subject: &str| {
                 !subject.is_empty() && filter.as_ref().is_none_or(|it| it.matches(subject.as_bytes()))
@@ -38,7 +41,8 @@ async fn check_counts(process: &Process, ranges: impl Iterator<Item = (u64, u64)
 
 #[test]
 fn counts_read_the_log_only_in_gaps() {
-    let (directory, random) = (tempfile::tempdir().unwrap(), &mut ChaCha8Rng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
     let mut log = History::default();
     for subject in subjects(4_000, random) {
         append(&mut log.operations, &subject, random);
@@ -53,7 +57,8 @@ fn counts_read_the_log_only_in_gaps() {
         assert_eq!(process.log.lock().unwrap().reads, reads);
 
         process.drop_through(100);
-        let (reader, hot) = (process.reader(), Filter::new(&["hot".into()], &[]).unwrap());
+        let reader = process.reader();
+        let hot = Filter::new(&["hot".into()], &[]).unwrap();
         let counted = reader.count_subjects(hot.as_ref(), OperationIndex(100), OperationIndex(200));
         assert!(matches!(counted.await, Err(ReadError::Dropped { first, .. }) if first.0 == 101));
         check_counts(process, [(101, 4_500); 4].into_iter(), random).await;
@@ -62,7 +67,8 @@ fn counts_read_the_log_only_in_gaps() {
 
 #[test]
 fn the_operation_at_a_time_is_found_unless_it_may_have_been_dropped() {
-    let (directory, random) = (tempfile::tempdir().unwrap(), &mut ChaCha8Rng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
     let mut log = History::default();
     // The first two are from before feature level 3.
     for time in [0, 0, 10, 20, 20, 20, 30, 40] {

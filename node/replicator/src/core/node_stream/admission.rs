@@ -17,7 +17,9 @@ pub(in crate::core) struct Admission {
 
 impl Admission {
     pub(in crate::core) fn refusal(&self, hello: &Hello) -> Option<Refusal> {
-        let (theirs, node, parent) = (hello.cluster_id, hello.node, hello.parent);
+        let theirs = hello.cluster_id;
+        let node = hello.node;
+        let parent = hello.parent;
         if node != self.node {
             return Some(Refusal::WrongNode {
                 node,
@@ -48,7 +50,9 @@ impl Admission {
     /// beyond that cannot be undone, so the replicator starts empty. While a node of the old cluster is
     /// connected, that cluster still exists, and the other node is refused.
     pub(in crate::core) fn quarantine_reason(&self, hello: &Hello) -> Option<(ClusterId, String)> {
-        let (theirs, node, parent) = (hello.cluster_id, hello.node, hello.parent);
+        let theirs = hello.cluster_id;
+        let node = hello.node;
+        let parent = hello.parent;
         let ours = self.cluster.filter(|ours| *ours != theirs && node == self.node)?;
         if self.connected == Some(ours) {
             return None;

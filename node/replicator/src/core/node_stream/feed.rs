@@ -28,7 +28,9 @@ pub(super) fn agree(
     needs_state: bool,
     effects: &mut Vec<Effect>,
 ) -> Result<(Option<OperationIndex>, Option<IncomingSnapshot>), Rejected> {
-    let (node, last, commit) = (config.log.node, log.last().index, log.commit().index);
+    let node = config.log.node;
+    let last = log.last().index;
+    let commit = log.commit().index;
     match action {
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
@@ -104,7 +106,8 @@ fn take(
     operation: Operation,
     effects: &mut Vec<Effect>,
 ) -> Result<(), Rejected> {
-    let (index, last) = (operation.index, log.last().index);
+    let index = operation.index;
+    let last = log.last().index;
     if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
         let bytes = operation.data.len();
         return Err(Rejected::Protocol(anyhow!("operation {index} has {bytes} bytes")));

@@ -204,7 +204,8 @@ impl IncomingSnapshot {
 
     /// Checks the position of the next chunk. The error is a phrase.
     fn count(&mut self, offset: u64, bytes: usize) -> anyhow::Result<()> {
-        let (have, bytes) = (self.received, bytes as u64);
+        let have = self.received;
+        let bytes = bytes as u64;
         if bytes == 0 || offset != have || bytes > self.size - have {
             bail!(
                 "it sent {bytes} bytes at offset {offset} of a snapshot of {}, after {have} bytes were received",

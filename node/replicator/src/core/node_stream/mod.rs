@@ -55,7 +55,8 @@ impl NodeLink {
         if let Some(stream) = &self.stream
             && let Some(agreed) = stream.agreed
         {
-            let (commit, last) = (log.commit().index, log.last().index);
+            let commit = log.commit().index;
+            let last = log.last().index;
             assert!(
                 commit <= agreed && agreed <= last,
                 "commit {commit} <= agreed {agreed} <= last {last}"

@@ -130,7 +130,8 @@ impl Cluster {
         let (Some(stream), Some(restoring)) = (self.stream, &mut self.restoring) else {
             return;
         };
-        let (at, offset) = (restoring.sent, restoring.sent as u64);
+        let at = restoring.sent;
+        let offset = restoring.sent as u64;
         restoring.sent += 1;
         let data = restoring.state.slice(at..=at);
         if restoring.sent == restoring.state.len() {

@@ -376,7 +376,8 @@ fn invalid_leadership_messages_end_the_stream() {
 
 #[test]
 fn restored_operations_are_not_executed_even_after_a_crash() {
-    let (mut rig, ours) = (Rig::new(), log(&[1; 6]));
+    let mut rig = Rig::new();
+    let ours = log(&[1; 6]);
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     leading(&mut rig, stream, None, 4);
     rig.feed(stream, &ours, 2);

@@ -259,11 +259,13 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
 
     for length in [state.len() - 1, state.len()] {
         let mut rig = Rig::with(config(ExecuteOn::Leader), 2);
-        let (position, size) = (snapshot.position, length as u64);
+        let position = snapshot.position;
+        let size = length as u64;
         let stream = rig.started(StartAction::Restore(StateSnapshot { position, size }), 4);
         for offset in 0..length {
             assert!(rig.core.takes_feed());
-            let (offset, data) = (offset as u64, state.slice(offset..=offset));
+            let data = state.slice(offset..=offset);
+            let offset = offset as u64;
             rig.handle(Event::Received {
                 stream,
                 message: ToReplicator::Restore { offset, data },
@@ -425,7 +427,8 @@ fn drops_and_skips_are_shown_only_once_they_are_committed() {
     let (mut rig, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
     mark(&mut rig, stream, (Some(1), 1), Some(&[1]));
     rig.settle();
-    let (dropped, skipped) = (OperationIndex(1), OperationIndex(2));
+    let dropped = OperationIndex(1);
+    let skipped = OperationIndex(2);
     let shown = |rig: &Rig| {
         let listed = rig
             .core

@@ -32,7 +32,8 @@ pub(super) fn member(raw: u64) -> MemberId {
 
 /// The operation that follows `previous` in a log.
 pub(super) fn follows(previous: OperationPosition, term: u64, data: impl Into<Bytes>) -> Operation {
-    let (index, data) = (previous.index + 1, data.into());
+    let index = previous.index + 1;
+    let data = data.into();
     let running_hash = running_hash(previous.running_hash, index, Term(term), &data);
     Operation {
         index,
@@ -202,7 +203,8 @@ impl Rig {
 
     /// Checks invariants.
     fn check(&self) {
-        let (progress, status) = (self.core.progress(), self.core.status());
+        let progress = self.core.progress();
+        let status = self.core.status();
         assert!(
             progress.durable_executed_index <= progress.executed_index,
             "{progress:?}"

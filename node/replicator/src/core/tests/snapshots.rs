@@ -448,7 +448,8 @@ fn compaction_drops_only_whole_unneeded_segments() {
         let at = usize::try_from(through.0).unwrap();
         assert_eq!(fetch(&mut rig, first.0), Ok(vec![ours[at].clone()]));
         rig.restart(true);
-        let (first_index, last) = (rig.core.position().first_index, rig.core.position().last);
+        let first_index = rig.core.position().first_index;
+        let last = rig.core.position().last;
         assert_eq!((first_index, last), (first, ours[149].position()));
     }
 }
@@ -659,10 +660,8 @@ impl Life {
     fn stream(&mut self, log: &[Operation], base: usize) -> StreamId {
         loop {
             let stream = self.rig.opened();
-            let (last, commit) = (
-                self.rig.core.position().last.index,
-                self.rig.core.position().commit.index,
-            );
+            let last = self.rig.core.position().last.index;
+            let commit = self.rig.core.position().commit.index;
             let action = if last < OperationIndex(base as u64) {
                 restore(log[base - 1].position())
             } else {
@@ -709,7 +708,8 @@ impl Life {
     fn die(&mut self) {
         let before = self.rig.core.progress();
         self.rig.restart(self.power_failure);
-        let (now, status) = (self.rig.core.progress(), self.rig.core.status());
+        let now = self.rig.core.progress();
+        let status = self.rig.core.status();
         assert!(
             now.durable_executed_index >= before.durable_executed_index.max(OperationIndex(self.durable))
         );

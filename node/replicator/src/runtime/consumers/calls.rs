@@ -117,7 +117,8 @@ impl Consumers {
     pub(in crate::runtime) async fn gather_metrics(&self) {
         let list = async {
             self.has_epoch.borrow().then_some(())?;
-            let (request, commit) = (v1::ListConsumersRequest {}, *self.history.commits().borrow());
+            let request = v1::ListConsumersRequest {};
+            let commit = *self.history.commits().borrow();
             let listed = self
                 .call(administrator(), Request::List(request), commit, None)
                 .await;
@@ -145,7 +146,8 @@ impl Consumers {
             // Without an epoch, the core refuses the call.
             let _ = timeout(EPOCH_WAIT, self.has_epoch.subscribe().wait_for(|has| *has)).await;
         }
-        let (id, (answer, answered)) = (self.next_call(), oneshot::channel());
+        let id = self.next_call();
+        let (answer, answered) = oneshot::channel();
         let pulled = match &call.request {
             Request::Pull(pull) => Some(pull.name.clone()),
             _ => None,

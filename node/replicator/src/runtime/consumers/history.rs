@@ -151,7 +151,8 @@ impl History {
         let Ok(_slot) = self.guests.try_acquire() else {
             return Some(HistoryAnswer { outcome: None });
         };
-        let (asked, behind) = (question.to, Outcome::FirstIndex(0));
+        let asked = question.to;
+        let behind = Outcome::FirstIndex(0);
         question.to = asked.min(*self.commits().borrow());
         if question.from > question.to {
             return Some(HistoryAnswer {
@@ -178,7 +179,8 @@ impl History {
         let mut count = 0;
         while question.from <= question.to {
             let part = self.answer(&question).await?;
-            (count, question.from) = (count + part.count, part.through + 1);
+            count = count + part.count;
+            question.from = part.through + 1;
         }
         Ok(count)
     }
@@ -243,7 +245,8 @@ impl History {
     /// Sleeps until a match is committed, unless there is history to go through. Other operations do not wake a read with a filter.
     async fn wait_for_match(&self, question: &Question, bytes_max: usize) -> Result<Part, Missing> {
         let mut cursor = self.reader.read(question.from, filter_of(&question.selection)?);
-        let (mut drops, mut has_dropped) = (self.reader.log().dropped(), false);
+        let mut drops = self.reader.log().dropped();
+        let mut has_dropped = false;
         drops.mark_unchanged();
         loop {
             if !cursor.is_idle() {

@@ -49,7 +49,8 @@ impl Members {
     /// `None` if the node does not answer.
     pub(super) async fn ask(&self, question: HistoryQuestion) -> Option<HistoryAnswer> {
         let _slot = self.slots.acquire().await.ok()?;
-        let (id, (answer, answered)) = (rand::random(), oneshot::channel());
+        let id = rand::random();
+        let (answer, answered) = oneshot::channel();
         let request = HistoryRequest {
             id,
             question: Some(question),

@@ -71,7 +71,8 @@ impl Consumers {
         handle: Handle,
         reader: Arc<OperationReader>,
     ) -> (Arc<Self>, Link, impl Future<Output = ()>) {
-        let ((events, queue), metrics) = (mpsc::unbounded_channel(), Metrics::default());
+        let (events, queue) = mpsc::unbounded_channel();
+        let metrics = Metrics::default();
         let (snapshot, snapshots) = watch::channel(OperationIndex(0));
         let link = Link {
             events: events.clone(),

@@ -97,7 +97,8 @@ impl Part {
 
     /// `None` unless it can be an answer to the question, because the core relies on that.
     pub(super) fn decode(part: &v1::HistoryPart, question: &Question) -> Option<Self> {
-        let (mut last, through) = (question.from - 1, OperationIndex(part.through_index));
+        let mut last = question.from - 1;
+        let through = OperationIndex(part.through_index);
         let covers = through > last || matches!(question.wanted, Wanted::Since(_));
         if !covers || through > question.to || part.count > through.since(last) {
             return None;

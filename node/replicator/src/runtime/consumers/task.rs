@@ -78,7 +78,8 @@ impl Task {
         mut snapshots: watch::Receiver<OperationIndex>,
     ) {
         let commit = self.shared.history.commits();
-        let (mut timer, mut deadline) = (pin!(sleep_until(Instant::now())), Time::NEVER);
+        let mut timer = pin!(sleep_until(Instant::now()));
+        let mut deadline = Time::NEVER;
         loop {
             tokio::select! {
                 Ok(()) = snapshots.changed() => self.core.snapshot_taken(*snapshots.borrow()),
@@ -93,7 +94,8 @@ impl Task {
             for event in std::iter::from_fn(|| events.try_recv().ok()).take(BATCH_EVENTS) {
                 self.take(event);
             }
-            let (now, commit) = (clock::now(), *commit.borrow());
+            let now = clock::now();
+            let commit = *commit.borrow();
             for effect in self.core.poll(now, commit) {
                 self.act(effect);
             }
@@ -183,10 +185,8 @@ impl Task {
                     self.abort(read.generation, |read| read.purpose == Purpose::Scan);
                 }
                 self.last_read += 1;
-                let (id, history) = (
-                    (read.generation, self.last_read),
-                    Arc::clone(&self.shared.history),
-                );
+                let id = (read.generation, self.last_read);
+                let history = Arc::clone(&self.shared.history);
                 let asked = read.clone();
                 let task = self.reading.spawn(async move { (id, history.read(asked).await) });
                 self.reads.insert(id, (read, task));
@@ -209,7 +209,8 @@ impl Task {
     }
 
     fn publish(&self) {
-        let (metrics, is_awaited) = (&self.shared.metrics.all, self.core.is_awaited());
+        let metrics = &self.shared.metrics.all;
+        let is_awaited = self.core.is_awaited();
         metrics.cached_bytes.set(gauged(self.core.cached_bytes()));
         metrics.calls.set(gauged(self.callers.len()));
         metrics.reads.set(gauged(self.reads.len()));

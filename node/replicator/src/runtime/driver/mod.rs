@@ -498,8 +498,10 @@ impl Driver {
     /// Publishes the status of the core.
     fn publish(&mut self) {
         let status = self.core.status();
-        let (commit, ready) = (status.commit.index, status.readiness.ready);
-        let (dropped, is_away) = (status.before_first, status.connected.is_none());
+        let commit = status.commit.index;
+        let ready = status.readiness.ready;
+        let dropped = status.before_first;
+        let is_away = status.connected.is_none();
         *self.inbox.status.lock().unwrap_or_else(PoisonError::into_inner) = status;
         publish(&self.inbox.commit, commit);
         publish(&self.inbox.dropped, dropped);

@@ -108,7 +108,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn check_counts_although_its_watch_has_ended() {
-        let (began, delay) = (Instant::now(), Duration::from_millis(10));
+        let began = Instant::now();
+        let delay = Duration::from_millis(10);
         let checks = Arc::new(Mutex::new(Checks {
             last: None,
             contact: began,

@@ -65,7 +65,8 @@ impl Message {
                     Instant::now() + KEPT_MIN,
                 ));
             }
-            let (mut length, mut share) = (self.unsent().min(LARGE_PIECE_BYTES), copies.share());
+            let mut length = self.unsent().min(LARGE_PIECE_BYTES);
+            let mut share = copies.share();
             if length > SMALL_PIECE_BYTES && !share.try_grow(length) {
                 length = SMALL_PIECE_BYTES;
             }
@@ -83,7 +84,8 @@ impl Message {
     /// Copies the next bytes. The operations must be in memory.
     fn take(&mut self, length: usize) -> Vec<u8> {
         let operations = self.batch.iter().flat_map(|(batch, _)| batch.slices());
-        let (mut piece, mut skipped) = (Vec::with_capacity(length), self.sent);
+        let mut piece = Vec::with_capacity(length);
+        let mut skipped = self.sent;
         for part in [&self.prefix[..]]
             .into_iter()
             .chain(operations)

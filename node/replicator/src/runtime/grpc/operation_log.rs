@@ -141,7 +141,8 @@ impl OperationLog for OperationLogService {
             client.check(&it.subjects, &it.subject_prefixes)
         })?;
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
-        let (request, Sender { reader, watchers, .. }) = (request.into_inner(), &*self.sender);
+        let request = request.into_inner();
+        let Sender { reader, watchers, .. } = &*self.sender;
         let filter = filter(&request.subjects, &request.subject_prefixes)?;
         let slot = watchers.slot(Kind::of_watch(&request), peer)?;
         let token = match (&*request.resume_token, request.from_index) {
@@ -185,7 +186,8 @@ impl OperationLog for OperationLogService {
     async fn read(&self, mut request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let (client, sight) = check(&mut request, Reader::check_read)?;
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
-        let (request, Sender { reader, watchers, .. }) = (request.into_inner(), &*self.sender);
+        let request = request.into_inner();
+        let Sender { reader, watchers, .. } = &*self.sender;
         let filter = match sight {
             Sight::LimitedToOne => None,
             Sight::Full | Sight::Limited => filter(&request.subjects, &request.subject_prefixes)?,
@@ -234,15 +236,14 @@ impl OperationLog for OperationLogService {
         let (caller, sight) = check(&mut request, |client, it| client.check_list(it))?;
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
         let client = relayed_client(&request).unwrap_or_else(|| caller.client(peer));
-        let (request, Sender { reader, watchers, .. }) = (request.into_inner(), &*self.sender);
+        let request = request.into_inner();
+        let Sender { reader, watchers, .. } = &*self.sender;
         for (name, text) in [("prefix", &request.prefix), ("after", &request.after)] {
             check_subject(text).map_err(|invalid| wire::invalid(&format!("{name} is invalid: {invalid}")))?;
         }
         let slot = watchers.slot(Kind::Finite, peer)?;
-        let (from, to) = (
-            OperationIndex(request.from_index.max(1)),
-            OperationIndex(request.to_index),
-        );
+        let from = OperationIndex(request.from_index.max(1));
+        let to = OperationIndex(request.to_index);
         // Operations that are committed here never change, so later pages need no leader.
         let is_committed = to.0 != 0 && to <= *self.handle.commit().borrow();
         let (_, to) = range(from, to, self.readable(is_committed).await?)?;
@@ -264,12 +265,15 @@ impl OperationLog for OperationLogService {
         mut request: Request<GetLogStatusRequest>,
     ) -> Result<Response<GetLogStatusResponse>, Status> {
         let (_, sight) = check(&mut request, |client, _| Ok(client.sight()))?;
-        let (status, disconnected) = (self.handle.status(), self.handle.disconnected());
+        let status = self.handle.status();
+        let disconnected = self.handle.disconnected();
         let dropped = *self.handle.dropped().borrow();
         let mut status = wire::log_status(&status, dropped, disconnected);
         if sight != Sight::Full {
-            (status.commit_hash, status.commit_attributes_hash) = (0, 0);
-            (status.dropped_hash, status.dropped_attributes_hash) = (0, 0);
+            status.commit_hash = 0;
+            status.commit_attributes_hash = 0;
+            status.dropped_hash = 0;
+            status.dropped_attributes_hash = 0;
         }
         Ok(Response::new(status))
     }

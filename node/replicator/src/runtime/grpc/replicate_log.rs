@@ -119,7 +119,8 @@ impl Replicator for ReplicatorService {
             done: CancellationToken::new(),
         };
         tokio::spawn(listen(self.handle.clone(), request.into_inner(), to_node, permit));
-        let (watchers, consumers) = (self.watchers.clone(), Arc::clone(&self.consumers));
+        let watchers = self.watchers.clone();
+        let consumers = Arc::clone(&self.consumers);
         let reports = Reports::new(progresses, executors).map(move |report| {
             let mut response = report.encode();
             if let Some(Answer::Progress(progress)) = &mut response.message {
@@ -167,7 +168,8 @@ impl Replicator for ReplicatorService {
         if call.commit_index > u64::MAX / 2 {
             return Err(wire::invalid("the commit index is too high"));
         }
-        let (caller, commit) = (call.caller.unwrap_or_default(), OperationIndex(call.commit_index));
+        let caller = call.caller.unwrap_or_default();
+        let commit = OperationIndex(call.commit_index);
         match self.consumers.call(caller, request, commit, before_start).await {
             Ok(response) => Ok(Response::new(ConsumerAnswer {
                 response: Some(response),
@@ -264,14 +266,16 @@ async fn listen(
     mut to_node: ToNode,
     _permit: OwnedSemaphorePermit,
 ) {
-    let (done, end) = (to_node.done.clone(), to_node.messages.clone());
+    let done = to_node.done.clone();
+    let end = to_node.messages.clone();
     let hello = match timeout(HELLO_MAX, first(&mut incoming)).await {
         Ok(Ok(hello)) => hello,
         Ok(Err(refused)) => return drop(end.try_send(Err(refused))),
         Err(_) => return drop(end.try_send(Err(wire::invalid("no hello came in time")))),
     };
     let stream = handle.next_stream();
-    (to_node.knows_executors, to_node.knows_leaders) = (hello.knows_executors(), hello.knows_leaders());
+    to_node.knows_executors = hello.knows_executors();
+    to_node.knows_leaders = hello.knows_leaders();
     let open = CoreRequest::Open {
         stream,
         hello,

@@ -92,7 +92,8 @@ impl Sender {
 impl Sending {
     /// A client that does not read up to the final status keeps its slot, because its connection still uses memory.
     async fn run(mut self) {
-        let (sender, mut closed) = (Arc::clone(&self.sender), pin!(self.outlet.closed()));
+        let sender = Arc::clone(&self.sender);
+        let mut closed = pin!(self.outlet.closed());
         let mut ended = tokio::select! {
             ended = self.send_all() => ended,
             () = &mut closed => return,
@@ -176,7 +177,8 @@ impl Sending {
 
     /// Whether a step that has found nothing is followed by a message.
     fn is_due(&self, step: &Step) -> bool {
-        let (is_first, silence) = (self.message.is_none(), self.sent_at.elapsed());
+        let is_first = self.message.is_none();
+        let silence = self.sent_at.elapsed();
         if self.cursor.end().is_none() {
             // The first is sent at once, because some proxies hold back the start of a response until then.
             let begins = is_first && matches!(step, Step::Idle);
@@ -190,8 +192,11 @@ impl Sending {
 
     /// Resolves when a keep-alive message is due, or fails when the replicator has lost contact with the cluster.
     fn idle(&self, committed_at: Option<Instant>) -> impl Future<Output = Result<(), Status>> + use<> {
-        let (sender, began, keep_alive) = (Arc::clone(&self.sender), self.began, self.call.keep_alive);
-        let (is_first, next) = (self.message.is_none(), self.sent_at + KEEP_ALIVE_INTERVAL);
+        let sender = Arc::clone(&self.sender);
+        let began = self.began;
+        let keep_alive = self.call.keep_alive;
+        let is_first = self.message.is_none();
+        let next = self.sent_at + KEEP_ALIVE_INTERVAL;
         let due = if is_first { self.began } else { next };
         async move {
             tokio::select! {

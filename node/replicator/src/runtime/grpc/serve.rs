@@ -100,7 +100,8 @@ pub(in crate::runtime) async fn serve(
     routes: Routes,
     stop: CancellationToken,
 ) -> Result<(), tonic::transport::Error> {
-    let (connections, guard) = (shared.connections, shared.guard);
+    let connections = shared.connections;
+    let guard = shared.guard;
     // The node's pulls wait on one connection, and must leave streams for its acknowledgements.
     let consumer_calls = if services.replicator { 2 * PULLS_MAX } else { 0 };
     let streams_max = shared.watchers.calls_max().max(consumer_calls) + OTHER_STREAMS_MAX;

@@ -130,7 +130,8 @@ impl Watchers {
     pub(in crate::runtime) fn watch(&self, peer: Option<SocketAddr>, next: OperationIndex) -> Watch {
         let mut watches = locked(&self.watches);
         watches.last_id += 1;
-        let (id, next) = (watches.last_id, Arc::new(AtomicU64::new(next.0)));
+        let id = watches.last_id;
+        let next = Arc::new(AtomicU64::new(next.0));
         let progress = Progress {
             peer,
             next: Arc::clone(&next),

@@ -135,7 +135,8 @@ impl Probe for ReplicatorProbe {
     fn status(&self) -> Value {
         let status = self.handle.status();
         let (watches, slowest_watches) = self.watchers.slowest(status.commit.index);
-        let (disconnected, space) = (self.handle.disconnected(), self.volume.space());
+        let disconnected = self.handle.disconnected();
+        let space = self.volume.space();
         let hash = |position: OperationPosition| format!("{:016x}", position.running_hash);
         let body = StatusBody {
             node: self.node,

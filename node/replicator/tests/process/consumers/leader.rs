@@ -234,7 +234,8 @@ impl Leader {
             token: lease.token,
             ..Default::default()
         };
-        let (name, acks) = (name.into(), leases.into_iter().map(ack).collect());
+        let name = name.into();
+        let acks = leases.into_iter().map(ack).collect();
         let answer = self
             .call(Request::Acknowledge(v1::AcknowledgeRequest { name, acks }))
             .await;

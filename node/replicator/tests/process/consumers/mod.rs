@@ -281,7 +281,8 @@ async fn a_replaced_replicator_reads_at_another_member_and_skips_nothing() {
     assert_eq!(leader.consume("a", 3).await, [1, 5, 6]);
 
     // The answers that a member gives by itself.
-    let (count, since) = (Some(Wanted::Count(true)), Some(Wanted::SinceMicros(78)));
+    let count = Some(Wanted::Count(true));
+    let since = Some(Wanted::SinceMicros(78));
     let part = |through_index, count| {
         Some(Outcome::Part(v1::HistoryPart {
             through_index,

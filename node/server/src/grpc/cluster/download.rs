@@ -35,7 +35,8 @@ pub(crate) async fn run(
 }
 
 fn chunk(service: &ClusterService, next: &mut u64, data: Bytes) -> v1::DownloadSnapshotResponse {
-    let (offset, bytes) = (*next, u64::try_from(data.len()).unwrap_or(u64::MAX));
+    let offset = *next;
+    let bytes = u64::try_from(data.len()).unwrap_or(u64::MAX);
     *next = offset.saturating_add(bytes);
     service.metrics.snapshot_bytes_downloaded.inc_by(bytes);
     v1::DownloadSnapshotResponse { offset, data }

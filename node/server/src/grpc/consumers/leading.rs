@@ -28,7 +28,9 @@ const RETRY_WAIT: Duration = Duration::from_millis(25);
 
 impl Consumers {
     pub(super) async fn lead(&self, mut request: Request, origin: &Origin) -> Result<Response, Status> {
-        let (guard, kind, patient_until) = (&self.node.guard, Kind::of(&request), Instant::now() + PATIENCE);
+        let guard = &self.node.guard;
+        let kind = Kind::of(&request);
+        let patient_until = Instant::now() + PATIENCE;
         loop {
             self.check_level(&Route::ThisNode).await?;
             let caller = guard.consumer_caller(identity(origin));
@@ -68,7 +70,9 @@ impl Consumers {
         mut caller: v1::ConsumerCaller,
         origin: &Origin,
     ) -> Result<Response, Status> {
-        let (guard, kind, node) = (&self.node.guard, Kind::of(&request), self.node.config.node);
+        let guard = &self.node.guard;
+        let kind = Kind::of(&request);
+        let node = self.node.config.node;
         let commit = self.commit_index(kind).await?;
         // After a rollback, version 0.3.0 would lock a client out of a consumer whose owner has several names.
         if self.node.core.published().feature_level < Some(FeatureLevel::FINE_OWNERS) {

@@ -184,7 +184,8 @@ mod tests {
                 error: error.to_owned(),
                 ..Default::default()
             };
-            let (name, acks) = ("a".to_owned(), vec![ack; count]);
+            let name = "a".to_owned();
+            let acks = vec![ack; count];
             Bytes::from(v1::AcknowledgeRequest { name, acks }.encode_to_vec())
         };
         let largest = acks(4_096, &"e".repeat(1_024));

@@ -114,7 +114,8 @@ impl Consumers {
 
     /// Answers a call that the guard has admitted. The share stands for the memory of a long answer.
     pub(crate) async fn call(&self, request: Request, origin: &Origin) -> Result<(Response, Share), Status> {
-        let (method, kind) = (methods::name(&request), Kind::of(&request));
+        let method = methods::name(&request);
+        let kind = Kind::of(&request);
         let changed = methods::changed_consumer(&request).cloned();
         let latest = Instant::now() + CALL_MAX;
         let deadline = origin.answer_until().map_or(latest, |until| until.min(latest));

@@ -34,7 +34,9 @@ impl Call for v1::SubmitManyRequest {
         permit: Permit<'_>,
         reservation: Reservation,
     ) -> Result<Self::Response, Status> {
-        let (service, client_id, count) = (permit.service, self.client_id.into(), self.operations.len());
+        let service = permit.service;
+        let client_id = self.client_id.into();
+        let count = self.operations.len();
         let mut response = v1::SubmitManyResponse {
             sequences: Vec::with_capacity(count),
             indexes: Vec::with_capacity(count),

@@ -132,7 +132,8 @@ impl OperationsService {
         leader: &Leader,
         origin: &Origin,
     ) -> Result<C::Response, Status> {
-        let (needed, timeout) = (call.needed(), origin.time.map(|(_, timeout)| timeout));
+        let needed = call.needed();
+        let timeout = origin.time.map(|(_, timeout)| timeout);
         let (channel, request) = self.to_leader(
             call,
             Hop {

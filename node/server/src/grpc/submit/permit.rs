@@ -68,7 +68,8 @@ impl<'a> Permit<'a> {
             stream: None,
             needs_attributes: C::NEEDS_ATTRIBUTES,
         };
-        let (core, deadline) = (&self.service.core, self.origin.answer_until());
+        let core = &self.service.core;
+        let deadline = self.origin.answer_until();
         let submit = self.stamp(request, reservation, Recipient::Call(sender));
         if C::WAITS_FOR_QUEUE {
             // Boxed, so that the futures of the other calls stay small.

@@ -29,8 +29,10 @@ impl Call for v1::SubmitClientRequestRequest {
     }
 
     async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status> {
-        let (service, origin) = (permit.service, permit.origin);
-        let (data, client_id) = (self.operation.clone(), self.client_id.as_str().into());
+        let service = permit.service;
+        let origin = permit.origin;
+        let data = self.operation.clone();
+        let client_id = self.client_id.as_str().into();
         let operation = operation::checked(data, &client_id, self.sequence, self.acknowledged_through)?;
         let answers = permit.submit::<Self>([Proposal::plain(0, operation)].into(), reservation);
         let committed = match answers.await?.and_then(only) {

@@ -76,7 +76,8 @@ impl MemoryFile {
     /// Loses some of the sectors that are not fsynced, and possibly the length that is not fsynced. Returns whether a
     /// sector survived although an earlier sector was lost.
     pub(super) fn lose(&mut self, random: &mut dyn Rng) -> bool {
-        let (mut lost, mut disordered) = (false, false);
+        let mut lost = false;
+        let mut disordered = false;
         let mut length = if coin(random) {
             self.durable_length
         } else {

@@ -125,7 +125,8 @@ impl<R: Record> Wal<R> {
             through,
             fsynced,
         } = checkpoints.requested.take_if(is_due)?;
-        let (log_start, resumption) = (self.compaction.log_start(), candidate.resumption);
+        let log_start = self.compaction.log_start();
+        let resumption = candidate.resumption;
         if !(1..=through).contains(&self.first_index) || resumption.segment < log_start.segment {
             // These records were compacted.
             return None;

@@ -350,7 +350,8 @@ mod tests {
             99_999,
         ] {
             let payload = payload(length);
-            let (a, b) = (payload.slice(..length / 3), payload.slice(length / 3..));
+            let a = payload.slice(..length / 3);
+            let b = payload.slice(length / 3..);
             let encoded = encode_batch(SEGMENT, PREVIOUS, FSYNCED_LENGTHS, &[a, b]);
             assert_eq!(encoded.bytes.len(), encoded_bytes(length));
             assert!(payload_capacity(encoded.bytes.len() as u64).unwrap() >= length);

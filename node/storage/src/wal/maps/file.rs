@@ -88,7 +88,8 @@ impl Seal {
     }
 
     fn crc(self, offset: usize, content: &[u8]) -> u32 {
-        let (SegmentId { owner, sequence }, link) = (self.segment_id, self.link);
+        let SegmentId { owner, sequence } = self.segment_id;
+        let link = self.link;
         let mut crc = crc32fast::Hasher::new();
         for field in [owner, sequence, link.sequence, link.crc.into(), offset as u64] {
             crc.update(&field.to_le_bytes());
@@ -165,7 +166,8 @@ impl Root {
             .firsts
             .partition_point(|&first| first <= index)
             .checked_sub(1)?;
-        let (first, per_page) = (*self.firsts.get(number)?, parts_per_page(self.parts));
+        let first = *self.firsts.get(number)?;
+        let per_page = parts_per_page(self.parts);
         let block = Block::Page {
             first,
             offset: ROOT_BYTES + number * (per_page * PART_BYTES + CRC_BYTES),

@@ -140,7 +140,8 @@ impl Maps {
         self.missing.remove(&segment);
         if segment == self.current.segment {
             map.append(std::mem::take(&mut self.current.map));
-            (self.current.map, self.current.begins) = (map, None);
+            self.current.map = map;
+            self.current.begins = None;
         } else {
             self.store(segment, map);
         }

@@ -116,11 +116,13 @@ impl SegmentMap {
         let range_of = |start, end| offset_in_batch(start)..offset_in_batch(end).min(batch.len());
         let mut records = records.peekable();
         while let Some(first) = records.next() {
-            let (mut last, mut body_bytes) = (first, first.body_bytes());
+            let mut last = first;
+            let mut body_bytes = first.body_bytes();
             while let Some(next) = records.next_if(|next| {
                 last.index.checked_add(1) == Some(next.index) && (next.end - first.start) as u64 <= PART_BYTES
             }) {
-                (last, body_bytes) = (next, body_bytes + next.body_bytes());
+                last = next;
+                body_bytes = body_bytes + next.body_bytes();
             }
             let range = range_of(first.start, last.end);
             self.push(Part {
@@ -201,7 +203,8 @@ impl Excerpt {
                 excerpt.fills = true;
                 break;
             }
-            (next_index, excerpt.range.end) = (part.next_index(), part.end());
+            next_index = part.next_index();
+            excerpt.range.end = part.end();
             excerpt.parts.push(*part);
         }
         Some(excerpt)

@@ -198,7 +198,8 @@ impl<'a, R: Record> LogReader<'a, R> {
             }
             if is_mapped {
                 let batch = files.window(sequence, at.offset, head.encoded_bytes())?;
-                let (map, records) = (&mut self.current_map.map, format::record_spans(payload.clone()));
+                let map = &mut self.current_map.map;
+                let records = format::record_spans(payload.clone());
                 map.add(at.offset, head.link.crc, &batch, records);
             }
             self.read_batch(at, &head, payload)

@@ -158,7 +158,8 @@ impl LogEnd {
         end: u64,
         stale_in_current: bool,
     ) -> Result<(), OpenError> {
-        let (next, sequence) = (self.link.sequence + 1, at.sequence);
+        let next = self.link.sequence + 1;
+        let sequence = at.sequence;
         if sequence <= next {
             return Ok(());
         }

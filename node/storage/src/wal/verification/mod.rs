@@ -83,7 +83,8 @@ impl Verification {
         if !may_write || self.bytes_since_bookmark <= self.bookmark_interval? {
             return None;
         }
-        (self.bytes_since_bookmark, self.has_bookmark) = (0, true);
+        self.bytes_since_bookmark = 0;
+        self.has_bookmark = true;
         Some(bookmark::store(owner, segment))
     }
 }
@@ -127,7 +128,8 @@ impl<R: Record> Wal<R> {
         let unverified = || self.verification.unverified.keys().next().copied();
         let sequence = self.maps.last_missing().or_else(unverified)?;
         let summaries = &self.compaction.summaries.by_segment;
-        let (link, current) = (summaries.get(&sequence)?.link, self.maps.current());
+        let link = summaries.get(&sequence)?.link;
+        let current = self.maps.current();
         let end = if sequence == current.segment {
             // The batches in the current map were read when the log was opened, or written since.
             current.begins.unwrap_or((SECTOR_BYTES, link))
@@ -135,10 +137,8 @@ impl<R: Record> Wal<R> {
             let used = self.allocator.segment(sequence).used;
             (used, summaries.get(&(sequence + 1))?.link)
         };
-        let (owner, map) = (
-            self.owner,
-            self.maps.is_missing(sequence).then(SegmentMap::default),
-        );
+        let owner = self.owner;
+        let map = self.maps.is_missing(sequence).then(SegmentMap::default);
         Some(Scan::new(SegmentId { owner, sequence }, link, end, map))
     }
 

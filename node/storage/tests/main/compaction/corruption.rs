@@ -147,7 +147,8 @@ fn corrupt_stamp_in_a_reused_segment_makes_the_last_batch_suspect() {
         let bytes = disk.content(file).unwrap()[offset..][..8].try_into().unwrap();
         u64::from_le_bytes(bytes) & !(1 << 63)
     };
-    let (first, sequence) = (stamp(&disk, 512), stamp(&disk, last));
+    let first = stamp(&disk, 512);
+    let sequence = stamp(&disk, last);
     let whole = open(&mut disk.clone()).unwrap().recovery;
     assert!(!whole.suspect_tail && !whole.dropped_tail);
     let mut excused = 0;

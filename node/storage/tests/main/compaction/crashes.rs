@@ -110,7 +110,8 @@ impl Run {
         if self.wal.pending_bytes() > 4 << 20 {
             return;
         }
-        let (last, compacted) = (self.wal.last_index(), self.wal.compacted_through());
+        let last = self.wal.last_index();
+        let compacted = self.wal.compacted_through();
         let truncate_from = (last > compacted && self.random.random_bool(0.1)).then(|| {
             let lowest = (compacted + 1).max(last.saturating_sub(20));
             self.random.random_range(lowest..=last)
@@ -169,7 +170,8 @@ impl Run {
     }
 
     fn read(&mut self) {
-        let (low, high) = (self.wal.first_index(), self.wal.last_index());
+        let low = self.wal.first_index();
+        let high = self.wal.last_index();
         if self.random.random_bool(0.1) {
             let below = self.wal.compacted_through();
             assert_eq!(

@@ -12,7 +12,9 @@ use crate::numbered::Numbered;
 fn disk_use_is_limited_during_continuous_appends() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let mut wal = open(&mut disk).unwrap().wal;
-    let (mut highest, mut renamed, mut created) = (0, 0, 0);
+    let mut highest = 0;
+    let mut renamed = 0;
+    let mut created = 0;
     for round in 0..4_000_u64 {
         append(&mut wal, 10_000);
         // Every 200 records, which fill a segment, all but the last 100 are compacted.

@@ -73,7 +73,8 @@ fn checkpoint_leads_to_the_same_log_as_reading_everything() {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
         let (mut wal, ..) = resume(&mut disk, u64::MAX).unwrap();
-        let (mut committed, mut skipped) = (0, 0);
+        let mut committed = 0;
+        let mut skipped = 0;
         for _ in 0..8 {
             for _ in 0..random.random_range(1..60) {
                 drive(&mut wal, &mut disk);
@@ -103,7 +104,8 @@ fn checkpoint_leads_to_the_same_log_as_reading_everything() {
             let (resumed, recovery, visited) = resume(&mut disk, u64::MAX).unwrap();
             let (_, whole, visits) = open(&mut disk);
             let records = records_of(visits);
-            (wal, skipped) = (resumed, recovery.skipped_through);
+            wal = resumed;
+            skipped = recovery.skipped_through;
             let expected = Recovery {
                 skipped_through: skipped,
                 dropped_tail: recovery.dropped_tail,
@@ -154,7 +156,8 @@ fn whole_log_is_read_if_the_checkpoint_does_not_fit() {
 /// Opens the log, and verifies it until this many bytes are read. Returns the unverified bytes before and after, and the bytes read.
 fn verify_a_part(disk: &mut MemoryDisk, bytes_max: u64) -> (u64, u64, u64) {
     let (mut wal, ..) = resume(disk, u64::MAX).unwrap();
-    let (before, mut bytes) = (wal.unverified_bytes(), 0);
+    let before = wal.unverified_bytes();
+    let mut bytes = 0;
     wal.verify_in_background();
     while bytes < bytes_max
         && let Some((id, op)) = wal.next_op()

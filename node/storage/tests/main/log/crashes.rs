@@ -292,7 +292,8 @@ impl Run {
             self.disk.kill(&in_flight, &mut self.random);
         }
         while self.random.random_bool(0.4) {
-            let (changes, power) = (self.random.random_range(0..4), self.random.random_bool(0.5));
+            let changes = self.random.random_range(0..4);
+            let power = self.random.random_bool(0.5);
             die_while_opening(&mut self.disk, changes, power, &mut self.random);
         }
         let (wal, recovery, visits) = open(&mut self.disk);

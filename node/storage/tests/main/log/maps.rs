@@ -111,7 +111,8 @@ fn a_reader_that_catches_up_reads_the_log_about_once() {
             disk.remove(map);
         }
         let (mut wal, ..) = open(&mut disk);
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         while (found.len() as u64) < RECORDS {
             let next = found.len() as u64 + 1;
             let (part, read) = read_at_most(&mut wal, &mut disk, next..=RECORDS, 128 << 10).unwrap();
@@ -129,7 +130,8 @@ fn maps_that_are_missing_corrupt_or_of_other_data_are_built_again() {
     let (_, other) = log(2_900);
     let (_, mut disk) = log(3_000);
     fill(&mut open(&mut disk).0, &mut disk, 2 * RECORDS, 3_000);
-    let (intact, files) = (disk.clone(), maps(&disk));
+    let intact = disk.clone();
+    let files = maps(&disk);
     disk.remove(files[0]);
     disk.remove(files[1]);
     disk.overwrite(files[1], 0, other.content(files[1]).unwrap());
@@ -196,7 +198,8 @@ fn reads_return_the_last_version_of_each_record() {
                     let lowest = records.len().saturating_sub(30);
                     records.truncate(random.random_range(lowest..=records.len()));
                 }
-                let (kept, bytes_max) = (records.len(), [50, 2_000, 20_000][random.random_range(0..3)]);
+                let kept = records.len();
+                let bytes_max = [50, 2_000, 20_000][random.random_range(0..3)];
                 for _ in 0..random.random_range(0..20) {
                     let data = vec![random.random(); random.random_range(0..bytes_max)].into();
                     let index = records.len() as u64 + 1;
@@ -221,7 +224,8 @@ fn reads_return_the_last_version_of_each_record() {
             for _ in 0..records.len().min(4) {
                 let first = random.random_range(0..records.len());
                 let wanted = &records[first..records.len().min(first + random.random_range(1..400))];
-                let (mut bytes, bytes_max) = (0, random.random_range(1..500_000));
+                let mut bytes = 0;
+                let bytes_max = random.random_range(1..500_000);
                 let fitting = wanted.iter().take_while(|record| {
                     bytes += 8 + record.data.len();
                     bytes <= bytes_max

@@ -20,7 +20,8 @@ fn truncated_log_is_refused() {
     for disk in [disk, restarted, written] {
         let names = segments(&disk);
         // The current segment, and the prepared segment after it.
-        let (current, next) = (names[names.len() - 2], names[names.len() - 1]);
+        let current = names[names.len() - 2];
+        let next = names[names.len() - 1];
         let end = used_bytes_of(&disk, current);
         assert_eq!(used_bytes_of(&disk, next), 512, "it is empty");
         for length in [0, 511, 512, 1024, end - 5000, end - 512, end - 1, end, end + 512] {

@@ -14,10 +14,8 @@ fn corruption_is_reported_with_file_and_offset() {
     let mut random = ChaCha8Rng::seed_from_u64(4);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
-    let (old, new) = (
-        made(5, 1_000, false, &mut random),
-        made(9, 3 * CHUNK_BYTES, false, &mut random),
-    );
+    let old = made(5, 1_000, false, &mut random);
+    let new = made(9, 3 * CHUNK_BYTES, false, &mut random);
     save(&mut snapshots, &mut disk, &old);
     save(&mut snapshots, &mut disk, &new);
     let file = *disk.names().last().unwrap();

@@ -341,7 +341,8 @@ impl Run {
 
 #[test_support::test]
 fn saved_snapshots_survive_crashes() {
-    let (mut resumed, mut saved) = (0, 0);
+    let mut resumed = 0;
+    let mut saved = 0;
     let seeds = seeds(40);
     let many = seeds.end - seeds.start >= 20;
     for seed in seeds {

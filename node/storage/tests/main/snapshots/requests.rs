@@ -85,7 +85,8 @@ fn invalid_requests_are_refused() {
     );
     // If the length is not announced, the amount of data waiting for the disk is limited.
     snapshots.begin(made.manifest, false).unwrap();
-    let (mut offset, piece) = (0, vec![1; 100_000]);
+    let mut offset = 0;
+    let piece = vec![1; 100_000];
     while snapshots.receive(offset, &piece) == Ok(()) {
         offset += 100_000;
     }

@@ -9,7 +9,8 @@ const NEW: &str = "image: {node: 'node:new', replicator: 'replicator:new'}";
 /// Applies record and StatefulSet of the plan, until they stay the same.
 fn apply(world: &mut World) {
     for _ in 0..3 {
-        let (plan, record) = (world.plan(), world.record());
+        let plan = world.plan();
+        let record = world.record();
         world.observed.record = record;
         world.observed.stateful_set = Some(StatefulSetView::new(World::stateful_set_of(&plan)));
     }
@@ -194,7 +195,8 @@ fn a_cluster_that_was_restored_from_older_data_has_their_level() {
     raise(&mut world);
     for node in 1..=3 {
         world.status(node, |status| {
-            (status.cluster_id, status.feature_level) = (0xc2, 1);
+            status.cluster_id = 0xc2;
+            status.feature_level = 1;
         });
     }
     request(&mut world, OLD);

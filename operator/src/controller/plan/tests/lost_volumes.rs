@@ -145,7 +145,8 @@ fn lost_volumes_are_replaced_one_at_a_time() {
 /// Kubernetes counts from the last report of the kubelet, also while nobody could contradict.
 #[test]
 fn a_volume_is_lost_only_while_a_leader_and_a_current_view_confirm_it() {
-    let (mut losses, start) = (Losses::default(), Instant::now());
+    let mut losses = Losses::default();
+    let start = Instant::now();
     let lost = with_lost(3, &[2]);
     let mut leaderless = with_lost(3, &[2]);
     leaderless.status(1, |status| status.ready = false);

@@ -55,7 +55,8 @@ fn surplus_members_leave_in_one_change_after_a_transfer_of_leadership() {
         for progress in &mut status.progress {
             // The new leader's progress lists the old leader instead of itself.
             if progress.node == 5 {
-                (progress.node, progress.member_id) = (1, member(1));
+                progress.node = 1;
+                progress.member_id = member(1);
             }
         }
     });
@@ -107,13 +108,16 @@ fn the_node_of_a_removed_member_restarts_as_a_new_member() {
     world.status(4, |status| status.was_removed = true);
     assert_eq!(world.next_step(), "delete demo-3", "it has learnt of it");
     world.status(4, |status| {
-        (status.cluster_id, status.was_removed, status.member_id) = (0, true, 204);
+        status.cluster_id = 0;
+        status.was_removed = true;
+        status.member_id = 204;
     });
     assert_eq!(world.next_step(), "add 204");
 
     // A learner that was unreachable when it was removed never learns of it.
     world.status(4, |status| {
-        (status.cluster_id, status.was_removed) = (CLUSTER_ID, false);
+        status.cluster_id = CLUSTER_ID;
+        status.was_removed = false;
     });
     world.pod(4).age_seconds = 100;
     world.observed.strays_deleted.insert(4, 1);

@@ -22,7 +22,8 @@ fn a_lost_quorum_is_reported_with_missing_voters_and_advice() {
         assert!(trouble.message.contains(part), "{trouble:?}");
     }
     world.status(2, |status| {
-        (status.member_id, status.cluster_id) = (member(2), CLUSTER_ID);
+        status.member_id = member(2);
+        status.cluster_id = CLUSTER_ID;
     });
     assert_eq!(world.plan().trouble.unwrap().reason, "NoLeader");
 }

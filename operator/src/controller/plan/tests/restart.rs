@@ -112,7 +112,8 @@ fn no_pod_restarts_before_followers_have_responded_to_a_new_leader() {
     world.set_spec("replicas: 5\nlog: {level: debug}");
     world.add_stateful_set(5);
     for progress in &mut world.leader().unwrap().progress {
-        (progress.match_log_index, progress.caught_up) = (0, false);
+        progress.match_log_index = 0;
+        progress.caught_up = false;
     }
     assert!(world.next_step().starts_with("waits"), "{}", world.next_step());
 }

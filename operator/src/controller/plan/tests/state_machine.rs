@@ -187,7 +187,8 @@ fn a_rollout_stops_at_differing_outputs() {
 /// The state machine of the node crashes again and again.
 fn crashes(world: &mut World, node: u32) {
     let pod = world.pod(node);
-    (pod.ready, pod.unready_seconds) = (false, 40);
+    pod.ready = false;
+    pod.unready_seconds = 40;
     pod.state_machine = Some(StateMachineView {
         ready: false,
         others_ready: true,
@@ -231,7 +232,9 @@ fn a_new_spec_repairs_crashing_state_machines() {
     assert_eq!(world.next_step(), "delete demo-2");
     let revision = world.revision();
     let pod = world.pod(3);
-    (pod.ready, pod.unready_seconds, pod.revision) = (true, 0, Some(revision));
+    pod.ready = true;
+    pod.unready_seconds = 0;
+    pod.revision = Some(revision);
     pod.state_machine = Some(StateMachineView {
         ready: true,
         others_ready: true,
@@ -325,7 +328,8 @@ fn services_publish_pods_whose_state_machine_is_down() {
         world.pod(2).ready = true;
         let machine = world.pod(2).state_machine.as_mut().unwrap();
         machine.ready = true;
-        (machine.restarts, machine.ended_seconds) = (restarts, Some(ended_seconds));
+        machine.restarts = restarts;
+        machine.ended_seconds = Some(ended_seconds);
     };
     for (restarts, ended_seconds, expected) in [(1, 5, READY), (2, 5, ALL), (2, 599, ALL), (9, 600, READY)] {
         runs(&mut world, restarts, ended_seconds);
@@ -338,6 +342,7 @@ fn services_publish_pods_whose_state_machine_is_down() {
     // Another container of the pod is unready, too.
     crashes(&mut world, 2);
     let machine = world.pod(2).state_machine.as_mut().unwrap();
-    (machine.others_ready, machine.restarts) = (false, 1);
+    machine.others_ready = false;
+    machine.restarts = 1;
     assert_eq!(published(&world), READY);
 }

@@ -138,7 +138,8 @@ fn pods_without_requests_neither_restart_nor_get_any() {
         world.pod(node).revision.clone_from(&revision);
     }
     let mut set = world.observed.stateful_set.take().unwrap();
-    (set.revision, set.pod_defaults) = (revision.clone(), PodDefaults::FIRST);
+    set.revision = revision.clone();
+    set.pod_defaults = PodDefaults::FIRST;
     world.observed.record.pod_defaults = None;
     let requests = |world: &World| {
         let plan = world.plan();

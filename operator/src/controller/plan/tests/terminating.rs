@@ -50,7 +50,8 @@ fn no_pod_restarts_whose_terminating_volume_is_needed() {
     for (replicas, terminating, change, step, is_stalled) in cases {
         let mut world = world(replicas, terminating);
         change(&mut world);
-        let (next, trouble) = (world.next_step(), world.plan().trouble);
+        let next = world.next_step();
+        let trouble = world.plan().trouble;
         assert!(next.starts_with(step), "{terminating:?} of {replicas}: {next}");
         let reason = trouble.map(|trouble| trouble.reason);
         assert_eq!(

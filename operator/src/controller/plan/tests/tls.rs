@@ -187,7 +187,8 @@ fn an_upgrade_of_the_operator_alone_restarts_no_pod() {
     // The template stays, whether or not the default does.
     let after = template(&world);
     let set = world.observed.stateful_set.as_mut().unwrap();
-    (set.revision, set.has_certificates) = (pod::revision(&after).map(str::to_owned), true);
+    set.revision = pod::revision(&after).map(str::to_owned);
+    set.has_certificates = true;
     world.certificates_by_default = false;
     assert_eq!(template(&world), after);
 }

@@ -17,7 +17,8 @@ impl Context<'_> {
         if self.raft.leader.is_none() {
             return state(true, "NoLeader", "no leader is known: there may be no quorum");
         }
-        let (voters, live) = (self.situation.voters, self.situation.working_voters());
+        let voters = self.situation.voters;
+        let live = self.situation.working_voters();
         if voters == 1 && self.desired.replicas() > 1 {
             let message = "only one member votes until the others have caught up: if its volume is lost, so are the data";
             return state(true, "SingleVoter", message);

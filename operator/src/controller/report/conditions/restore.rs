@@ -24,7 +24,8 @@ impl Context<'_> {
         let Some(archive) = bootstrap::origin(self.desired.cluster) else {
             return state(false, "NoBootstrap", "spec.bootstrap has no archive");
         };
-        let (url, record) = (&archive.url, &self.observed.record);
+        let url = &archive.url;
+        let record = &self.observed.record;
         match &record.restore {
             Some(Restore::Done(restored)) => self.done(url, restored),
             Some(Restore::Skipped) => {

@@ -40,7 +40,8 @@ fn states(
 ) -> Vec<ConditionState> {
     let desired = world.desired();
     let raft = raft_of(&world.observed.pods, desired.patience());
-    let (mut absence, start) = (Absence::default(), Instant::now());
+    let mut absence = Absence::default();
+    let start = Instant::now();
     let mut missing = |seconds| {
         let now = start + Duration::from_secs(seconds);
         absence.update(
@@ -339,7 +340,8 @@ fn a_cluster_whose_disks_are_full_is_not_available() {
 fn a_filling_volume_is_mentioned_and_degrades_nothing() {
     let mut world = ready_world(3);
     world.status(2, |status| {
-        (status.disk_bytes, status.disk_free_bytes) = (100, 15);
+        status.disk_bytes = 100;
+        status.disk_free_bytes = 15;
     });
     let degraded = find(&world, &Failures::default(), "Degraded");
     assert_eq!(
@@ -418,7 +420,8 @@ fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
     );
     let mut world = lost(Some("worker-2"), Some(60));
     check(&world, "NodeMissing", [COMMANDS, "demo-2 --force"]);
-    (world.pod(3).deleting, world.pod(3).overdue_seconds) = (true, 60);
+    world.pod(3).deleting = true;
+    world.pod(3).overdue_seconds = 60;
     check(&world, "PodTerminating", [COMMANDS, "demo-2 --force"]);
     let mut world = unschedulable();
     check(&world, "Unschedulable", ["is permanently lost", COMMANDS]);
@@ -532,7 +535,8 @@ fn the_next_volume_is_named_while_disks_are_full() {
     // Node 2 has one of the two copies of the last entry.
     world.status(1, |status| status.last_log_index = 9);
     for (progress, index) in world.leader().unwrap().progress.iter_mut().zip([9, 8]) {
-        (progress.caught_up, progress.match_log_index) = (false, index);
+        progress.caught_up = false;
+        progress.match_log_index = index;
     }
     for kind in ["Available", "Degraded", "Stalled", "StorageResizeUnsupported"] {
         let message = find(&world, &failures, kind).message;
@@ -598,7 +602,8 @@ fn a_terminating_volume_is_reported() {
     ];
     for (replicas, seconds, change, part) in cases {
         let mut world = ready_world(replicas);
-        (world.claim(1).deleting, world.claim(1).deleting_seconds) = (true, seconds);
+        world.claim(1).deleting = true;
+        world.claim(1).deleting_seconds = seconds;
         change(&mut world);
         let degraded = find(&world, &Failures::default(), "Degraded");
         assert!(degraded.message.contains(part), "{part}: {degraded:?}");
@@ -673,7 +678,8 @@ fn full_disks_are_the_reason_if_they_leave_no_ready_leader() {
         world.status(1, |status| status.set_role(role));
         for node in 1..=3 {
             world.status(node, |status| {
-                (status.ready, status.disk_full) = (false, full.contains(&node));
+                status.ready = false;
+                status.disk_full = full.contains(&node);
             });
         }
         for &node in down {
@@ -1056,7 +1062,8 @@ fn the_reason_for_a_pending_feature_level_is_reported() {
     let mut world = ready_world(3);
     for node in 1..=3 {
         world.status(node, |status| {
-            (status.feature_level, status.feature_level_max) = (1, 1);
+            status.feature_level = 1;
+            status.feature_level_max = 1;
         });
     }
     assert_eq!(pending(&world).is, Some(false));
@@ -1123,7 +1130,8 @@ fn members_that_lack_history_or_drop_it_are_reported() {
             |world| {
                 world.status(2, |status| {
                     let replicator = status.replicator.as_mut().unwrap();
-                    (replicator.feature_level_max, replicator.retain_all) = (3, false);
+                    replicator.feature_level_max = 3;
+                    replicator.retain_all = false;
                 });
             },
             Some(true),
@@ -1301,7 +1309,8 @@ fn availability_is_that_of_raftctl() {
             "the followers only run",
             |world| {
                 for node in [2, 3] {
-                    (world.pod(node).node, world.pod(node).ready) = (None, false);
+                    world.pod(node).node = None;
+                    world.pod(node).ready = false;
                 }
             },
             "NoMajority",

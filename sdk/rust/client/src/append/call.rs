@@ -66,7 +66,8 @@ impl Client {
                         && [reason::SESSION_EXPIRED, reason::FORBIDDEN].contains(&reason.as_str()) =>
                 {
                     batches.forget_session();
-                    (may_reopen, earlier) = (false, Earlier::NotAppended);
+                    may_reopen = false;
+                    earlier = Earlier::NotAppended;
                 }
                 outcome => return outcome,
             }
@@ -89,7 +90,8 @@ impl Client {
             submission,
         );
         // What failed attempts have told: where the operations are committed, and where the history begins.
-        let (committed_at, history_from) = (&AtomicU64::new(0), &AtomicU64::new(0));
+        let committed_at = &AtomicU64::new(0);
+        let history_from = &AtomicU64::new(0);
         if let Earlier::Committed(first_index) = earlier {
             committed_at.store(first_index, Relaxed);
         }

@@ -575,7 +575,8 @@ impl Client {
         M: Clone,
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (method, message) = (&method, &message);
+        let method = &method;
+        let message = &message;
         let answer = self.call(call, |channel, remaining| async move {
             let request = || {
                 let mut request = Request::new(message.clone());
@@ -783,7 +784,8 @@ impl Client {
         let Some(leader) = self.targets().answered(target, leader, Instant::now()) else {
             return;
         };
-        let (client, target) = (self.clone(), target.clone());
+        let client = self.clone();
+        let target = target.clone();
         tokio::spawn(async move {
             let Ok(_guard) = client.shared.following.try_lock() else {
                 return;
@@ -879,7 +881,8 @@ impl Call {
             message,
             ..
         } = last;
-        let (action, seconds) = (self.action, self.timeout.as_secs_f64());
+        let action = self.action;
+        let seconds = self.timeout.as_secs_f64();
         let unchanged = self.writes.unchanged();
         let separator = if unchanged.is_empty() { ";" } else { "," };
         match verdict {

@@ -205,7 +205,8 @@ impl Client {
     ) -> Result<T, Failed> {
         let began = Instant::now();
         let remaining = || call.timeout.saturating_sub(began.elapsed());
-        let (backoff, endpoints) = (self.options().backoff, self.targets().count());
+        let backoff = self.options().backoff;
+        let endpoints = self.targets().count();
         let mut attempts = Attempts::new(backoff, endpoints, call.writes != Writes::Nothing, true);
         loop {
             let target = self.target();
@@ -255,7 +256,8 @@ impl Client {
 
     /// The answers about consumers do not name the leader. So this asks the current node, in the background.
     pub(super) fn look_for_leader(&self) {
-        let (client, target) = (self.clone(), self.target());
+        let client = self.clone();
+        let target = self.target();
         if self.options().follow_leader {
             tokio::spawn(async move {
                 let status = client.probe(&target, client.options().connect_timeout).await;

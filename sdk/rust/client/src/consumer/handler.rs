@@ -71,7 +71,8 @@ async fn one_by_one<F>(mut lease: Lease, handler: Arc<impl Fn(Delivery) -> F>) -
 where
     F: Future<Output = Result<(), HandlerError>>,
 {
-    let (began, mut attempt) = (Instant::now(), lease.attempt);
+    let began = Instant::now();
+    let mut attempt = lease.attempt;
     for operation in std::mem::take(&mut lease.operations) {
         if lease.is_stopping() || began.elapsed() >= LEASE_USE_MAX {
             return Outcome::release();

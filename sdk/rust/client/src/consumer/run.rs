@@ -67,13 +67,15 @@ impl Client {
         H: Fn(Lease) -> F + Send + Sync + 'static,
         F: Future<Output = Outcome> + Send,
     {
-        let (name, mut concurrency) = (&worker.declaration.name, worker.concurrency.0.subscribe());
+        let name = &worker.declaration.name;
+        let mut concurrency = worker.concurrency.0.subscribe();
         let mut slots = Slots::default();
         let mut pull: InFlight<v1::PullResponse> = None;
         let mut acknowledge: InFlight<Vec<String>> = None;
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut stopped, mut failure) = (None, None);
+        let mut stopped = None;
+        let mut failure = None;
         // When the stop came, a handler ended, or an answer arrived, whichever was last.
         let mut active = Instant::now();
         let mut next_look = active;
@@ -84,7 +86,8 @@ impl Client {
                 slots.cancel_all();
             }
             if acknowledge.is_none() {
-                let (name, acks) = (name.clone(), slots.take_acks(now));
+                let name = name.clone();
+                let acks = slots.take_acks(now);
                 if !acks.is_empty() {
                     let request = v1::AcknowledgeRequest { name, acks };
                     let call = move || self.try_acknowledge(request.clone());

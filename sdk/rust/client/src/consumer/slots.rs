@@ -72,7 +72,8 @@ impl Slots {
     {
         self.lease_timeout = Duration::from_millis(pulled.lease_timeout_milliseconds);
         for leased in pulled.leases {
-            let (token, subject) = (leased.token, leased.subject);
+            let token = leased.token;
+            let subject = leased.subject;
             // A queue has one lease at a time, so an earlier one is lost.
             let earlier = self.subjects.get(&subject);
             if let Some(lost) = earlier.and_then(|(id, _)| self.running.get_mut(id)) {
@@ -91,7 +92,8 @@ impl Slots {
                 operations: leased.operations,
                 progress: Arc::clone(&progress),
             };
-            let (handle, held) = (Arc::clone(handler), Arc::clone(&lock));
+            let handle = Arc::clone(handler);
+            let held = Arc::clone(&lock);
             let handler = self.handlers.spawn(async move {
                 let _held = held.lock().await;
                 handle(lease).await

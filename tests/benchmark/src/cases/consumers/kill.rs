@@ -40,8 +40,11 @@ pub(super) async fn measure(mut cluster: Cluster, operations: u64, payload: usiz
             Ok(sent?)
         }
     };
-    let (mut firsts, mut repeated, mut killed) = (HashMap::new(), Vec::new(), None);
-    let (client, mut done) = (cluster.client()?, Ok(()));
+    let mut firsts = HashMap::new();
+    let mut repeated = Vec::new();
+    let mut killed = None;
+    let client = cluster.client()?;
+    let mut done = Ok(());
     let all_done = async {
         while (firsts.len() as u64) < operations
             && let Ok(Some((index, at))) = timeout(TIMEOUT, deliveries.recv()).await

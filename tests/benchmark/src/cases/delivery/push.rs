@@ -168,7 +168,8 @@ async fn start_copies(
     parallel: u32,
     delivery: &[OsString],
 ) -> Result<()> {
-    let (client, servers) = (cluster.client()?, &mut cluster.servers);
+    let client = cluster.client()?;
+    let servers = &mut cluster.servers;
     let nodes: Vec<_> = servers
         .members()
         .map(|member| servers.address(Port::Clients, member))

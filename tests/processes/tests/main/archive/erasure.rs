@@ -43,7 +43,8 @@ fn having(path: &Path, needles: &[Vec<u8>]) -> Vec<PathBuf> {
             .collect();
     }
     // Most of a log is zeros that were written ahead. No needle has a block of them.
-    let (mut bytes, mut is_after_zeros) = (Vec::new(), false);
+    let mut bytes = Vec::new();
+    let mut is_after_zeros = false;
     for block in fs::read(path).unwrap().chunks(512) {
         let is_zeros = block == [0; 512];
         if !(std::mem::replace(&mut is_after_zeros, is_zeros) && is_zeros) {
@@ -247,9 +248,11 @@ async fn expect_only_the_erasure(cluster: &Cluster, original: &[Value]) {
     let restored = watched(cluster).await;
     assert_eq!(restored.len(), original.len());
     for (before, after) in original.iter().zip(&restored) {
-        let (mut expected, index) = (before.clone(), before["index"].as_u64().unwrap());
+        let mut expected = before.clone();
+        let index = before["index"].as_u64().unwrap();
         if before["subject"] == SUBJECT || index == INDEX {
-            (expected["operation"], expected["headers"]) = (value!("erased"), value!({"erased": "true"}));
+            expected["operation"] = value!("erased");
+            expected["headers"] = value!({"erased": "true"});
         }
         expected["resume_token"] = after["resume_token"].clone();
         assert_eq!(*after, expected);

@@ -56,7 +56,8 @@ async fn files_and_directories_follow_the_umask() {
     process::run(Path::new("/bin/sh"), &arguments, &[])
         .await
         .expect(0, &[]);
-    let (mut paths, mut files) = (vec![cluster.directory().join("archive")], 0);
+    let mut paths = vec![cluster.directory().join("archive")];
+    let mut files = 0;
     while let Some(path) = paths.pop() {
         let mode = path.metadata().expect("it exists").permissions().mode() & 0o777;
         assert_eq!(

@@ -37,7 +37,8 @@ async fn single_run_fills_a_hole_after_the_newest_snapshot() {
 async fn running_archiver_notices_at_its_next_write_that_objects_are_gone() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let second = three_objects(&cluster).await;
-    let (url, port) = (url(&cluster), cluster.spare_port(0));
+    let url = url(&cluster);
+    let port = cluster.spare_port(0);
     let address = format!("127.0.0.1:{port}");
     let flags = [
         "archive",

@@ -104,7 +104,8 @@ async fn bucket_may_require_its_name_in_the_host() {
         (!is_hosted).then_some((403, "SecondLevelDomainForbidden", ""))
     })
     .await;
-    let (endpoint, proxy) = ("http://s3.invalid", [("HTTP_PROXY", &*store)]);
+    let endpoint = "http://s3.invalid";
+    let proxy = [("HTTP_PROXY", &*store)];
     archive(&cluster, endpoint, &["--once"], &proxy)
         .await
         .expect(1, &["--virtual-hosted"]);

@@ -93,11 +93,9 @@ async fn archive_in_google_cloud_storage_is_restored() {
     })
     .await;
     let cluster = Cluster::start(Options::quick().of(1)).await;
-    let (url, text, file) = (
-        "gs://backups/one",
-        key.to_string(),
-        cluster.directory().join("key.json"),
-    );
+    let url = "gs://backups/one";
+    let text = key.to_string();
+    let file = cluster.directory().join("key.json");
     use_archive(
         &cluster,
         url,
@@ -125,17 +123,13 @@ fn sas_token() -> String {
 async fn archive_in_azurite_is_restored() {
     let program = requirements::binary("azurite-blob");
     let cluster = Cluster::start(Options::quick().of(1)).await;
-    let (port, key, token) = (
-        cluster.spare_port(0),
-        BASE64_STANDARD.encode(ACCOUNT_KEY),
-        sas_token(),
-    );
+    let port = cluster.spare_port(0);
+    let key = BASE64_STANDARD.encode(ACCOUNT_KEY);
+    let token = sas_token();
     let flags =
         format!("--blobHost 127.0.0.1 --blobPort {port} --inMemoryPersistence --disableTelemetry --silent");
-    let (flags, accounts) = (
-        flags.split(' ').collect::<Vec<_>>(),
-        format!("{}:{key}", ACCOUNT.1),
-    );
+    let flags = flags.split(' ').collect::<Vec<_>>();
+    let accounts = format!("{}:{key}", ACCOUNT.1);
     let _azurite = Process::spawn_with(
         "azurite",
         &program,
@@ -240,7 +234,8 @@ async fn metadata_services_are_asked_only_with_the_flag() {
 async fn workload_identity_of_azure_is_exchanged_or_its_refusal_is_shown() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let certificates = Certificates::create(&directory.path().join("tls"));
-    let (ca, token) = (certificates.path("peer-ca.crt"), directory.path().join("token"));
+    let ca = certificates.path("peer-ca.crt");
+    let token = directory.path().join("token");
     fs::write(&token, "a-federated-token").expect("it can be written");
     let store = denying_store().await;
     for (status, body, words) in [

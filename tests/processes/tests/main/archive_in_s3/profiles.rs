@@ -207,7 +207,8 @@ async fn refusal_of_a_web_identity_has_the_message_of_sts_without_the_token() {
     let certificates = Certificates::create(&aws.home.path().join("other"));
     let denial = "<Code>AccessDenied</Code><Message>Not authorized with hush-hush-token</Message>";
     let denying = servers::https(&certificates, |_| (403, denial.to_owned())).await;
-    let (ca, token) = (certificates.path("peer-ca.crt"), aws.home.path().join("token"));
+    let ca = certificates.path("peer-ca.crt");
+    let token = aws.home.path().join("token");
     fs::write(&token, "hush-hush-token").expect("it can be written");
     let variables = [
         ("AWS_CA_BUNDLE", ca.to_str().expect("UTF-8")),

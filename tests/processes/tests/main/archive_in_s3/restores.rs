@@ -210,10 +210,8 @@ impl Rig {
     async fn restore(&mut self, log: &[Logged]) {
         self.lose_all_data().await;
         let target = log.len() as u64;
-        let (at, directory) = (
-            target.to_string(),
-            self.cluster.node(1).directory().display().to_string(),
-        );
+        let at = target.to_string();
+        let directory = self.cluster.node(1).directory().display().to_string();
         let flags = [
             "restore",
             URL,

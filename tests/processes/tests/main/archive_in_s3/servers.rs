@@ -55,7 +55,8 @@ pub(super) async fn https(
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.expect("a key pair"))));
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let url = listen(move |stream| {
-        let (accepting, answer) = (acceptor.accept(stream), answer.clone());
+        let accepting = acceptor.accept(stream);
+        let answer = answer.clone();
         async move { serve(accepting.await?, answer).await }
     });
     url.await.replace("http:", "https:")
@@ -92,8 +93,8 @@ pub(super) async fn unreliable_proxy(port: u16) -> String {
         let responses = Arc::clone(&responses);
         async move {
             let mut far = TcpStream::connect(("127.0.0.1", port)).await?;
-            let ((mut requests, mut to_client), (mut from_server, mut to_server)) =
-                (near.split(), far.split());
+            let (mut requests, mut to_client) = near.split();
+            let (mut from_server, mut to_server) = far.split();
             let respond = async {
                 loop {
                     let mut response = Vec::with_capacity(1 << 20);

@@ -20,7 +20,8 @@ async fn consumers_survive_handovers_and_failures() {
         .create(json!({"start": "first", "lease_timeout": "1h"}))
         .await;
     append_all(&consumer.http, ["bad", "slow"]).await;
-    let (bad, slow) = (consumer.lease("").await, consumer.lease("").await);
+    let bad = consumer.lease("").await;
+    let slow = consumer.lease("").await;
     assert!(
         consumer
             .end(&bad, json!({"action": "park", "error": "no such user"}))

@@ -47,7 +47,8 @@ async fn waiting_pulls(cluster: &Cluster, nodes: [u32; 2], consumer: &Consumer) 
     let grpc = ConsumersClient::new(api::channel(at));
     let mut pulls = tokio::task::JoinSet::new();
     for number in 1..256 {
-        let (mut grpc, consumer) = (grpc.clone(), consumer.clone());
+        let mut grpc = grpc.clone();
+        let consumer = consumer.clone();
         pulls.spawn(async move {
             if number % 2 == 0 {
                 drop(consumer.pull("wait=1m").await);

@@ -22,7 +22,8 @@ pub(crate) struct Consumer {
 
 impl Consumer {
     pub(crate) fn new(http: &Http, name: &str) -> Self {
-        let (http, name) = (http.clone(), name.to_owned());
+        let http = http.clone();
+        let name = name.to_owned();
         Self { http, name }
     }
 

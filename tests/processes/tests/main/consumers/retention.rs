@@ -19,11 +19,9 @@ async fn missing_operations_are_read_from_another_member_and_never_skipped() {
     let [replaced, other] = cluster.others(&[leader]).try_into().unwrap();
     let settings = json!({"start": "first", "prefixes": ["old/"]});
     let declare = async |name| Consumer::at(&cluster, other, name).create(settings.clone()).await;
-    let (reader, behind, failing) = (
-        declare("reader").await,
-        declare("behind").await,
-        declare("failing").await,
-    );
+    let reader = declare("reader").await;
+    let behind = declare("behind").await;
+    let failing = declare("failing").await;
     append_all(&reader.http, ["old/a"; 20]).await;
     cluster.wait_until_executed(20).await;
     let lease = failing.lease("max=20").await;

@@ -35,7 +35,8 @@ async fn calls_and_streams_are_answered_while_another_subject_hangs() {
         runs.into_iter()
             .flat_map(|run| run.first_index..run.first_index + run.count)
     };
-    let (mut answered, mut skipped) = (Vec::new(), Vec::new());
+    let mut answered = Vec::new();
+    let mut skipped = Vec::new();
     while let Some(response) = responses.message().await.unwrap() {
         assert_eq!(response.maybe_skipped, []);
         answered.extend(indexes(response.runs));

@@ -57,7 +57,8 @@ impl Endpoint {
 
     /// The first deliveries in the order of their arrival. Checks that every delivery has the key of its operation.
     fn delivered(&self, cluster: u64) -> Subjects {
-        let (mut seen, mut subjects) = (BTreeSet::new(), Subjects::new());
+        let mut seen = BTreeSet::new();
+        let mut subjects = Subjects::new();
         for line in self.runs.iter().flat_map(Process::stdout) {
             let [key, index, subject] = line.split(' ').collect::<Vec<_>>().try_into().unwrap();
             assert_eq!(key, format!("{cluster:016x}/{index}"));

@@ -50,7 +50,8 @@ pub(crate) struct Answer {
 
 impl Http {
     pub(crate) fn at(at: Address) -> Self {
-        let (tls, http2) = (None, None);
+        let tls = None;
+        let http2 = None;
         Self { at, tls, http2 }
     }
 
@@ -88,7 +89,8 @@ impl Http {
         let request = others.fold(Request::builder(), |request, (name, value)| {
             request.header(*name, *value)
         });
-        let (request, body) = (request.method(method), Full::new(body.into()));
+        let request = request.method(method);
+        let body = Full::new(body.into());
         let sending = async {
             if let Some(mut sender) = self.http2.clone() {
                 let request = request.uri(format!("http://{host}{path}"));

@@ -14,10 +14,8 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
     let mut cluster = Cluster::start(stable(3)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
-    let (here, there) = (
-        Http::at(cluster.address(follower)),
-        Http::at(cluster.address(leader)),
-    );
+    let here = Http::at(cluster.address(follower));
+    let there = Http::at(cluster.address(leader));
     let mut first = here.events("last=1", None).await;
     assert_eq!(first.headers["content-type"], "text/event-stream; charset=utf-8");
     assert_eq!(

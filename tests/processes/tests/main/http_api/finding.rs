@@ -116,7 +116,8 @@ async fn subjects_are_listed_and_reads_begin_at_a_time() {
 }
 
 async fn read_since(cluster: &Cluster, http: &Http, log: &[Value]) {
-    let (time, future) = (log[2]["time"].as_str().unwrap(), "2999-01-01T00:00:00%2B01:00");
+    let time = log[2]["time"].as_str().unwrap();
+    let future = "2999-01-01T00:00:00%2B01:00";
     for (parameters, expected, through) in [
         (format!("since={time}"), &[3, 4, 5][..], "5"),
         (format!("since={}", time.replace('Z', "1Z")), &[4, 5], "5"),
@@ -192,10 +193,8 @@ async fn the_previous_version_shares_the_index_and_never_ignores_a_time() {
     cluster
         .replicator(1)
         .install_from(&release.path("raft-replicator"));
-    let (http, directory) = (
-        Http::at(cluster.address(1)),
-        cluster.replicator(1).directory().to_owned(),
-    );
+    let http = Http::at(cluster.address(1));
+    let directory = cluster.replicator(1).directory().to_owned();
     cluster.start_all();
     cluster.wait_until_ready().await;
     fill(&cluster, "old").await;
@@ -206,7 +205,8 @@ async fn the_previous_version_shares_the_index_and_never_ignores_a_time() {
     cluster.replicator(1).install("raft-replicator");
     cluster.start_all();
     cluster.wait_until_ready().await;
-    let (node, future) = (cluster.address(1).to_string(), "2999-01-01T00:00:00Z");
+    let node = cluster.address(1).to_string();
+    let future = "2999-01-01T00:00:00Z";
     let watch = ["watch", "--replicators", &node, "--since", future];
     let refused = processes::process::run(binaries::path("raftctl"), &watch, b"").await;
     assert_eq!(refused.expect(1, &["cannot read from a time"]).text(), "");

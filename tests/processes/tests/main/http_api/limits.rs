@@ -30,13 +30,12 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
     }
     let mut cluster = Cluster::start(stable(3)).await;
     let leader = cluster.leader().await;
-    let (at, term) = (
-        cluster.address(leader),
-        cluster.status(leader).await.unwrap().term,
-    );
+    let at = cluster.address(leader);
+    let term = cluster.status(leader).await.unwrap().term;
     let follower = Http::at(cluster.address(cluster.others(&[leader])[0]));
     let node = cluster.node(leader).process();
-    let (id, before) = (node.id(), node.resident_bytes());
+    let id = node.id();
+    let before = node.resident_bytes();
     let cap = Rlimit {
         current: Some(CAP_BYTES),
         maximum: Some(CAP_BYTES),
@@ -54,7 +53,8 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
     };
     let slow_headers = raw(at, POST.as_bytes()).await;
 
-    let (http1, http2) = (Http::at(at), Http::at(at).with_http2().await);
+    let http1 = Http::at(at);
+    let http2 = Http::at(at).with_http2().await;
     let mut streams: Vec<Open> = Vec::new();
     for round in 0..STREAMS / 64 {
         let open = async |_| {
@@ -132,7 +132,8 @@ async fn idle_connections_give_their_slots_to_new_clients() {
     let mut idle = Vec::new();
     for _ in 0..2 * SLOTS {
         let admitted = eventually("a slot", async || {
-            let (mut stream, mut status) = (raw(at, b"GET / HTTP/1.1\r\n\r\n").await, [0; 12]);
+            let mut stream = raw(at, b"GET / HTTP/1.1\r\n\r\n").await;
+            let mut status = [0; 12];
             stream
                 .read_exact(&mut status)
                 .await

@@ -124,7 +124,8 @@ async fn submit(http: &Http) {
 
 async fn read(http: &Http) {
     let all = http.get("/v1/operations").await.lines();
-    let (term, time) = (&all[0]["term"], &all[0]["time"]);
+    let term = &all[0]["term"];
+    let time = &all[0]["time"];
     assert_eq!(
         all[0],
         json!({"index": 1, "term": term, "time": time, "subject": "orders/1", "headers": {"city": "Köln"}, "submitter": "", "data": "created"})
@@ -217,7 +218,9 @@ async fn submission_ends(http: &Http) {
 
 /// Appends nothing.
 async fn refuse(http: &Http) {
-    let (invalid, operation, mebibyte) = ("INVALID_REQUEST", "INVALID_OPERATION", "x".repeat(1 << 20));
+    let invalid = "INVALID_REQUEST";
+    let operation = "INVALID_OPERATION";
+    let mebibyte = "x".repeat(1 << 20);
     let twice: Headers<'_> = &[("raftlog-header-a", "1"), ("raftlog-header-a", "2")];
     let submissions: [(&str, Headers<'_>, &str, u16, &str); 15] = [
         ("operations?subject=a&unchanged_sinc=0", &[], "x", 400, invalid),

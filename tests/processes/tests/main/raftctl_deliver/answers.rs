@@ -65,7 +65,8 @@ async fn failures_stay_in_their_queue_and_show_no_secret(cluster: &Cluster) {
         subjects.map(|subject| NewOperation::new("x").subject(subject)),
     )
     .await;
-    let (directory, port) = (cluster.directory().display(), cluster.spare_port(0));
+    let directory = cluster.directory().display();
+    let port = cluster.spare_port(0);
     let flags = format!(
         "a --prefix a/ --start first --http-url http://ann:pw1@{}/path-token?key=qk2 --http-headers {directory}/headers \
          --http-token-file {directory}/token --http-signing-secret-file {directory}/signing --retry-backoff 10ms..20ms \

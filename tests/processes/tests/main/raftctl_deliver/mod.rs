@@ -79,7 +79,8 @@ impl Endpoint {
             )
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, mut server) = (listener.local_addr().unwrap().to_string(), JoinSet::new());
+        let address = listener.local_addr().unwrap().to_string();
+        let mut server = JoinSet::new();
         server.spawn(axum::serve(listener, axum::Router::new().fallback(handler)).into_future());
         Self {
             address,
@@ -120,7 +121,8 @@ async fn append_rounds(
     let operations = numbers
         .clone()
         .map(|number| NewOperation::new("x").subject(subject(number)));
-    let (first, mut all) = (append(cluster, operations).await, BTreeMap::<_, Vec<u64>>::new());
+    let first = append(cluster, operations).await;
+    let mut all = BTreeMap::<_, Vec<u64>>::new();
     numbers.for_each(|number| all.entry(subject(number)).or_default().push(first + number));
     all
 }

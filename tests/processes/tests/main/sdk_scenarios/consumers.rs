@@ -58,10 +58,8 @@ impl Stage {
     }
 
     fn start(&self, consumer: &str, worker: &str, concurrency: u32, lease: Duration) -> JoinHandle<Value> {
-        let (driver, call) = (
-            Arc::clone(&self.driver),
-            consume(consumer, worker, concurrency, lease),
-        );
+        let driver = Arc::clone(&self.driver);
+        let call = consume(consumer, worker, concurrency, lease);
         tokio::spawn(async move { driver.call(call, PATIENCE).await })
     }
 

@@ -57,7 +57,8 @@ async fn broken_streams(stage: &Stage) {
             &[2, 4, 6, 8, 10],
         ),
     ] {
-        let (mut read, mut watch) = (filter.clone(), filter);
+        let mut read = filter.clone();
+        let mut watch = filter;
         read["call"] = json!("read");
         // A read that ends without an error is complete.
         begin(stage, &read.to_string(), &breaks[..5], None);
@@ -65,7 +66,8 @@ async fn broken_streams(stage: &Stage) {
         assert_eq!(indexes(&answer), expected);
         assert_has(&answer, &json!({"searched_through": 10}));
 
-        (watch["call"], watch["count"]) = (json!("watch"), json!(expected.len()));
+        watch["call"] = json!("watch");
+        watch["count"] = json!(expected.len());
         begin(stage, &watch.to_string(), &breaks, None);
         assert_eq!(indexes(&stage.call(watch).await), expected);
     }

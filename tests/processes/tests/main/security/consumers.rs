@@ -37,7 +37,8 @@ async fn consumers_are_for_their_owners_while_they_have_the_permission() {
     options.node_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
     options.node_flags.extend(["--access".to_owned(), access]);
-    let (mut cluster, issuer) = (Cluster::prepare(options).await, Issuer::create());
+    let mut cluster = Cluster::prepare(options).await;
+    let issuer = Issuer::create();
     for node in cluster.numbers() {
         let data = cluster.node(node).directory().to_owned();
         std::fs::create_dir_all(&data).unwrap();

@@ -24,7 +24,8 @@ async fn deliver_says_what_it_lacks_and_follows_its_files() {
     let [access, ca, token] =
         ["access.yaml", "peer-ca.crt", "token"].map(|name| certificates.path(name).display().to_string());
     options.node_flags.extend(["--access".to_owned(), access]);
-    let (mut cluster, issuer) = (Cluster::prepare(options).await, Issuer::create());
+    let mut cluster = Cluster::prepare(options).await;
+    let issuer = Issuer::create();
     let data = cluster.node(1).directory().to_owned();
     std::fs::create_dir_all(&data).unwrap();
     std::fs::write(data.join("token-keys.json"), &issuer.published).unwrap();

@@ -42,7 +42,9 @@ async fn files_of_openssl_and_windows_are_read_or_refused_with_the_cause() {
     certificates.write("token", "\u{feff}secret\r\n");
     certificates.write("version-1.crt", VERSION_1);
     wait_for_all(&cluster, "rules in UTF-16", |status| status.tls_peers == "prefer").await;
-    let (ca, certificate, key) = (path("peer-ca.crt"), path("peer.crt"), path("peer.key"));
+    let ca = path("peer-ca.crt");
+    let certificate = path("peer.crt");
+    let key = path("peer.key");
     let submit = async |flags: &[&str]| {
         cluster
             .raftctl(&[&["submit", "a", "--cacert", &ca], flags].concat())
@@ -102,10 +104,8 @@ async fn tls_1_2_needs_its_flag_and_failed_handshakes_are_logged_and_counted() {
         .replicator_flags
         .extend(certificates.flags().into_iter().chain(flags));
     let mut cluster = Cluster::start(options).await;
-    let (node, replicator) = (
-        cluster.address(1).to_string(),
-        cluster.replicator_address(1).to_string(),
-    );
+    let node = cluster.address(1).to_string();
+    let replicator = cluster.replicator_address(1).to_string();
     let connect = async |at: &str| {
         process::run(&openssl, &["s_client", "-brief", "-tls1_2", "-connect", at], b"").await
     };

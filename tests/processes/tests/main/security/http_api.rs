@@ -52,7 +52,8 @@ async fn http_requests_need_the_permissions_of_their_rpcs() {
     options.node_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
     options.node_flags.extend(["--access".to_owned(), access]);
-    let (mut cluster, issuer) = (Cluster::prepare(options).await, Issuer::create());
+    let mut cluster = Cluster::prepare(options).await;
+    let issuer = Issuer::create();
     for node in cluster.numbers() {
         let data = cluster.node(node).directory().to_owned();
         fs::create_dir_all(&data).unwrap();

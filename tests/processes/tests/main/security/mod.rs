@@ -115,7 +115,8 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
     let (cluster, certificates, _directory) = start(RULES).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
-    let (leader, follower) = (cluster.address(leader), cluster.address(follower));
+    let leader = cluster.address(leader);
+    let follower = cluster.address(follower);
     let now = SystemTime::now();
     let [shop, ops] = ["shop", "ops"].map(|name| certificates.client(name, now));
 

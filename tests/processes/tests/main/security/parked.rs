@@ -35,10 +35,8 @@ async fn listing_needs_read_and_commands_need_admin_also_through_a_follower() {
     options.node_flags.push(access);
     let cluster = Cluster::start(options).await;
     let leader = cluster.leader().await;
-    let (leader, follower) = (
-        cluster.address(leader),
-        cluster.address(cluster.others(&[leader])[0]),
-    );
+    let follower = cluster.address(cluster.others(&[leader])[0]);
+    let leader = cluster.address(leader);
     let [shop, reader, ops] =
         ["shop", "reader", "ops"].map(|name| certificates.client(name, SystemTime::now()));
     let list = async |at, client| {

@@ -37,10 +37,8 @@ async fn operations_record_their_client_also_through_a_follower() {
     let rules = "{peers: require, clients: allow, anonymous: [submit], rules: [{who: {commonName: reader}, may: [read]}]}";
     let (cluster, certificates, _directory) = start(rules).await;
     let leader = cluster.leader().await;
-    let (leader, follower) = (
-        cluster.address(leader),
-        cluster.address(cluster.others(&[leader])[0]),
-    );
+    let follower = cluster.address(cluster.others(&[leader])[0]);
+    let leader = cluster.address(leader);
     let [shop, other] = ["shop", "other"].map(|name| certificates.client(name, SystemTime::now()));
     let clients = [&shop, &other, &certificates.member(), &certificates.anonymous()];
     for (client, index) in clients.into_iter().zip(1..) {

@@ -149,7 +149,8 @@ async fn only_valid_tokens_show_an_identity() {
     let client = certificates.anonymous();
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
-    let (leader, follower) = (cluster.address(leader), cluster.address(follower));
+    let leader = cluster.address(leader);
+    let follower = cluster.address(follower);
     let valid = issuer.token(&json!({}));
     assert_eq!(submit(follower, &client, &valid).await.expect("a valid token"), 1);
     assert_eq!(submit(leader, &client, &valid).await.expect("a valid token"), 2);

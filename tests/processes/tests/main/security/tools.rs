@@ -28,11 +28,9 @@ async fn openssl_and_python_connect_with_certificates() {
     let _ = certificates.client("shop", SystemTime::now());
     let at = cluster.address(1).to_string();
     let path = |name: &str| certificates.path(name).display().to_string();
-    let (ca, certificate, key) = (
-        path("peer-ca.crt"),
-        path("client-shop.crt"),
-        path("client-shop.key"),
-    );
+    let ca = path("peer-ca.crt");
+    let certificate = path("client-shop.crt");
+    let key = path("client-shop.key");
     let flags = [
         "s_client",
         "-brief",
@@ -93,7 +91,9 @@ async fn a_node_says_which_keys_it_can_use() {
     let openssl = requirements::binary("openssl");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| directory.path().join(name).display().to_string();
-    let (certificate, key, data) = (path("p521.crt"), path("p521.key"), path("data"));
+    let certificate = path("p521.crt");
+    let key = path("p521.key");
+    let data = path("data");
     let create = "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:secp521r1 -subj /CN=node1 -days 2";
     let mut create: Vec<&str> = create.split(' ').collect();
     create.extend(["-out", &certificate, "-keyout", &key]);
@@ -193,7 +193,8 @@ async fn grpcurl_submits_and_shows_why_a_call_is_refused() {
 async fn raftctl_says_why_it_does_not_trust_a_server() {
     let (cluster, certificates, _directory) = start("{peers: require, clients: require}").await;
     let path = |name: &str| certificates.path(name).display().to_string();
-    let (right, wrong) = (path("peer-ca.crt"), path("client-ca.crt"));
+    let right = path("peer-ca.crt");
+    let wrong = path("client-ca.crt");
     cluster
         .raftctl(&["--cacert", &right, "submit", "paid"])
         .await

@@ -173,10 +173,8 @@ async fn the_example_in_go_passes() {
 async fn the_examples_in_python_pass() {
     let python = Python::find();
     let seats = python.command("sdk/examples/seats/python/seats.py");
-    let (operations, ledger) = (
-        example("ledger/operations.txt"),
-        python.command("sdk/examples/ledger/ledger.py"),
-    );
+    let operations = example("ledger/operations.txt");
+    let ledger = python.command("sdk/examples/ledger/ledger.py");
     let ((), report) = tokio::join!(
         expect_seats_to_pass(&seats),
         report(&operations, &["--kills", "6"], &ledger)
@@ -209,11 +207,13 @@ async fn commands_that_do_not_serve_are_explained() {
 #[test_support::test]
 async fn no_process_of_the_command_is_left_behind() {
     let directory = tempfile::tempdir().unwrap();
-    let (operations, id) = (directory.path().join("operations"), directory.path().join("id"));
+    let operations = directory.path().join("operations");
+    let id = directory.path().join("id");
     fs::write(&operations, "a").unwrap();
     let script = format!("sleep 600 & echo $! > {}; wait", id.display());
     let ports = processes::ports::Ports::claim_with(&[1_000, 3_000, 4_000]);
-    let (operations, port) = (operations.display().to_string(), ports.at(1).to_string());
+    let operations = operations.display().to_string();
+    let port = ports.at(1).to_string();
     let test = ["state-machine", "test", "--operations", &operations];
     let demo = ["demo", "--nodes", "1", "--base-port", &port, "--state-machine"];
     let temporary = [("TMPDIR", directory.path().to_str().unwrap())];
@@ -221,7 +221,8 @@ async fn no_process_of_the_command_is_left_behind() {
         for arguments in [&test[..], &demo] {
             let _ = fs::remove_file(&id);
             let arguments = [arguments, &["--", "sh", "-c", &script]].concat();
-            let (raftctl, stdin) = (binaries::path("raftctl"), std::process::Stdio::null());
+            let raftctl = binaries::path("raftctl");
+            let stdin = std::process::Stdio::null();
             let mut raftctl = process::Process::spawn_with("raftctl", raftctl, &arguments, &temporary, stdin);
             let sleeper: u32 = eventually("the command to start", async || {
                 let has_guard = test_support::process::children(raftctl.id()).len() >= 2;

@@ -7,7 +7,8 @@ use test_support::requirements;
 
 #[test_support::test]
 async fn event_sources_of_npm_miss_nothing_if_they_reconnect_before_the_first_operation() {
-    let (node, modules) = (requirements::binary("node"), installed("node_modules"));
+    let node = requirements::binary("node");
+    let modules = installed("node_modules");
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path();

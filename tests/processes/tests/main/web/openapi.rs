@@ -17,10 +17,8 @@ const QUICK_START: &str = "-XX:TieredStopAtLevel=1";
 
 /// Generates a client into `client`, from the document of a new cluster. Returns the cluster and its URL.
 async fn generate(directory: &Path, language: &str, flags: &[&str]) -> (Cluster, String) {
-    let (java, generator) = (
-        requirements::binary("java"),
-        installed("openapi-generator-cli.jar"),
-    );
+    let java = requirements::binary("java");
+    let generator = installed("openapi-generator-cli.jar");
     let cluster = Cluster::start(Options::with_default_timings().of(1)).await;
     let document = http::get(cluster.port(1), "/openapi.json").await.unwrap();
     fs::write(directory.join("openapi.json"), document.body).unwrap();

@@ -141,7 +141,8 @@ impl Run {
             stop_workers: watch::Sender::new(()),
         };
         // This worker declares its consumer, pulls nothing, and dies.
-        let (client, idle) = (run.client(), Service::Dead.worker().concurrency(0));
+        let client = run.client();
+        let idle = Service::Dead.worker().concurrency(0);
         let declared = eventually("the dead consumer to exist", async || {
             let consumer = client.get_consumer(Service::Dead.name()).await;
             consumer.map_err(|error| error.to_string())
@@ -176,7 +177,8 @@ impl Run {
                         .ok_or(HandlerError::from("no template")),
                 )
             };
-            let (client, mut stop) = (self.client(), self.stop_workers.subscribe());
+            let client = self.client();
+            let mut stop = self.stop_workers.subscribe();
             self.tasks
                 .spawn(async move { client.consume(service.worker(), stop.changed(), handler).await });
         }
@@ -279,7 +281,8 @@ impl Run {
         self.seen.lock().unwrap().is_mailer_repaired = true;
         self.start_workers(Service::Dead);
         let log = events::log(self.cluster.replicator_address(1)).await;
-        let (client, last) = (self.client(), log.last().unwrap().index);
+        let client = self.client();
+        let last = log.last().unwrap().index;
         for service in Service::ALL {
             eventually(&format!("{service:?} to have nothing pending"), async || {
                 let consumer = client.get_consumer(service.name()).await;

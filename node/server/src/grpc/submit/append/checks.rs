@@ -34,7 +34,8 @@ pub(crate) fn request(request: &v1::AppendRequest) -> Result<usize, Status> {
     }
     operation::check_client_id(&request.client_id)?;
     operation::wait_for(request.wait_for)?;
-    let (mut bytes, mut further) = (0, 0);
+    let mut bytes = 0;
+    let mut further = 0;
     for submission in &request.submissions {
         for operation in &submission.operations {
             let headers = operation

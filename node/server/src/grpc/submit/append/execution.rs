@@ -59,7 +59,8 @@ impl OperationsService {
         let mut committed = committed.collect::<Vec<_>>().into_iter().peekable();
         let mut space = space_for_results(counts.iter().sum()).expect("the request was checked");
         while committed.peek().is_some() {
-            let (mut batch, mut operations) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut operations = 0;
             while let Some((outcome, &count)) = committed.next_if(|_| operations < AWAITED_MAX) {
                 operations += count;
                 batch.push((self.ask_for_results(outcome, count), outcome));
@@ -94,7 +95,8 @@ impl OperationsService {
         space: &mut usize,
         deadline: Option<Instant>,
     ) -> Result<(), Status> {
-        let (mut results, mut first_not_executed) = (Vec::with_capacity(awaited.len()), None);
+        let mut results = Vec::with_capacity(awaited.len());
+        let mut first_not_executed = None;
         for (index, result) in awaited {
             let executed = self.awaited(index, result, deadline).await?;
             // The later operations could be those of another client.
@@ -128,10 +130,8 @@ mod tests {
     #[test]
     fn encoded_results_stay_within_the_bound() {
         for (operations, bytes) in [(200_000, 16), (100, 64 << 10), (524_288, 0)] {
-            let (mut space, data) = (
-                space_for_results(operations).unwrap(),
-                Bytes::from(vec![7; bytes]),
-            );
+            let mut space = space_for_results(operations).unwrap();
+            let data = Bytes::from(vec![7; bytes]);
             let results = (0..operations).map(|_| {
                 let result = fitting(data.clone(), &mut space);
                 v1::ExecutionResult {

@@ -76,7 +76,8 @@ impl Call for v1::AppendRequest {
     }
 
     async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status> {
-        let (service, origin) = (permit.service, permit.origin);
+        let service = permit.service;
+        let origin = permit.origin;
         let counts: Option<Vec<usize>> = (self.wait_for() == v1::WaitFor::Executed)
             .then(|| self.submissions.iter().map(|it| it.operations.len()).collect());
         let mut sender = Sender::new(&self, origin.identity.as_ref());

@@ -40,7 +40,8 @@ impl OperationsService {
                 break;
             }
         }
-        let (indexes, mut skipped): (Vec<_>, _) = (ready.indexes().collect(), Skipped::new());
+        let indexes: Vec<_> = ready.indexes().collect();
+        let mut skipped = Skipped::new();
         for indexes in indexes.chunks(AWAITED_MAX) {
             let awaited = indexes
                 .iter()

@@ -87,7 +87,8 @@ async fn send(
     demand: Option<&Demand>,
     pieces: mpsc::Sender<Bytes>,
 ) -> End {
-    let (mut next, mut gathered) = (Ok(Some(first)), Vec::new());
+    let mut next = Ok(Some(first));
+    let mut gathered = Vec::new();
     let end = loop {
         let (message, credit) = match next {
             Ok(Some(next)) => next,
@@ -173,7 +174,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn message_that_the_leader_does_not_read_keeps_its_credit_until_others_need_it() {
         let (pieces, _unread) = mpsc::channel(1);
-        let (limits, began) = (Limits::new(&Metrics::default()), Instant::now());
+        let limits = Limits::new(&Metrics::default());
+        let began = Instant::now();
         let mut other = limits.arriving_streams.long.share();
         let (end, waited) = tokio::join!(biased; forward(encoded(&[1 << 20]), &limits, pieces), async {
             other.grow(usize::MAX).await;

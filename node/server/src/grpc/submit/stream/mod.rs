@@ -157,7 +157,8 @@ struct OpenStream {
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
-        let (core, stream) = (self.core.clone(), self.stream);
+        let core = self.core.clone();
+        let stream = self.stream;
         tokio::spawn(async move { core.input(Input::StreamClosed(stream)).await });
     }
 }
@@ -206,7 +207,8 @@ impl Requests {
             return Err(operation::invalid(why));
         }
         Ok(request.operations.into_iter().map(move |data| {
-            let (client_id, first) = (&self.client_id, self.header.first_sequence);
+            let client_id = &self.client_id;
+            let first = self.header.first_sequence;
             let sequence = first.checked_add(self.taken).ok_or_else(|| {
                 operation::invalid("the sequences of the stream exceed 64 bits; open a new session".into())
             })?;
@@ -305,17 +307,21 @@ impl LocalStream<'_> {
         requests: &mut Requests,
         answers: &mpsc::Sender<StreamResults>,
     ) -> Result<(), Status> {
-        let (mut position, mut left) = (requests.taken(), request.operations.len());
+        let mut position = requests.taken();
+        let mut left = request.operations.len();
         let mut each = requests.take(request)?;
         while left > 0 {
-            let (mut count, mut bytes, mut invalid) = (0, 0, Ok(()));
+            let mut count = 0;
+            let mut bytes = 0;
+            let mut invalid = Ok(());
             let mut proposals = Proposals::with_capacity(left.min(BATCH_OPERATIONS_MAX as usize));
             while count < BATCH_OPERATIONS_MAX
                 && bytes < BATCH_BYTES
                 && let Some(operation) = each.next()
                 && let Ok(operation) = operation.map_err(|status| invalid = Err(status))
             {
-                (count, bytes) = (count + 1, bytes + operation.data.len());
+                count = count + 1;
+                bytes = bytes + operation.data.len();
                 proposals.push(Proposal::plain(0, operation));
             }
             if count > 0 {
@@ -342,7 +348,8 @@ impl LocalStream<'_> {
     ) -> Result<(), Status> {
         if !ready.runs.is_empty() {
             self.window.add_permits(ready.indexes().count());
-            let (mut response, mut parked) = (self.response(ready.term), None);
+            let mut response = self.response(ready.term);
+            let mut parked = None;
             if self.wait_for == v1::WaitFor::Executed {
                 let mut told = self
                     .executed(&ready, answers, responses)
@@ -434,10 +441,8 @@ impl LocalStream<'_> {
                 return executed;
             }
             if self.permit.origin.execute_until() == Some(wait_until) {
-                let (name, replicator) = (
-                    &service.config.replicator_name,
-                    &service.core.published().replicator,
-                );
+                let name = &service.config.replicator_name;
+                let replicator = &service.core.published().replicator;
                 return Err(refusal::not_executed_in_time(ready.highest, name, replicator));
             }
             answers.take_arrived();

@@ -97,7 +97,8 @@ impl Ready {
 
 /// The indexes before `first` in the order of the stream, and those from there on.
 pub(crate) fn split_at(runs: &[IndexRun], first: OperationIndex) -> (Vec<IndexRun>, Vec<IndexRun>) {
-    let (mut before, mut rest) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut rest = Vec::new();
     for index in indexes(runs) {
         let is_before = rest.is_empty() && index != first.0;
         extend(if is_before { &mut before } else { &mut rest }, index);

@@ -85,7 +85,8 @@ impl<C, T: Content> Queue<C, T> {
 
     /// Takes the submissions for the next message, as far as the session has sequences for them.
     pub fn take(&mut self, sequences: &mut Sequences, has_given_up: impl Fn(&C) -> bool) -> Vec<Taken<C, T>> {
-        let (mut message, mut bytes) = (Vec::with_capacity(self.next_message_len()), 0);
+        let mut message = Vec::with_capacity(self.next_message_len());
+        let mut bytes = 0;
         while message.len() < OPERATIONS_MAX
             && bytes < MESSAGE_BYTES_MAX
             && let Some((ticket, operation, caller)) = self.waiting.pop_front()
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn operation_of_a_caller_that_gave_up_is_not_sent() {
-        let (mut queue, mut sequences) = (Queue::<_>::default(), Sequences::new(1));
+        let mut queue = Queue::<_>::default();
+        let mut sequences = Sequences::new(1);
         let [first, _, _, last] = [0, 1, 2, 3].map(|caller| queue.push("op".into(), caller, |_| false));
         assert!(!queue.may_be_sent(first));
         let message = queue.take(&mut sequences, |caller| caller % 2 == 1);
@@ -156,7 +158,8 @@ mod tests {
     #[test]
     fn messages_are_limited_by_operations_bytes_and_sequences() {
         for (bytes, expected) in [(1, [256, 256, 256, 256, 0]), (64 << 10, [16; 5])] {
-            let (mut queue, mut sequences) = (Queue::<_>::default(), Sequences::new(1));
+            let mut queue = Queue::<_>::default();
+            let mut sequences = Sequences::new(1);
             let operation = Bytes::from(vec![7; bytes]);
             for _ in 0..=SEQUENCES_MAX {
                 queue.push(operation.clone(), (), |()| false);
@@ -171,7 +174,8 @@ mod tests {
 
     #[test]
     fn operations_or_bytes_fill_a_message() {
-        let (mut queue, mut sequences) = (Queue::<_>::default(), Sequences::new(1));
+        let mut queue = Queue::<_>::default();
+        let mut sequences = Sequences::new(1);
         for (bytes, operations, gives_up) in [(64 << 10, 16, true), (64 << 10, 16, false), (1, 256, false)] {
             for _ in 0..operations {
                 assert!(!queue.fills_message());

@@ -84,7 +84,8 @@ impl<T: Shareable> Sender<T> {
             if let Ok(channel) = self.client.connect(&target, self.client.options().timeout).await {
                 let (message, batch) = self.take(&session);
                 self.hand_over(Self::stop_gathering);
-                let (client, batches) = (self.client.clone(), Arc::clone(&self.batches));
+                let client = self.client.clone();
+                let batches = Arc::clone(&self.batches);
                 let mut sending = pin!(batches.send(&client, message, batch, &target, channel));
                 if batches.wait_for == WaitFor::Executed {
                     if tokio::time::timeout(LONG_ROUND_TRIP, &mut sending).await.is_err() {
@@ -160,7 +161,8 @@ impl<T: Shareable> Sender<T> {
     /// Takes the submissions for a message.
     fn take(&self, session: &Arc<SharedSession>) -> (Message<T>, Batch<T>) {
         let (taken, acknowledged_through) = {
-            let (mut state, mut sequences) = (self.batches.lock(), session.sequences());
+            let mut state = self.batches.lock();
+            let mut sequences = session.sequences();
             if sequences.capacity() == 0 {
                 // A submission without an answer holds up all later sequences.
                 state.session = None;

@@ -82,10 +82,8 @@ async fn events_of_the_official_senders_are_appended_once_in_both_modes() {
     let sender = built.path().join("sender");
     go::build(DIRECTORY, ".", &sender).unwrap();
     let cluster = Cluster::start(Options::quick().of(1)).await;
-    let (http, url) = (
-        Http::at(cluster.address(1)),
-        format!("http://{}/v1/cloudevents", cluster.address(1)),
-    );
+    let http = Http::at(cluster.address(1));
+    let url = format!("http://{}/v1/cloudevents", cluster.address(1));
     send(&http, &url, "go", &sender, None, &[]).await;
     send(
         &http,

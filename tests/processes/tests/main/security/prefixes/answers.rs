@@ -73,7 +73,8 @@ pub(super) async fn reveal_nothing_of_others(cluster: &Cluster, certificates: &C
         .client_id;
     for (sequence, at_subject) in (1..=FILLED / 2).zip((0..3).cycle()) {
         let mut foreign = request([submission(&[(FOREIGN[at_subject], "hush-data")], &[])]);
-        (foreign.client_id, foreign.submissions[0].sequence) = (session.clone(), sequence);
+        foreign.client_id = session.clone();
+        foreign.submissions[0].sequence = sequence;
         foreign.submissions[0].operations[0].headers = [("note".into(), "hush-header".into())].into();
         append(at, &globex, foreign).await.unwrap();
         append(at, &acme, request([submission(&[(OWN[at_subject], "own")], &[])]))
@@ -156,7 +157,8 @@ async fn one_operation_is_given_or_refused_alike(
     client: &raftlog_tls::Client,
     log: &[v1::LoggedOperation],
 ) {
-    let (http, mut refusal) = (Http::at(at).with_tls(client).with_http2().await, None);
+    let http = Http::at(at).with_tls(client).with_http2().await;
+    let mut refusal = None;
     for operation in log {
         let answer = http.get(&format!("/v1/operations/{}", operation.index)).await;
         if is_readable(&operation.subject) {
@@ -269,13 +271,15 @@ impl Caller {
         let mut operations = OperationsClient::new(self.node.clone());
         match row.rpc {
             "Operations/Append" => {
-                let (subject, condition) = (self.subject(), self.subject());
+                let subject = self.subject();
+                let condition = self.subject();
                 let conditions = [(&*condition, 0)];
                 let mut append = request(
                     [0, 1].map(|count| submission(&[(subject.as_str(), "own")], &conditions[..count])),
                 );
                 if self.random.random_ratio(1, 4) {
-                    (append.client_id, append.submissions[0].sequence) = (self.session.clone(), 1);
+                    append.client_id = self.session.clone();
+                    append.submissions[0].sequence = 1;
                 }
                 self.note(row.rpc, &operations.append(append).await);
             }
@@ -394,7 +398,9 @@ impl Caller {
 
     /// Makes a random request of this route.
     async fn ask(&mut self, route: &str) {
-        let (subject, other, (subjects, prefixes)) = (self.subject(), self.subject(), self.filter());
+        let subject = self.subject();
+        let other = self.subject();
+        let (subjects, prefixes) = self.filter();
         let index = self.random.random_range(1..FILLED);
         let mut headers = Vec::new();
         let (parameters, body) = match route {

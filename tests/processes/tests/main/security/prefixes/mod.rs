@@ -229,7 +229,8 @@ async fn submissions_are_checked_one_by_one(at: Address, certificates: &Certific
 
 async fn tokens_have_times_instead_of_hashes(cluster: &Cluster, certificates: &Certificates) {
     let [acme, ops] = ["acme", "ops"].map(|name| certificates.client(name, SystemTime::now()));
-    let (node, replicator) = (cluster.address(1), cluster.replicator_address(2));
+    let node = cluster.address(1);
+    let replicator = cluster.replicator_address(2);
     let first = append_one(node, &acme, "acme/2").await.unwrap();
     let second = append_one(node, &acme, "acme/2").await.unwrap();
     let with_time = token_of(&mut watch(node, &acme, "acme/", "").await.unwrap(), first).await;
@@ -272,7 +273,8 @@ async fn tokens_have_times_instead_of_hashes(cluster: &Cluster, certificates: &C
 
 async fn narrowed_rules_end_streams_and_pulls(cluster: &Cluster, follower: u32, certificates: &Certificates) {
     let [acme, viewer] = ["acme", "viewer"].map(|name| certificates.client(name, SystemTime::now()));
-    let (node, replicator) = (cluster.address(follower), cluster.replicator_address(follower));
+    let node = cluster.address(follower);
+    let replicator = cluster.replicator_address(follower);
     let http = Http::at(node).with_tls(&acme);
     let mut ending = Vec::new();
     for at in [node, replicator] {

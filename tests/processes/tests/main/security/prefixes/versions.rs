@@ -54,7 +54,8 @@ async fn mixed_versions_fail_closed() {
     cluster.start_all();
     cluster.wait_until_ready().await;
     let [acme, ops] = ["acme", "ops"].map(|name| certificates.client(name, SystemTime::now()));
-    let (old, new) = (cluster.address(1), cluster.address(2));
+    let old = cluster.address(1);
+    let new = cluster.address(2);
     let append_own = async |at| {
         let append = async || append_one(at, &acme, "acme/1").await.map_err(|it| it.to_string());
         eventually("an operation within the prefix", append).await
