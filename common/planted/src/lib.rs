@@ -184,6 +184,33 @@ bugs! {
     OutputsAskedOnce "outputs-asked-once" "a leader does not repeat its request for outputs when its replicator has reconnected",
 }
 
+/// Plants a bug: the only form that a bug has in the code of the product.
+///
+/// It is a statement of its own, so a reader can skip it: without its `plant!` statements, a function is the correct one. A bug either
+/// replaces the value of a variable, or does something wrong:
+///
+/// ```text
+/// let of_this_term = self.log.term_at(reached) == Some(self.term);
+/// plant!(self.config.planted, OlderTermByCount, let of_this_term = true);
+///
+/// plant!(self.config.planted, VoteNotPersisted, return self.send(candidate, vote));
+/// ```
+#[macro_export]
+macro_rules! plant {
+    ($planted:expr, $bug:ident, let $name:ident = $wrong:expr) => {
+        let $name = if $planted.has($crate::Bug::$bug) {
+            $wrong
+        } else {
+            $name
+        };
+    };
+    ($planted:expr, $bug:ident, $wrong:expr) => {
+        if $planted.has($crate::Bug::$bug) {
+            $wrong;
+        }
+    };
+}
+
 /// The planted bug of a part of the system, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Planted {
