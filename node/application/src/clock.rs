@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{MemberId, Term};
 use raftlog_time::{Time, UnixMicros};
 
@@ -224,17 +224,16 @@ impl Clocks {
     /// The time for the next submission of `leader`, which is this member.
     pub(crate) fn next_time(&mut self, now: Time, leader: MemberId, term: Term, log: &Log) -> UnixMicros {
         let last = log.replicated_state().time;
-        let state = log.state();
         self.observe_log(now, last);
         self.estimate(now, leader, term, log);
-        match self.in_term.medians {
-            None => last,
-            Some(medians) if state.has(Bug::TimeGoesBack) => medians.lower.at(now),
-            Some(medians) if state.has(Bug::JumpFollowed) || state.has(Bug::OwnClockTrusted) => {
-                medians.lower.at(now).max(last)
-            }
-            Some(medians) => self.of_log(now, medians).at(now),
-        }
+        let Some(medians) = self.in_term.medians else {
+            return last;
+        };
+        let planted = log.state().planted;
+        plant!(planted, TimeGoesBack, return medians.lower.at(now));
+        plant!(planted, JumpFollowed, return medians.lower.at(now).max(last));
+        plant!(planted, OwnClockTrusted, return medians.lower.at(now).max(last));
+        self.of_log(now, medians).at(now)
     }
 
     /// Computes the medians if that is due. `leader` is this member.
@@ -255,7 +254,8 @@ impl Clocks {
     fn medians(&self, leader: MemberId, log: &Log) -> Option<Medians> {
         let own = self.own;
         let clock_of = |id| {
-            if id == leader || log.state().has(Bug::OwnClockTrusted) {
+            plant!(log.state().planted, OwnClockTrusted, return own);
+            if id == leader {
                 own
             } else {
                 self.in_term.others.get(&id).copied()

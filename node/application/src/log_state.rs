@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use raftlog_planted::{Bug, Planted};
+use raftlog_planted::{Planted, plant};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::log::{Base, State};
@@ -32,7 +32,7 @@ pub struct LogState {
     sessions_evicted: u64,
     /// Number of times that a session has forgotten answers for lack of memory.
     session_answers_forgotten: u64,
-    planted: Planted,
+    pub(crate) planted: Planted,
 }
 
 impl State for LogState {
@@ -48,9 +48,11 @@ impl State for LogState {
     }
 
     fn successor(&self, mut replicated: ReplicatedState) -> Self {
-        if self.has(Bug::SessionsNotTakenOver) {
-            replicated.sessions.clone_from(&self.replicated.sessions);
-        }
+        plant!(
+            self.planted,
+            SessionsNotTakenOver,
+            replicated.sessions.clone_from(&self.replicated.sessions)
+        );
         Self {
             sessions_evicted: self.sessions_evicted,
             session_answers_forgotten: self.session_answers_forgotten,
@@ -71,10 +73,13 @@ impl State for LogState {
     }
 
     fn check(&self, entry: &Entry) -> Result<(), Mismatch> {
-        match self.replicated.check(entry) {
-            Err(Mismatch::Time(_)) if self.has(Bug::TimeGoesBack) => Ok(()),
-            checked => checked,
-        }
+        let checked = self.replicated.check(entry);
+        plant!(self.planted, TimeGoesBack, {
+            if matches!(checked, Err(Mismatch::Time(_))) {
+                return Ok(());
+            }
+        });
+        checked
     }
 
     fn apply(&mut self, entry: &Entry) {
@@ -99,17 +104,20 @@ impl State for LogState {
             .undo
             .pop_back()
             .expect("every uncommitted entry has an undo record");
-        undo.session.take_if(|_| self.has(Bug::SessionsNotRewound));
-        undo.keys.take_if(|_| self.has(Bug::KeysNotRewound));
-        undo.table.take_if(|_| self.has(Bug::TableNotRewound));
-        undo.configuration
-            .take_if(|_| self.has(Bug::ConfigurationNotRewound));
-        if self.has(Bug::OutputsNotRewound) {
-            undo.outputs = self.replicated.outputs;
-        }
-        if self.has(Bug::LevelNotRewound) {
-            undo.feature_level = self.replicated.feature_level;
-        }
+        plant!(self.planted, SessionsNotRewound, undo.session = None);
+        plant!(self.planted, KeysNotRewound, undo.keys = None);
+        plant!(self.planted, TableNotRewound, undo.table = None);
+        plant!(self.planted, ConfigurationNotRewound, undo.configuration = None);
+        plant!(
+            self.planted,
+            OutputsNotRewound,
+            undo.outputs = self.replicated.outputs
+        );
+        plant!(
+            self.planted,
+            LevelNotRewound,
+            undo.feature_level = self.replicated.feature_level
+        );
         if let Some(change) = &undo.session {
             self.older_answers.reverted(change);
         }
@@ -287,11 +295,6 @@ impl LogState {
     /// Lets the keys age by the monotonic clock. The operations through `commit` are committed.
     pub(crate) fn age_keys(&mut self, now: Time, commit: OperationIndex) {
         self.spared_keys.age(now, commit);
-    }
-
-    /// Whether that bug is planted.
-    pub(crate) fn has(&self, bug: Bug) -> bool {
-        self.planted.has(bug)
     }
 }
 

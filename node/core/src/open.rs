@@ -1,7 +1,7 @@
 //! Opens a node's data directory and starts the node in the state that the directory holds.
 
 use raftlog_application::Replica;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_storage::identity::{Binary, Identity};
@@ -78,11 +78,11 @@ impl Node {
 }
 
 fn new_identity(config: &NodeConfig, random: &mut ChaCha8Rng) -> Identity {
-    let member = if config.planted.has(Bug::LostDiskSameVoter) {
-        MemberId::new(u64::from(config.node) << 32).expect("nodes are numbered from 1")
-    } else {
-        MemberId::random(random)
-    };
+    plant!(config.planted, LostDiskSameVoter, {
+        let member = MemberId::new(u64::from(config.node) << 32).expect("nodes are numbered from 1");
+        return Identity::new(Binary::Node, config.node, member);
+    });
+    let member = MemberId::random(random);
     Identity::new(Binary::Node, config.node, member)
 }
 

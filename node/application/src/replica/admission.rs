@@ -1,7 +1,7 @@
 //! The only way of a client's proposal into the log. The leader looks for a duplicate, checks the conditions and appends in one step, so
 //! that nothing can come between them. The feature level alone chooses the kind of the entry.
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_time::{Time, UnixMicros};
@@ -176,11 +176,11 @@ impl Replica {
         if state.feature_level < FeatureLevel::MORE_HEADERS && operations.has_many_headers() {
             return Err(self.level_refusal(now, FeatureLevel::MORE_HEADERS));
         }
-        if self.has(Bug::ConditionBeforeDuplicate)
-            && let Some(refused) = self.check_conditions(&proposal.conditions, searched)?
-        {
-            return Ok(Admission::RefuseForGood(refused));
-        }
+        plant!(self.config().planted, ConditionBeforeDuplicate, {
+            if let Some(refused) = self.check_conditions(&proposal.conditions, searched)? {
+                return Ok(Admission::RefuseForGood(refused));
+            }
+        });
         if let Some(stamp) = &mut proposal.session
             && let Some(admission) = self.find_sequence(now, stamp, operations)?
         {
@@ -204,10 +204,9 @@ impl Replica {
         if let Some(refused) = self.check_conditions(&proposal.conditions, searched)? {
             return Ok(Admission::RefuseForGood(refused));
         }
-        if proposal.key.is_some()
-            && !state.keys.has_space(time, state.keys_max())
-            && !self.has(Bug::YoungKeyEvicted)
-        {
+        let lacks_space_for_key = proposal.key.is_some() && !state.keys.has_space(time, state.keys_max());
+        plant!(self.config().planted, YoungKeyEvicted, let lacks_space_for_key = false);
+        if lacks_space_for_key {
             return Err(Refusal::KeysFull);
         }
         self.check_space(now)?;
@@ -232,8 +231,8 @@ impl Replica {
     ) -> Result<Option<Admission>, Refusal> {
         match self.check_session(stamp)? {
             Verdict::New => Ok(None),
-            Verdict::Duplicate(_) if self.has(Bug::DedupeAtApply) => Ok(None),
             Verdict::Duplicate(first) => {
+                plant!(self.config().planted, DedupeAtApply, return Ok(None));
                 let copy = self.compare_with_first(first, stamp, operations)?;
                 Ok(Some(Admission::RepeatsSequence(first, copy)))
             }

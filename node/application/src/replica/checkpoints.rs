@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
 use raftlog_time::Time;
@@ -15,10 +15,10 @@ impl Replica {
     /// The term in which this leader may append a checkpoint now. The table at the end of its log is then the committed table, and
     /// changes only by [`Replica::append_checkpoint`] for the rest of the term.
     pub fn checkpoints_in(&self) -> Option<Term> {
-        self.executes_in().filter(|_| {
-            self.committed_feature_level() >= FeatureLevel::CONSUMERS
-                && (!self.log().state().has_uncommitted_checkpoint() || self.has(Bug::EpochBeginsEarly))
-        })
+        let term = self.executes_in()?;
+        let is_settled = !self.log().state().has_uncommitted_checkpoint();
+        plant!(self.config().planted, EpochBeginsEarly, let is_settled = true);
+        (self.committed_feature_level() >= FeatureLevel::CONSUMERS && is_settled).then_some(term)
     }
 
     /// Appends changes that the table accepts, unless this leader has to wait. Returns whether it did. Checkpoints get no more space

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_time::Time;
 
@@ -92,8 +92,8 @@ impl Replica {
         self.continue_request(now, request, None, 0);
     }
 
-    /// Takes the answer to [`ClientEffect::LookUpSubjects`]; `None` if the replicator has not answered in time. An answer from an earlier term
-    /// finds no request.
+    /// Takes the answer to [`ClientEffect::LookUpSubjects`]; `None` if the replicator has not answered in time. An answer from an earlier
+    /// term finds no request.
     pub fn subjects_found(&mut self, now: Time, id: LookupId, found: Option<Found>) {
         self.expire(now);
         let Some(Lookup {
@@ -220,8 +220,12 @@ impl Replica {
             .unchanged_since
             .max(self.state().attributes_from.saturating_sub(1));
         if let Some(last) = table.last(&condition.subject) {
-            let is_unseen = self.has(Bug::ConditionOnCommitted) && last > self.log().committed_operations();
-            return if last > since && !is_unseen {
+            plant!(self.config().planted, ConditionOnCommitted, {
+                if last > self.log().committed_operations() {
+                    return Change::None;
+                }
+            });
+            return if last > since {
                 Change::At(last)
             } else {
                 Change::None
@@ -230,12 +234,13 @@ impl Replica {
         if since >= table.floor() {
             return Change::None;
         }
-        let is_current = |searched: &&Searched| {
-            searched.found.searched_through >= table.floor() || self.has(Bug::StaleLookup)
-        };
-        let Some(Searched { subjects, found }) = searched.filter(is_current) else {
+        let current = searched.filter(|searched| searched.found.searched_through >= table.floor());
+        plant!(self.config().planted, StaleLookup, let current = searched);
+        let Some(Searched { subjects, found }) = current else {
             return Change::Unknown;
         };
+        let reaches_back = found.first_index <= since + 1;
+        plant!(self.config().planted, ConditionGuessed, let reaches_back = true);
         match subjects
             .binary_search(&condition.subject)
             .ok()
@@ -243,7 +248,7 @@ impl Replica {
         {
             None => Change::Unknown,
             Some(&last) if last > since => Change::At(last),
-            Some(_) if found.first_index <= since + 1 || self.has(Bug::ConditionGuessed) => Change::None,
+            Some(_) if reaches_back => Change::None,
             Some(_) => Change::Dropped(found.first_index),
         }
     }

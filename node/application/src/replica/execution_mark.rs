@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::Time;
 
@@ -55,8 +55,9 @@ impl Replica {
             return false;
         }
         let executed_through = through.max(self.execution_mark());
-        let is_left_out = self.has(Bug::ParkedLostInFailover) && through <= self.execution_mark();
-        match state.parked.changes_to(set).filter(|_| !is_left_out) {
+        let changes = state.parked.changes_to(set);
+        plant!(self.config().planted, ParkedLostInFailover, let changes = changes.filter(|_| through > self.execution_mark()));
+        match changes {
             Some(changes) => {
                 let changes = Arc::new(changes);
                 self.append(Payload::Parking {

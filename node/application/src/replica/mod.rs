@@ -15,7 +15,7 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::durability::{HardState, Ticket};
 use raftlog_raft::ids::{MemberId, Term};
 use raftlog_raft::log::State as _;
@@ -91,9 +91,11 @@ impl Application for Hooks {
         if state.configuration().member(message.from).is_some() {
             self.clocks.heard(now, message, term, leader);
         }
-        if state.has(Bug::LevelAtOnce) {
-            state.force_feature_level(message.level);
-        }
+        plant!(
+            state.planted,
+            LevelAtOnce,
+            state.force_feature_level(message.level)
+        );
     }
 
     fn attachment(&mut self, now: Time, state: &LogState) -> Option<WallClock> {
@@ -180,11 +182,6 @@ impl Replica {
 
     fn state(&self) -> &ReplicatedState {
         self.log().replicated_state()
-    }
-
-    /// Whether that bug is planted.
-    fn has(&self, bug: Bug) -> bool {
-        self.config().planted.has(bug)
     }
 }
 

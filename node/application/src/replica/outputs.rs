@@ -1,6 +1,6 @@
 //! Appends the [outputs](crate::outputs) of the leader's state machine. Followers need no rule: outputs are an ordinary submission.
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_time::Time;
 
@@ -11,11 +11,8 @@ use crate::entry::{Operations, Payload, Submission};
 impl Replica {
     /// The number of outputs in the log, uncommitted ones included, if this member leads at their feature level.
     pub fn appends_outputs_after(&self) -> Option<u64> {
-        let appended = if self.has(Bug::OutputsCountedAtCommit) {
-            self.log().state().committed_outputs()
-        } else {
-            self.state().outputs
-        };
+        let appended = self.state().outputs;
+        plant!(self.config().planted, OutputsCountedAtCommit, let appended = self.log().state().committed_outputs());
         (self.is_leader() && self.state().feature_level >= FeatureLevel::OUTPUTS).then_some(appended)
     }
 

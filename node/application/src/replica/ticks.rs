@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{Time, UnixMicros};
 
@@ -44,9 +44,10 @@ impl Replica {
     pub fn wake_state_machine(&mut self, now: Time, wake_at: UnixMicros, applied: OperationIndex) -> Wake {
         self.expire(now);
         let state = self.state();
-        let is_on_its_way = state.time >= wake_at
-            && (applied < state.operation_index && !self.has(Bug::TickWhileBehind)
-                || self.has(Bug::OverdueDeadlineIgnored));
+        // The log has reached the deadline, and the state machine will learn that from an operation that it has yet to apply.
+        let is_on_its_way = state.time >= wake_at && applied < state.operation_index;
+        plant!(self.config().planted, TickWhileBehind, let is_on_its_way = false);
+        plant!(self.config().planted, OverdueDeadlineIgnored, let is_on_its_way = state.time >= wake_at);
         // Ticks get no more space than operations of clients, or they could fill a log without bound.
         let may_append = self.gives_time() && self.pause().is_none() && self.check_space(now).is_ok();
         if is_on_its_way || !may_append {
@@ -60,9 +61,8 @@ impl Replica {
         let at = self.append(Payload::Submission(tick(time)));
         self.record_subjects(at);
         self.ticks.appended += 1;
-        if !self.has(Bug::TicksUnlimited) {
-            self.ticks.not_before = now + TICK_INTERVAL;
-        }
+        plant!(self.config().planted, TicksUnlimited, return Wake::Appended);
+        self.ticks.not_before = now + TICK_INTERVAL;
         Wake::Appended
     }
 

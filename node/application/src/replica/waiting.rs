@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_time::{Time, UnixMicros};
 
@@ -77,11 +77,8 @@ impl Waiting {
         log: &Log,
         effects: &mut Vec<Effect>,
     ) {
-        let lost = if log.state().has(Bug::LostLeadershipDenied) {
-            Refusal::NotAppended(why)
-        } else {
-            Refusal::LeadershipLost
-        };
+        let lost = Refusal::LeadershipLost;
+        plant!(log.state().planted, LostLeadershipDenied, let lost = Refusal::NotAppended(why));
         effects.extend(
             self.proposals
                 .iter()
@@ -100,7 +97,9 @@ impl Replica {
     }
 
     pub(super) fn answer_after_commit(&mut self, id: RequestId, at: LogIndex) {
-        if at <= self.commit() || self.has(Bug::AnsweredAtAppend) {
+        let is_committed = at <= self.commit();
+        plant!(self.config().planted, AnsweredAtAppend, let is_committed = true);
+        if is_committed {
             return self.answer(id, Ok(committed_at(self.log(), at)));
         }
         // Only a duplicate goes anywhere but to the end.
@@ -139,9 +138,9 @@ impl Replica {
 
     pub(super) fn refuse_for_good(&mut self, now: Time, id: RequestId, refused: FinalRefusal) {
         let has_lease = self.has_lease(now);
-        if has_lease && refused.rests_on <= self.log().committed_operations()
-            || self.has(Bug::RefusalUnconfirmed)
-        {
+        let is_certain = has_lease && refused.rests_on <= self.log().committed_operations();
+        plant!(self.config().planted, RefusalUnconfirmed, let is_certain = true);
+        if is_certain {
             return self.answer(id, Err(refused.refusal));
         }
         if self.application().waiting.refusals.len() >= REFUSALS_MAX {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use raftlog_application::consensus::Log;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_storage::snapshots::{Manifest, Snapshots};
 
@@ -157,9 +157,9 @@ impl ClusterMember {
         }
         let Ok(base) = contents::base(target) else { return };
         self.raft.compact_to(base);
-        let is_beyond = self.raft.config().planted.has(Bug::CompactedBeyondSnapshot);
         if !self.raft.config().retain_all {
-            store.wal.compact(if is_beyond { held } else { index });
+            plant!(self.raft.config().planted, CompactedBeyondSnapshot, let index = held);
+            store.wal.compact(index);
         }
         self.log_retention.size.compact(index);
         if self.replicator.feed.executed().is_some() {

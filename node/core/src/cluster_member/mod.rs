@@ -29,7 +29,7 @@ use raftlog_application::Replica;
 use raftlog_application::consensus::{Effect, Persist};
 use raftlog_application::entry::Entry;
 use raftlog_application::proposal::ClientEffect;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, RequestId};
 use raftlog_raft::membership::Configuration;
 use raftlog_storage::WalEvent;
@@ -405,14 +405,12 @@ impl ClusterMember {
 /// The part of the log that the feed may see, without the snapshots.
 fn view(raft: &Replica) -> View<'_> {
     let planted = raft.config().planted;
+    let persisted = raft.persisted_index();
+    plant!(planted, ExecutedBeyondPersisted, let persisted = raft.log().last().index);
     View {
         log: raft.log(),
         commit: raft.commit(),
-        persisted: if planted.has(Bug::ExecutedBeyondPersisted) {
-            raft.log().last().index
-        } else {
-            raft.persisted_index()
-        },
+        persisted,
         snapshot: None,
         first_snapshot: None,
         start: *raft.history_start(),

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use raftlog_application::Replica;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::Time;
 use replicate_log::Outputs;
@@ -39,9 +39,8 @@ impl OutputRequests {
     /// A new stream has no request.
     pub(super) fn stream_opened(&mut self, raft: &Replica) {
         self.inherited = None;
-        if !raft.config().planted.has(Bug::OutputsAskedOnce) {
-            self.asked = None;
-        }
+        plant!(raft.config().planted, OutputsAskedOnce, return);
+        self.asked = None;
     }
 
     pub(super) fn received(&mut self, outputs: Outputs) {

@@ -4,7 +4,7 @@
 
 use anyhow::bail;
 use raftlog_application::consensus::Log;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::ParkingReport;
@@ -53,11 +53,8 @@ impl Feed {
         if !self.parking.has_version(self.progress.parking_version) {
             return None;
         }
-        let executed = if view.planted.has(Bug::MarkedBeforeExecuted) {
-            self.progress.commit_index
-        } else {
-            self.progress.durable_executed_index
-        };
+        let executed = self.progress.durable_executed_index;
+        plant!(view.planted, MarkedBeforeExecuted, let executed = self.progress.commit_index);
         Some(executed.min(view.committed()))
     }
 
@@ -96,8 +93,8 @@ impl Feed {
         }
     }
 
-    /// Reports a change of leadership at once, but a new mark only after the replicator has executed up to the previous mark. So messages do
-    /// not pile up for a replicator that does not read them.
+    /// Reports a change of leadership at once, but a new mark only after the replicator has executed up to the previous mark. So messages
+    /// do not pile up for a replicator that does not read them.
     pub(super) fn send_leading(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
         let State::Feeding(feeding) = &self.state else {
             return;

@@ -1,7 +1,7 @@
 //! Decides where a replicator continues, by comparing its log with the node's.
 
 use raftlog_application::entry::Entry;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::Base;
 use replicate_log::Operation;
@@ -53,7 +53,8 @@ impl Feed {
             );
             return self.close(why, steps);
         }
-        // A snapshot must not replace the log of a replicator that keeps all operations. If its executor needs one, the log gets there first.
+        // A snapshot must not replace the log of a replicator that keeps all operations. If its executor needs one, the log gets there
+        // first.
         let newest = view.snapshot.map(|(_, contents)| contents.position.index);
         self.awaits_leaders_snapshot = position.awaits_snapshot && !self.has_newest_snapshot;
         let gets_newest = position.awaits_snapshot
@@ -186,9 +187,11 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
         }
     }
     if commit.index > view.held() {
-        if view.planted.has(Bug::CutBelowCommit) {
-            return Ok(StartAction::CutTo(view.held()));
-        }
+        plant!(
+            view.planted,
+            CutBelowCommit,
+            return Ok(StartAction::CutTo(view.held()))
+        );
         return Ok(StartAction::WaitUntil(commit.index));
     }
     match compare_position(commit, view, read_back) {

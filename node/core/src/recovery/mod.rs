@@ -9,7 +9,7 @@ use raftlog_application::consensus::Log;
 use raftlog_application::entry::Entry;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::session::Sessions;
-use raftlog_planted::{Bug, Planted};
+use raftlog_planted::{Planted, plant};
 use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::LogIndex;
@@ -154,9 +154,9 @@ pub(super) fn read(
         .check(level)
         .map_err(|why| unsupported(&directory, why))?;
     let (wal, recovery) = opened?;
-    if !planted.has(Bug::LogDeletedIdentityKept) {
-        Identity::check_log(Some(identity), &recovery, &directory)?;
-    }
+    let log_checked = Identity::check_log(Some(identity), &recovery, &directory);
+    plant!(planted, LogDeletedIdentityKept, let log_checked = Ok(()));
+    log_checked?;
     if let Some(problem) = replay.mismatch {
         let file = snapshots.file(base.index);
         return Err(OpenError::Identity(format!(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::leader::LeaderState;
@@ -117,7 +117,8 @@ impl<A: Application> Raft<A> {
         if ignores || term < self.term || (request.pre_vote && term == self.term) {
             return self.reject_vote(from, request.pre_vote);
         }
-        let up_to_date = self.log.is_up_to_date(request.last) || self.has(Bug::NotUpToDate);
+        let up_to_date = self.log.is_up_to_date(request.last);
+        plant!(self.config.planted, NotUpToDate, let up_to_date = true);
         let granted = if self.integrity.is_suspect {
             VoteAnswer::GrantedIfAll
         } else {
@@ -143,8 +144,9 @@ impl<A: Application> Raft<A> {
             return self.reject_vote(from, true);
         }
         self.observe_term(now, term);
-        let free = self.voted_for.is_none_or(|voted| voted == from) && self.leader.is_none();
-        if !up_to_date || !(free || self.has(Bug::TwoVotesInATerm)) {
+        let has_vote_left = self.voted_for.is_none_or(|voted| voted == from) && self.leader.is_none();
+        plant!(self.config.planted, TwoVotesInATerm, let has_vote_left = true);
+        if !up_to_date || !has_vote_left {
             return self.reject_vote(from, false);
         }
         self.voted_for = Some(from);
@@ -154,12 +156,11 @@ impl<A: Application> Raft<A> {
             pre_vote: false,
             answer: granted,
         };
-        if self.has(Bug::VoteNotPersisted) {
+        plant!(self.config.planted, VoteNotPersisted, {
             self.unwritten.hard_state_changed = false;
-            self.send(from, self.term, vote);
-        } else {
-            self.send_persisted(from, vote);
-        }
+            return self.send(from, self.term, vote);
+        });
+        self.send_persisted(from, vote);
     }
 
     fn reject_vote(&mut self, from: MemberId, pre_vote: bool) {
@@ -188,13 +189,14 @@ impl<A: Application> Raft<A> {
         if !self.configuration().is_voter(from) {
             return;
         }
-        let counts_stale = self.has(Bug::StaleResponseCounted);
+        let is_for_this_election = !pre_vote && term == self.term;
+        plant!(self.config.planted, StaleResponseCounted, let is_for_this_election = true);
         match &mut self.role {
             Role::PreCandidate(votes) if pre_vote && (term == self.term + 1 || !is_granted) => {
                 votes.answers.insert(from, answer);
                 self.tally_pre_votes(now);
             }
-            Role::Candidate(votes) if !pre_vote && term == self.term || counts_stale => {
+            Role::Candidate(votes) if is_for_this_election => {
                 votes.answers.insert(from, answer);
                 self.tally_votes(now);
             }

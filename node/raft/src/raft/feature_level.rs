@@ -2,7 +2,7 @@
 //! a higher level for a while, and have just confirmed that. A member that does not support the level reports that, and ignores messages
 //! of that level. A cluster that keeps all operations also needs a command to go beyond [`FeatureLevel::AUTOMATIC_WITH_HISTORY`].
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::leader::{Leading, Raising};
@@ -140,7 +140,7 @@ impl<A: Application> Raft<A> {
             self.levels.founding = None;
         }
         let is_founding = self.levels.founding.is_some() && level == FeatureLevel::FIRST;
-        let is_hasty = self.has(Bug::LevelRaisedEarly);
+
         let Role::Leader(leader_state) = &mut self.role else {
             return;
         };
@@ -172,8 +172,8 @@ impl<A: Application> Raft<A> {
         leader_state.raising = Some(raising);
         let is_confirmed = self
             .progress()
-            .all(|(_, progress)| progress.acknowledged_round >= round)
-            || is_hasty;
+            .all(|(_, progress)| progress.acknowledged_round >= round);
+        plant!(self.config.planted, LevelRaisedEarly, let is_confirmed = true);
         // The next leader raises the level itself.
         if !is_confirmed || !self.term_has_commit() || self.is_transferring() {
             return;
@@ -214,9 +214,7 @@ impl<S: State> Leading<'_, S> {
     /// to follow the log. An old version is reported before a member that may only be restarting.
     fn common_level(&self, now: Time) -> Result<FeatureLevel, Holdback> {
         let mut common = Ok(self.config.supports.max());
-        if self.config.planted.has(Bug::LevelRaisedEarly) {
-            return common;
-        }
+        plant!(self.config.planted, LevelRaisedEarly, return common);
         for member in self.log.configuration().members() {
             match self.level_of(now, member) {
                 Ok(level) => common = common.map(|common| common.min(level)),
@@ -242,9 +240,10 @@ impl<S: State> Leading<'_, S> {
             return Err(Holdback::OldNode(node));
         }
         // The rehearsed level does not concern replicators.
-        if current >= FeatureLevel::LATEST || self.config.planted.has(Bug::LevelWithoutReplicator) {
+        if current >= FeatureLevel::LATEST {
             return Ok(highest);
         }
+        plant!(self.config.planted, LevelWithoutReplicator, return Ok(highest));
         match progress.map_or(self.health.replicator_level, |progress| progress.replicator_level) {
             None => Err(Holdback::NoReplicator(node)),
             Some(level) if level <= current || !level.is_used() => Err(Holdback::OldReplicator(node)),

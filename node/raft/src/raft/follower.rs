@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 use thiserror::Error;
 
@@ -108,17 +108,14 @@ impl<A: Application> Raft<A> {
         if has_entries {
             self.levels.unsupported = None;
         }
-        if self.has(Bug::TailCutWithoutConflict)
-            && (self.log.committed()..self.log.last().index).contains(&verified)
-        {
-            self.truncate(verified + 1);
-        }
-        let committed = if self.has(Bug::CommitBeyondVerified) {
-            self.log.last().index
-        } else {
-            verified
-        };
-        self.commit_to(commit.min(committed));
+        plant!(self.config.planted, TailCutWithoutConflict, {
+            if (self.log.committed()..self.log.last().index).contains(&verified) {
+                self.truncate(verified + 1);
+            }
+        });
+        let own_commit = commit.min(verified);
+        plant!(self.config.planted, CommitBeyondVerified, let own_commit = commit.min(self.log.last().index));
+        self.commit_to(own_commit);
         let is_persisted = verified <= self.durability.persisted();
         let may_acknowledge_round = self.may_acknowledge_round();
         let complete = commit <= verified && self.log.term_at(commit) == Some(self.term);
@@ -200,8 +197,9 @@ impl<A: Application> Raft<A> {
 
     /// Compares running hashes at an entry that this member and the leader both hold.
     fn check_hash(&self, position: LogPosition, theirs: Option<u64>) -> Checked<A> {
+        plant!(self.config.planted, HashNotCompared, return Ok(()));
         let LogPosition { index, term } = position;
-        let holds_entry = self.log.term_at(index) == Some(term) && !self.has(Bug::HashNotCompared);
+        let holds_entry = self.log.term_at(index) == Some(term);
         let own = self.log.running_hash_at(index).filter(|_| holds_entry);
         match own.zip(theirs) {
             Some((own, theirs)) if own != theirs => Err(Rejection::Hash { index, theirs, own }),
@@ -247,12 +245,12 @@ impl<A: Application> Raft<A> {
         if held.is_some() {
             self.truncate(index);
         }
-        if self.has(Bug::HashNotCompared) {
+        plant!(self.config.planted, HashNotCompared, {
             self.log.push(entry.clone());
-        } else {
-            let appended = self.log.append(entry.clone());
-            appended.map_err(Rejection::State)?;
-        }
+            self.unwritten.entries.push(entry);
+            return Ok(());
+        });
+        self.log.append(entry.clone()).map_err(Rejection::State)?;
         self.unwritten.entries.push(entry);
         Ok(())
     }
@@ -300,11 +298,8 @@ impl<A: Application> Raft<A> {
             Role::Follower(follower_state) => follower_state.verified,
             _ => LogIndex(0),
         };
-        let on_disk = if self.has(Bug::AcknowledgedBeforeSync) {
-            verified
-        } else {
-            self.durability.persisted()
-        };
+        let on_disk = self.durability.persisted();
+        plant!(self.config.planted, AcknowledgedBeforeSync, let on_disk = verified);
         AppendEntriesResponse {
             round,
             match_index: verified.min(on_disk),

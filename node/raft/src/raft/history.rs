@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::progress::Progress;
@@ -62,8 +62,10 @@ impl<A: Application> Raft<A> {
 
     /// What this member reports of its history.
     pub(super) fn history_after(&self) -> Option<LogIndex> {
-        let retains_all = self.config.retain_all && !self.has(Bug::HistoryGapAccepted);
-        retains_all.then_some(self.history.start.position.index)
+        plant!(self.config.planted, HistoryGapAccepted, return None);
+        self.config
+            .retain_all
+            .then_some(self.history.start.position.index)
     }
 
     /// Whether this leader sends that follower the entries before its base.

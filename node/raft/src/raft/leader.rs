@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::follower::FollowerState;
@@ -194,10 +194,8 @@ impl<A: Application> Raft<A> {
 
     /// When a leader has heard no quorum for the maximum election timeout (check-quorum).
     pub(super) fn quorum_deadline(&self) -> Time {
-        let Some(leader_state) = self
-            .leader_state()
-            .filter(|_| !self.has(Bug::LeaderWithoutQuorum))
-        else {
+        plant!(self.config.planted, LeaderWithoutQuorum, return Time::NEVER);
+        let Some(leader_state) = self.leader_state() else {
             return Time::NEVER;
         };
         let heard = leader_state.of_quorum(self.configuration(), Time::NEVER, |progress| {
@@ -243,15 +241,13 @@ impl<A: Application> Raft<A> {
         let Some(leader_state) = self.leader_state() else {
             return;
         };
-        let own = if self.has(Bug::OwnDiskNotAwaited) {
-            self.log.last().index
-        } else {
-            self.durability.persisted()
-        };
+        let own = self.durability.persisted();
+        plant!(self.config.planted, OwnDiskNotAwaited, let own = self.log.last().index);
         let reached = leader_state.of_quorum(&self.deciding_configuration(), own, |progress| {
             progress.match_index
         });
-        let of_this_term = self.log.term_at(reached) == Some(self.term) || self.has(Bug::OlderTermByCount);
+        let of_this_term = self.log.term_at(reached) == Some(self.term);
+        plant!(self.config.planted, OlderTermByCount, let of_this_term = true);
         if reached <= self.log.committed() || !of_this_term {
             return;
         }

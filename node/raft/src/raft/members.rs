@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::{Progress, Raft, Role};
@@ -61,7 +61,8 @@ impl<A: Application> Raft<A> {
         if target.as_ref() == Ok(&configuration.leave_joint(configuration.version)) {
             return Ok(if open { Plan::Wait } else { Plan::Done });
         }
-        if open && !self.has(Bug::ChangeDuringChange) {
+        plant!(self.config.planted, ChangeDuringChange, let open = false);
+        if open {
             return Err(ChangeRefusal::NotNow("another change is in progress"));
         }
         if self.is_transferring() {

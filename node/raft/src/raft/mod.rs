@@ -22,7 +22,7 @@ mod watchdog;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
@@ -141,7 +141,8 @@ impl<A: Application> Raft<A> {
         // Entries may be on disk while the hard state of their term is not. A vote counts only for the hard state's own
         // term.
         let term = hard_state.term.max(log.last().term);
-        let leader_heard_at = (term > Term(0) && !config.planted.has(Bug::VoteAfterRestart)).then_some(now);
+        let leader_heard_at = (term > Term(0)).then_some(now);
+        plant!(config.planted, VoteAfterRestart, let leader_heard_at = None);
         let mut timer = ElectionTimer::new(random, leader_heard_at, hard_state.leader_timeout_min);
         timer.reset(now, &config);
         // A member that is alone has no leader to wait for. One that has followed a leader still waits, as a lease may rely on that.
@@ -391,7 +392,9 @@ impl<A: Application> Raft<A> {
             }
             Body::AppendEntriesResponse(response) => {
                 self.observe_term(now, term);
-                if term == self.term || self.has(Bug::StaleResponseCounted) {
+                let of_this_term = term == self.term;
+                plant!(self.config.planted, StaleResponseCounted, let of_this_term = true);
+                if of_this_term {
                     self.handle_append_entries_response(now, from, response);
                 }
             }
@@ -604,16 +607,12 @@ impl<A: Application> Raft<A> {
     /// The configuration whose quorums elect and commit.
     fn deciding_configuration(&self) -> Cow<'_, Configuration> {
         let configuration = self.configuration();
-        if self.has(Bug::OldMajorityIgnored) {
-            Cow::Owned(configuration.leave_joint(configuration.version))
-        } else {
-            Cow::Borrowed(configuration)
-        }
-    }
-
-    /// Whether that bug is planted.
-    fn has(&self, bug: Bug) -> bool {
-        self.config.planted.has(bug)
+        plant!(
+            self.config.planted,
+            OldMajorityIgnored,
+            return Cow::Owned(configuration.leave_joint(configuration.version))
+        );
+        Cow::Borrowed(configuration)
     }
 
     fn is_voter(&self) -> bool {

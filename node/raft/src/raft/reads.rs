@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::{Raft, Role};
@@ -100,7 +100,8 @@ impl<A: Application> Raft<A> {
     /// Starts a read that was requested before `now`. A lease that is valid at `now` proves that no other leader had
     /// committed anything by then; it may expire before the response arrives.
     fn start_read(&mut self, now: Time, reader: Reader) {
-        let ready = self.term_has_commit() || self.has(Bug::ReadBeforeCommit);
+        let ready = self.term_has_commit();
+        plant!(self.config.planted, ReadBeforeCommit, let ready = true);
         let index = self.log.committed_operations();
         let reads_max = self.config.reads_max;
         if self.has_lease(now) {
@@ -152,28 +153,23 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    /// Answers reads after a member acknowledged `round`.
-    pub(super) fn confirm_reads_by(&mut self, round: u64) {
-        let accepts_earlier_rounds = round > 0 && self.has(Bug::ReadByEarlierRound);
+    /// Lets an acknowledged `round` count for reads that began after it was sent. Only a planted bug calls this.
+    pub(super) fn count_for_later_reads(&mut self, round: u64) {
         if let Role::Leader(leader_state) = &mut self.role
-            && accepts_earlier_rounds
+            && round > 0
         {
             let waiting = leader_state.reads.confirming.iter_mut();
             waiting.for_each(|read| read.round = read.round.min(round));
         }
-        self.confirm_reads();
     }
 
     /// Answers the reads whose round a quorum has acknowledged.
-    fn confirm_reads(&mut self) {
+    pub(super) fn confirm_reads(&mut self) {
         let Some(leader_state) = self.leader_state().filter(|it| !it.reads.confirming.is_empty()) else {
             return;
         };
-        let acknowledged = if self.has(Bug::ReadWithoutQuorum) {
-            u64::MAX
-        } else {
-            leader_state.round_of_quorum(self.configuration())
-        };
+        let acknowledged = leader_state.round_of_quorum(self.configuration());
+        plant!(self.config.planted, ReadWithoutQuorum, let acknowledged = u64::MAX);
         while let Role::Leader(leader_state) = &mut self.role
             && let Some(read) = leader_state
                 .reads

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::mem;
 use std::sync::Arc;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::progress::{PendingSend, Progress};
@@ -288,7 +288,7 @@ impl<A: Application> Raft<A> {
         } = response;
         let last = self.log.last().index;
         let start = self.history_start().position.index;
-        let from_receipt = self.has(Bug::LeaseFromReceipt);
+
         let Role::Leader(leader_state) = &mut self.role else {
             return;
         };
@@ -300,8 +300,9 @@ impl<A: Application> Raft<A> {
             return;
         }
         // A round's number is its send time.
-        let acknowledged_round = if from_receipt && round > 0 { now.0 } else { round };
-        progress.acknowledge_round(acknowledged_round, now);
+        let sent_at = round;
+        plant!(self.config.planted, LeaseFromReceipt, let sent_at = if round > 0 { now.0 } else { round });
+        progress.acknowledge_round(sent_at, now);
         progress.supports = Some(supports);
         progress.replicator_level = replicator_level;
         progress.is_watched = is_watched;
@@ -365,7 +366,12 @@ impl<A: Application> Raft<A> {
             // Clients would be refused until the next heartbeat, although this response may show that a quorum has space.
             self.hand_over_if_impaired(now);
         }
-        self.confirm_reads_by(round);
+        plant!(
+            self.config.planted,
+            ReadByEarlierRound,
+            self.count_for_later_reads(round)
+        );
+        self.confirm_reads();
         self.advance_transfer();
         self.report_confirmation();
         self.raise_feature_level(now);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -69,9 +69,7 @@ impl ElectionTimer {
     /// How long this member ignores other candidates after hearing a leader: the minimum election timeout, its own or
     /// the longest that a leader has stated. Leases rely on it.
     fn vote_timeout(&self, config: &Config) -> Duration {
-        if config.planted.has(Bug::ShorterMinimum) {
-            return config.election_timeout_min;
-        }
+        plant!(config.planted, ShorterMinimum, return config.election_timeout_min);
         config.election_timeout_min.max(self.leader_timeout_min)
     }
 }

@@ -1,7 +1,7 @@
 //! Leadership transfer (thesis 3.10): the leader stops accepting proposals, waits until the target has the whole log,
 //! and asks it to campaign.
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::{Raft, Role};
@@ -144,7 +144,12 @@ impl<A: Application> Raft<A> {
             transfer.timeout_now_sent = true;
             let target = transfer.target;
             // This ends the lease for the rest of the term.
-            leader_state.sent_timeout_now = !self.config.planted.has(Bug::LeaseAfterTimeoutNow);
+            leader_state.sent_timeout_now = true;
+            plant!(
+                self.config.planted,
+                LeaseAfterTimeoutNow,
+                leader_state.sent_timeout_now = false
+            );
             self.send(target, self.term, Body::TimeoutNow);
         }
     }

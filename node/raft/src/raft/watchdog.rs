@@ -7,7 +7,7 @@
 //! Clients wait for results of the leader's replicator. So a leader whose replicator does not execute hands over to a
 //! member whose replicator does. If all fail, for example at the same operation, the leader stays.
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::health::{EXECUTION_FAILS_MAX, EXECUTION_HANDOVER_INTERVAL, Shortage};
@@ -36,11 +36,6 @@ impl<A: Application> Raft<A> {
         self.durability.committed_unwritten_since()
     }
 
-    fn behind_since(&self) -> Option<Time> {
-        let ignores_lag = self.has(Bug::StalledLeaderStays);
-        self.disk_behind_since().filter(|_| !ignores_lag)
-    }
-
     /// When pending writes count as a stall.
     pub(super) fn stall_deadline(&self) -> Time {
         match (self.health.stalled_since, self.durability.waiting_since()) {
@@ -51,12 +46,14 @@ impl<A: Application> Raft<A> {
 
     /// When a leader with a lagging disk acts next: hands over, tries again, or steps down.
     pub(super) fn disk_behind_deadline(&self) -> Time {
+        plant!(self.config.planted, StalledLeaderStays, return Time::NEVER);
         let timeout = if self.is_transferring() {
             self.config.election_timeout_max
         } else {
             self.config.election_timeout_min
         };
-        self.behind_since().map_or(Time::NEVER, |since| since + timeout)
+        self.disk_behind_since()
+            .map_or(Time::NEVER, |since| since + timeout)
     }
 
     pub(super) fn watch_disk(&mut self, now: Time) {
@@ -70,7 +67,8 @@ impl<A: Application> Raft<A> {
         if !self.is_leader() {
             return;
         }
-        let lagging_since = self.behind_since();
+        let lagging_since = self.disk_behind_since();
+        plant!(self.config.planted, StalledLeaderStays, let lagging_since = None);
         if lagging_since.is_some_and(|since| now >= since + self.config.election_timeout_max) {
             self.step_down(now, DISK_BEHIND);
         } else if now >= self.disk_behind_deadline() {

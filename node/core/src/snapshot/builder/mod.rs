@@ -20,7 +20,7 @@ use raftlog_application::entry::Entry;
 use raftlog_application::keys::Keys;
 use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::table::Table;
-use raftlog_planted::{Bug, Planted};
+use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::{Manifest, Snapshots, Whole};
@@ -436,22 +436,16 @@ impl SnapshotBuilder {
             );
             return Err(why);
         }
-        if self.planted.has(Bug::KeysNotInSnapshot) {
-            self.replicated_state.keys = Keys::default();
-        }
-        if self.planted.has(Bug::TableNotInSnapshot) {
-            self.replicated_state.table = Table::default();
-        }
-        if self.planted.has(Bug::OutputsNotInSnapshot) {
-            self.replicated_state.outputs = 0;
-        }
-        if self.planted.has(Bug::SessionsNotInSnapshot) {
-            self.replicated_state.sessions = self.replicated_state.sessions.cleared();
-        }
-        if writer
-            .write_replicated_state(&self.replicated_state, snapshots)
-            .is_err()
-        {
+        let state = &mut self.replicated_state;
+        plant!(self.planted, KeysNotInSnapshot, state.keys = Keys::default());
+        plant!(self.planted, TableNotInSnapshot, state.table = Table::default());
+        plant!(self.planted, OutputsNotInSnapshot, state.outputs = 0);
+        plant!(
+            self.planted,
+            SessionsNotInSnapshot,
+            state.sessions = state.sessions.cleared()
+        );
+        if writer.write_replicated_state(state, snapshots).is_err() {
             self.retry_later(snapshots, now, DISPLACED);
         }
         Ok(())
