@@ -44,4 +44,7 @@ mod raft;
 pub use application::{Application, EffectOf, MessageOf};
 pub use config::Config;
 pub use effect::Effect;
-pub use raft::{Capacity, Installed, Progress, Raft, ReadCounts, RoleName, Shortage, SnapshotConflict};
+pub use raft::{
+    Acknowledged, Capacity, ExecutionReports, Installed, Progress, Raft, ReadCounts, Reported, RoleName,
+    Shortage, SnapshotConflict,
+};

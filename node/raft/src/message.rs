@@ -89,7 +89,7 @@ pub struct AppendEntries<E> {
     /// The leader's commit index.
     pub commit: LogIndex,
     /// Number of this round, which the response echoes: the send time in microseconds, or the previous number plus one,
-    /// so that it strictly increases within a term. 0 in a message that only advances the commit index, which needs no
+    /// so that it strictly increases within a term. [`NO_ROUND`] in a message that only advances the commit index, which needs no
     /// response unless it fails.
     pub round: u64,
     /// Whether this is the periodic heartbeat.
@@ -99,6 +99,9 @@ pub struct AppendEntries<E> {
     /// Responses to the follower's `read_requests`, at most [`READS_MAX`].
     pub read_answers: Vec<ReadAnswer>,
 }
+
+/// The round number of a message that needs no response, and of a response that acknowledges no round. Real rounds have higher numbers.
+pub const NO_ROUND: u64 = 0;
 
 /// Limit on ReadIndex requests or responses in one message.
 pub const READS_MAX: usize = 4_096;
@@ -115,7 +118,7 @@ pub struct ReadAnswer {
 /// The response to AppendEntries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppendEntriesResponse {
-    /// The round that it acknowledges; 0 if the follower reports progress on its own.
+    /// The round that it acknowledges; [`NO_ROUND`] if the follower reports progress on its own.
     pub round: u64,
     /// Match index: the follower's log equals the leader's up to here, and is on disk.
     pub match_index: LogIndex,

@@ -84,7 +84,7 @@ impl CatchingUp {
                 (Seen::Unknown, Some(before)) => before,
                 (Seen::Unknown, None) | (Seen::Nothing, _) => continue,
             };
-            let answers = now < progress.acknowledged_at + absent_max(raft);
+            let answers = now < progress.acknowledged.at + absent_max(raft);
             let is_kept = answers && now < need.since + STANDSTILL_MAX;
             // Otherwise it needs a snapshot.
             if need.reached.after >= base {

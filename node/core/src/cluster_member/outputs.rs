@@ -141,8 +141,8 @@ impl OutputRequests {
 fn has_successor(now: Time, raft: &Replica) -> bool {
     raft.progress().any(|(id, follower)| {
         let is_voter = raft.configuration().is_voter(id);
-        let is_alive = now < follower.acknowledged_at + raft.config().election_timeout_max;
+        let is_alive = now < follower.acknowledged.at + raft.config().election_timeout_max;
         let keeps_up = raft.is_caught_up(now, id) || !follower.has_answered();
-        is_voter && is_alive && keeps_up && !follower.execution_fails && !raft.has_full_log(id)
+        is_voter && is_alive && keeps_up && !follower.execution.fails && !raft.has_full_log(id)
     })
 }

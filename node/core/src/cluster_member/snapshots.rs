@@ -114,8 +114,11 @@ impl ClusterMember {
         let silence_max = self.raft.config().election_timeout_max;
         let mut followers = self.raft.progress();
         followers.any(|(_, follower)| {
-            follower.wants_snapshot.is_some_and(|after| after < LogIndex::MAX)
-                && now < follower.acknowledged_at + silence_max
+            follower
+                .reported
+                .wants_snapshot
+                .is_some_and(|after| after < LogIndex::MAX)
+                && now < follower.acknowledged.at + silence_max
         })
     }
 

@@ -194,15 +194,15 @@ impl ClusterMember {
             member_id,
             node: self.membership.node_of(member_id),
             match_log_index: progress.match_index,
-            last_contact: now - progress.acknowledged_at,
+            last_contact: now - progress.acknowledged.at,
             in_flight_bytes: u64::try_from(progress.in_flight_bytes()).unwrap_or(u64::MAX),
             caught_up: self.raft.is_caught_up(now, member_id),
-            supports: progress.supports,
-            execution_fails: progress.execution_fails,
-            replicator_level: progress.replicator_level,
+            supports: progress.reported.supports,
+            execution_fails: progress.execution.fails,
+            replicator_level: progress.reported.replicator_level,
             clock_offset_micros: self.raft.clock_offset(member_id),
             log_kept_entries: self.catching_up.held_back_for(member_id),
-            retain_all: progress.history_after.is_some(),
+            retain_all: progress.reported.history_after.is_some(),
             waits_for_history_of: self
                 .raft
                 .history_holder(now, member_id)

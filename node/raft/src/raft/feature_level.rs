@@ -57,7 +57,7 @@ impl<A: Application> Raft<A> {
         if id == self.config.id {
             return Some(self.config.supports);
         }
-        self.leader_state()?.peers.get(&id)?.supports
+        self.leader_state()?.peers.get(&id)?.reported.supports
     }
 
     /// Reports the highest feature level that the own replicator supports; `None` while it is not connected. That only gates raising the
@@ -106,7 +106,7 @@ impl<A: Application> Raft<A> {
         let keeps_history = self.config.retain_all
             || self
                 .progress()
-                .any(|(_, progress)| progress.history_after.is_some());
+                .any(|(_, progress)| progress.reported.history_after.is_some());
         if keeps_history && !raising.is_approved {
             raising.level.min(FeatureLevel::AUTOMATIC_WITH_HISTORY)
         } else {
@@ -172,7 +172,7 @@ impl<A: Application> Raft<A> {
         leader_state.raising = Some(raising);
         let is_confirmed = self
             .progress()
-            .all(|(_, progress)| progress.acknowledged_round >= round);
+            .all(|(_, progress)| progress.acknowledged.round >= round);
         plant!(self.config.planted, LevelRaisedEarly, let is_confirmed = true);
         // The next leader raises the level itself.
         if !is_confirmed || !self.term_has_commit() || self.is_transferring() {
@@ -231,9 +231,9 @@ impl<S: State> Leading<'_, S> {
         let current = self.log.state().feature_level();
         let progress = self.peer(member.id);
         let is_silent = progress
-            .is_some_and(|progress| now > progress.acknowledged_at + self.config.election_timeout_max);
+            .is_some_and(|progress| now > progress.acknowledged.at + self.config.election_timeout_max);
         let supports = progress
-            .map_or(Some(self.config.supports), |progress| progress.supports)
+            .map_or(Some(self.config.supports), |progress| progress.reported.supports)
             .filter(|_| !is_silent);
         let highest = supports.ok_or(Holdback::NoAnswer(node))?.max();
         if highest <= current || !highest.is_used() {
@@ -244,7 +244,9 @@ impl<S: State> Leading<'_, S> {
             return Ok(highest);
         }
         plant!(self.config.planted, LevelWithoutReplicator, return Ok(highest));
-        match progress.map_or(self.health.replicator_level, |progress| progress.replicator_level) {
+        match progress.map_or(self.health.replicator_level, |progress| {
+            progress.reported.replicator_level
+        }) {
             None => Err(Holdback::NoReplicator(node)),
             Some(level) if level <= current || !level.is_used() => Err(Holdback::OldReplicator(node)),
             Some(level) if level < FeatureLevel::LATEST => Ok(highest.min(level)),

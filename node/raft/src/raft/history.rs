@@ -109,7 +109,7 @@ impl<A: Application> Raft<A> {
         let configuration = self.configuration();
         // A new leader gives its followers this long for their first response.
         let takes_entries = |progress: &Progress| {
-            !progress.needs_snapshot() && now < progress.acknowledged_at + self.config.election_timeout_max
+            !progress.needs_snapshot() && now < progress.acknowledged.at + self.config.election_timeout_max
         };
         let can_commit =
             configuration.is_quorum(|id| id == self.config.id || peers.get(&id).is_some_and(takes_entries));
@@ -121,13 +121,13 @@ impl<A: Application> Raft<A> {
     fn voter_with_history_for(&self, member: MemberId) -> Option<MemberId> {
         let peers = &self.leader_state()?.peers;
         let needs_history =
-            |progress: &&Progress| progress.needs_snapshot() && progress.history_after.is_some();
+            |progress: &&Progress| progress.needs_snapshot() && progress.reported.history_after.is_some();
         peers.get(&member).filter(needs_history)?;
         let own = self.history_start().position.index;
         let node = self.node_of(member);
-        let may_have_more = |progress: &Progress| match progress.history_after {
+        let may_have_more = |progress: &Progress| match progress.reported.history_after {
             Some(after) => after < own && !progress.needs_snapshot(),
-            None => progress.supports.is_none(),
+            None => progress.reported.supports.is_none(),
         };
         let configuration = self.configuration();
         let is_replaced = |voter: &Member| {
@@ -139,7 +139,12 @@ impl<A: Application> Raft<A> {
             .filter(|voter| !is_replaced(voter))
             .filter_map(|voter| peers.get_key_value(&voter.id))
             .filter(|(_, progress)| may_have_more(progress))
-            .min_by_key(|(_, progress)| (progress.history_after.unwrap_or(own), !progress.can_execute()))
+            .min_by_key(|(_, progress)| {
+                (
+                    progress.reported.history_after.unwrap_or(own),
+                    !progress.can_execute(),
+                )
+            })
             .map(|(&id, _)| id)
     }
 

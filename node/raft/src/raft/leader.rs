@@ -103,7 +103,7 @@ impl<'a, S: State> Leading<'a, S> {
     /// Whether that follower has reported that it keeps its whole log.
     pub(super) fn retains_all(&self, id: MemberId) -> bool {
         self.peer(id)
-            .is_some_and(|progress| progress.history_after.is_some())
+            .is_some_and(|progress| progress.reported.history_after.is_some())
     }
 }
 
@@ -148,7 +148,7 @@ impl LeaderState {
 
     /// The latest round that a quorum has acknowledged.
     pub(super) fn round_of_quorum(&self, voters: &Configuration) -> u64 {
-        self.of_quorum(voters, u64::MAX, |progress| progress.acknowledged_round)
+        self.of_quorum(voters, u64::MAX, |progress| progress.acknowledged.round)
     }
 
     pub(super) fn request_heartbeats(&mut self) {
@@ -199,7 +199,7 @@ impl<A: Application> Raft<A> {
             return Time::NEVER;
         };
         let heard = leader_state.of_quorum(self.configuration(), Time::NEVER, |progress| {
-            progress.acknowledged_at
+            progress.acknowledged.at
         });
         heard + self.config.election_timeout_max
     }
@@ -254,7 +254,7 @@ impl<A: Application> Raft<A> {
         let before = self.log.committed();
         if let Role::Leader(leader_state) = &mut self.role {
             for progress in leader_state.peers.values_mut() {
-                progress.is_outside_quorum = progress.match_index < reached;
+                progress.pacing.is_outside_quorum = progress.match_index < reached;
             }
         }
         self.durability.committed(reached, now);

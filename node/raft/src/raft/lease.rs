@@ -28,7 +28,7 @@ impl<S: State> Leading<'_, S> {
         let since = self
             .state
             .of_quorum(self.log.configuration(), Time::NEVER, |progress| {
-                self.state.sent_at(progress.acknowledged_round)
+                self.state.sent_at(progress.acknowledged.round)
             });
         if since == none {
             return none;

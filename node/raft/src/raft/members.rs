@@ -241,9 +241,10 @@ impl<A: Application> Raft<A> {
             .collect();
         if let Role::Leader(leader_state) = &mut self.role {
             leader_state.peers.retain(|id, progress| {
-                let is_notified =
-                    version <= commit && progress.match_index >= version && progress.commit_sent >= version;
-                members.contains(id) || !is_notified && now < progress.acknowledged_at + within
+                let is_notified = version <= commit
+                    && progress.match_index >= version
+                    && progress.pacing.commit_sent >= version;
+                members.contains(id) || !is_notified && now < progress.acknowledged.at + within
             });
         }
     }

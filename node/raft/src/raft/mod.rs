@@ -43,7 +43,7 @@ use health::Health;
 pub use health::Shortage;
 use history::History;
 use leader::{LeaderState, Leading};
-pub use progress::Progress;
+pub use progress::{Acknowledged, ExecutionReports, Progress, Reported};
 pub use proposals::Capacity;
 use reads::OwnReads;
 pub use reads::ReadCounts;

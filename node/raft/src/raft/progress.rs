@@ -1,4 +1,7 @@
-//! The leader's view of one follower: match index, next index, and entries in flight.
+//! The leader's view of one follower: how much of the log the follower has, and what the leader sends it next.
+//!
+//! A *round* is the set of messages that the leader sends in one flush. Its number is its send time, and responses repeat that number.
+//! A *probe* is a message that tests whether the follower's log matches the leader's at one entry.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,101 +12,150 @@ use super::health::EXECUTION_FAILS_MAX;
 use crate::feature::{FeatureLevel, Supports};
 use crate::ids::{LogIndex, OperationIndex};
 use crate::log::{Base, Log, State};
-use crate::message::{LogPosition, READS_MAX, ReadAnswer};
+use crate::message::{LogPosition, NO_ROUND, READS_MAX, ReadAnswer};
 
-/// Entries in flight to a follower whose connection keeps breaking are not limited to less than this many bytes.
+/// The window of a follower whose connection keeps breaking does not shrink below this many bytes.
 const WINDOW_BYTES_MIN: usize = 64 << 10;
+/// A broken connection divides the window by this, so that a few breaks lead from the configured limit to the minimum.
+const WINDOW_DIVISOR: usize = 4;
+/// Each response that advances the match index multiplies the window by this, so that a link that works is soon full again.
+const WINDOW_FACTOR: usize = 2;
 
 /// The leader's progress record of one follower.
-///
-/// It is in one of the states of etcd's raft: `StateReplicate` if `pipelining`, otherwise `StateProbe`, or
-/// `StateSnapshot` if it [needs a snapshot](Self::needs_snapshot).
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Progress {
     /// Match index: the follower's log equals the leader's up to here, and is on disk.
     ///
     /// It goes back only when the connection breaks, because the follower may have lost its disk meanwhile. `match_index < next_index`,
     /// except while the follower needs a snapshot.
     pub match_index: LogIndex,
-    /// Send time of the latest round that it acknowledged.
-    pub acknowledged_at: Time,
-    /// Feature levels that it supports, once it has responded to this leader.
-    pub supports: Option<Supports>,
-    /// The highest feature level that its replicator supports, while that is connected.
-    pub replicator_level: Option<FeatureLevel>,
-    /// Set if it has reported that it keeps its whole log, which begins after this entry.
-    pub history_after: Option<LogIndex>,
-    /// The [request for a snapshot](crate::message::AppendEntriesResponse::wants_snapshot) in its last response.
-    pub wants_snapshot: Option<LogIndex>,
-    /// The size of its reserve for a full disk, if it has reported one.
-    pub(super) reserved_bytes: Option<usize>,
-    /// Whether it reported that its replicator cannot execute operations.
-    pub execution_fails: bool,
-    /// When it reported that last.
-    execution_failed_at: Option<Time>,
-    /// Whether that was so short ago that its replicator may fail again soon.
-    execution_failed_lately: bool,
     /// Next index: the first entry to send next. `start < next_index <= last + 1`, where the log on disk begins after `start`, because a
     /// message contains the term of the entry before it.
     ///
     /// While pipelining, it moves past each batch when that is sent. While probing, only a response moves it.
     pub(super) next_index: LogIndex,
-    /// The last entry that was sent, or read from disk because it precedes `next_index`. The log forgets the terms before its base.
-    pub(super) previous: Base,
-    /// Whether the logs are known to match before `next_index`, so that batches can be sent without waiting for responses.
-    pub(super) pipelining: bool,
-    pub(super) acknowledged_round: u64,
-    /// The commit index in the last message: at most that of the leader.
-    pub(super) commit_sent: LogIndex,
-    /// Until then, a later commit index gets no message of its own.
-    pub(super) next_commit_notice: Time,
-    /// Whether it reported that clients watch its replicator.
-    pub(super) is_watched: bool,
-    /// Whether the last commit was reached without it.
-    pub(super) is_outside_quorum: bool,
-    /// Until then, further entries may wait.
-    pub(super) next_entries: Time,
-    /// Whether entries wait.
-    entries_wait: bool,
-    /// Whether entries for it are being read from the leader's disk.
-    pub(super) reading: bool,
-    /// A message that the next flush sends even without entries.
-    pub(super) pending_send: PendingSend,
-    pub(super) read_answers: Vec<ReadAnswer>,
-    /// Always `None` while pipelining.
-    snapshot: SnapshotNeed,
-    /// Whether a snapshot that it requested, without lacking entries, was sent since the last heartbeat.
-    requested_snapshot_sent: bool,
-    /// Batches that are sent and not on its disk yet: all end after `match_index` and before `next_index`. Empty unless pipelining.
-    in_flight: VecDeque<Batch>,
-    /// Their sum.
-    in_flight_bytes: usize,
-    /// Limit on the bytes in flight besides that of the configuration. A slow link may break before a large batch has
-    /// passed, and each time the batch would have to be sent from its beginning.
-    window_bytes: usize,
-    /// Whether a probe with entries was sent. Until there is a response, further probes have none.
-    has_probed: bool,
+    mode: Mode,
+    in_flight: InFlight,
+    /// The latest round that the follower has acknowledged.
+    pub acknowledged: Acknowledged,
+    /// The follower's description of itself.
+    pub reported: Reported,
+    /// The health of the follower's replicator.
+    pub execution: ExecutionReports,
+    pub(super) from_disk: FromDisk,
+    pub(super) pacing: Pacing,
+    pub(super) outbox: Outbox,
     catch_up: CatchUp,
 }
 
-/// Catch-up of a new follower in rounds (thesis 4.2.1). Each round covers the entries that the leader holds when the
-/// round begins. The follower has caught up once a round takes less than an election timeout.
-#[derive(Debug, Clone, Copy, Default)]
-struct CatchUp {
-    /// The current round: its last index and its start.
-    round: Option<(LogIndex, Time)>,
-    caught_up: bool,
+/// How the leader sends to a follower. etcd's raft calls these modes `StateReplicate`, `StateProbe` and `StateSnapshot`.
+#[derive(Debug, Clone, Copy)]
+enum Mode {
+    /// The logs are taken to match before the next index, so the leader sends batches without waiting for responses.
+    Pipelining,
+    /// The leader searches for the last common entry, one probe at a time.
+    Probing {
+        /// Only the first probe for a next index carries entries.
+        has_sent_entries: bool,
+    },
+    /// The follower lacks entries that the leader has compacted. It gets heartbeats without entries.
+    NeedsSnapshot {
+        /// Whether the snapshot was sent since the last heartbeat.
+        is_sent: bool,
+    },
 }
 
-/// Whether it lacks entries that the leader has compacted, so that it needs a snapshot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SnapshotNeed {
-    None,
-    /// It needs a snapshot, and gets heartbeats without entries.
-    Needed,
-    /// It needs a snapshot, which was sent since the last heartbeat.
-    Sent,
+/// The entries that were sent to a follower and are not on its disk yet. There are none unless the leader is pipelining.
+#[derive(Debug)]
+struct InFlight {
+    /// In the order of the log. All end after the match index and before the next index.
+    batches: VecDeque<Batch>,
+    /// The sum of the bytes of `batches`.
+    bytes: usize,
+    /// The window: a limit on `bytes` besides that of the [`Config`](crate::Config), and at least [`WINDOW_BYTES_MIN`]. A slow link may
+    /// break before a large batch has passed, and each time the batch would have to be sent from its beginning.
+    window_bytes: usize,
+}
+
+/// The entries of one message.
+#[derive(Debug, Clone, Copy)]
+struct Batch {
+    last: LogIndex,
+    bytes: usize,
+}
+
+/// The latest round that a follower has acknowledged. Neither field ever decreases.
+#[derive(Debug, Clone, Copy)]
+pub struct Acknowledged {
+    /// [`NO_ROUND`] until the follower has acknowledged a round of this leader.
+    pub(super) round: u64,
+    /// The send time of that round, and never in the future. Before the first round, it is the time when the record was created.
+    pub at: Time,
+}
+
+/// A follower's description of itself in its latest response. All fields are `None` or `false` until it has responded to this leader.
+#[derive(Debug, Default)]
+pub struct Reported {
+    /// The feature levels that the follower supports.
+    pub supports: Option<Supports>,
+    /// The highest feature level that its replicator supports, while that is connected.
+    pub replicator_level: Option<FeatureLevel>,
+    /// Set if it keeps its whole log, which begins after this entry.
+    pub history_after: Option<LogIndex>,
+    /// Its [request for a snapshot](crate::message::AppendEntriesResponse::wants_snapshot).
+    pub wants_snapshot: Option<LogIndex>,
+    /// The size of its reserve for a full disk, if it has one.
+    pub(super) reserved_bytes: Option<usize>,
+    /// Whether clients watch its replicator.
+    pub(super) is_watched: bool,
+}
+
+/// A follower's reports on whether its replicator executes operations. `fails` implies `failed_lately`, which implies a `failed_at`.
+#[derive(Debug, Default)]
+pub struct ExecutionReports {
+    /// Whether the latest response says that the replicator cannot execute operations.
+    pub fails: bool,
+    /// The time of the last response that said so.
+    failed_at: Option<Time>,
+    /// Whether the latest response came within [`EXECUTION_FAILS_MAX`] after `failed_at`, so that the replicator may fail again soon.
+    failed_lately: bool,
+}
+
+/// The state of a follower that needs entries which the leader has only on disk.
+#[derive(Debug, Default)]
+pub(super) struct FromDisk {
+    /// Whether the leader's disk is reading entries for the follower. Meanwhile no other read begins, and no entries are sent.
+    pub(super) is_reading: bool,
+    /// The end of the last entry that was sent, or that was read because it precedes the next index. A message needs the term of the entry
+    /// before the next index, and the log in memory forgets the terms before its base.
+    pub(super) previous: Base,
+}
+
+/// The leader delays commit indexes and entries, so that more of them share a message. No delay is longer than the
+/// [`commit_notice_interval`](crate::Config::commit_notice_interval).
+#[derive(Debug)]
+pub(super) struct Pacing {
+    /// The commit index in the last message: at most that of the leader.
+    pub(super) commit_sent: LogIndex,
+    /// Until this time, a later commit index gets no message of its own.
+    pub(super) next_commit_notice: Time,
+    /// Whether the last commit was reached without this follower. Only then may its entries wait.
+    pub(super) is_outside_quorum: bool,
+    /// Entries wait no longer than until this time.
+    pub(super) next_entries: Time,
+    /// Whether the last flush held back entries.
+    entries_wait: bool,
+}
+
+/// Everything but entries that a follower is due to get. A flush leaves no message and no answer pending.
+#[derive(Debug)]
+pub(super) struct Outbox {
+    /// A message that the next flush sends even without entries.
+    pub(super) pending_send: PendingSend,
+    /// The responses to the follower's ReadIndex requests, oldest first.
+    pub(super) read_answers: Vec<ReadAnswer>,
+    /// Whether a snapshot that the follower requested, without lacking entries, was sent since the last heartbeat.
+    requested_snapshot_sent: bool,
 }
 
 /// A message to send even without entries. Each kind includes the previous kind.
@@ -117,10 +169,13 @@ pub(super) enum PendingSend {
     Heartbeat,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Batch {
-    last: LogIndex,
-    bytes: usize,
+/// A new follower catches up in stages, which the thesis calls rounds (4.2.1). Each stage covers the entries that the leader holds when
+/// the stage begins. The follower has caught up once a stage takes no longer than an election timeout.
+#[derive(Debug, Clone, Copy, Default)]
+struct CatchUp {
+    /// The last index and the start time of the current stage; `None` if the follower had the whole log at its latest response.
+    stage: Option<(LogIndex, Time)>,
+    caught_up: bool,
 }
 
 impl Progress {
@@ -128,34 +183,32 @@ impl Progress {
     pub(super) fn new(last: LogIndex, now: Time) -> Self {
         Self {
             match_index: LogIndex(0),
-            acknowledged_at: now,
-            supports: None,
-            replicator_level: None,
-            history_after: None,
-            wants_snapshot: None,
-            reserved_bytes: None,
-            execution_fails: false,
-            execution_failed_at: None,
-            execution_failed_lately: false,
             next_index: last + 1,
-            previous: Base::default(),
-            pipelining: true,
-            acknowledged_round: 0,
-            commit_sent: LogIndex(0),
-            next_commit_notice: now,
-            is_watched: false,
-            is_outside_quorum: false,
-            next_entries: now,
-            entries_wait: false,
-            reading: false,
-            pending_send: PendingSend::Heartbeat,
-            read_answers: Vec::new(),
-            snapshot: SnapshotNeed::None,
-            requested_snapshot_sent: false,
-            in_flight: VecDeque::new(),
-            in_flight_bytes: 0,
-            window_bytes: usize::MAX,
-            has_probed: false,
+            mode: Mode::Pipelining,
+            in_flight: InFlight {
+                batches: VecDeque::new(),
+                bytes: 0,
+                window_bytes: usize::MAX,
+            },
+            acknowledged: Acknowledged {
+                round: NO_ROUND,
+                at: now,
+            },
+            reported: Reported::default(),
+            execution: ExecutionReports::default(),
+            from_disk: FromDisk::default(),
+            pacing: Pacing {
+                commit_sent: LogIndex(0),
+                next_commit_notice: now,
+                is_outside_quorum: false,
+                next_entries: now,
+                entries_wait: false,
+            },
+            outbox: Outbox {
+                pending_send: PendingSend::Heartbeat,
+                read_answers: Vec::new(),
+                requested_snapshot_sent: false,
+            },
             catch_up: CatchUp::default(),
         }
     }
@@ -178,27 +231,29 @@ impl Progress {
             "next index {next} is after match index {matched}"
         );
         assert!(
-            self.commit_sent <= log.committed(),
+            self.pacing.commit_sent <= log.committed(),
             "only a reached commit index is sent"
         );
-        assert!(
-            !(self.pipelining && self.needs_snapshot()),
-            "no entries are sent in place of a snapshot"
-        );
-        if let Some((oldest, newest)) = self.in_flight.front().zip(self.in_flight.back()) {
-            assert!(self.pipelining, "a probe does not count as in flight");
+
+        if let Some((oldest, newest)) = self.in_flight.batches.front().zip(self.in_flight.batches.back()) {
+            assert!(self.is_pipelining(), "a probe does not count as in flight");
             assert!(
                 matched < oldest.last && newest.last < next,
                 "batches in flight end between {matched} and {next}"
             );
         } else {
-            assert_eq!(self.in_flight_bytes, 0, "bytes in flight belong to a batch");
+            assert_eq!(self.in_flight.bytes, 0, "bytes in flight belong to a batch");
         }
     }
 
-    /// It gets entries only after this entry: the leader's `base`, or the `start` of the leader's log on disk.
+    /// The entry after which the leader can send this follower entries. That is the leader's `base`, or the `start` of the leader's log on
+    /// disk if the follower keeps its whole log.
     pub(super) fn floor(&self, base: LogIndex, start: LogIndex) -> LogIndex {
-        if self.history_after.is_some() { start } else { base }
+        if self.reported.history_after.is_some() {
+            start
+        } else {
+            base
+        }
     }
 
     /// The entry before the next index, with its running hash if that is in memory. `None` if it has to be read from disk.
@@ -211,7 +266,7 @@ impl Progress {
         if let Some(term) = log.term_at(index) {
             return Some((LogPosition { index, term }, log.running_hash_at(index)));
         }
-        let known = [&self.previous, start]
+        let known = [&self.from_disk.previous, start]
             .into_iter()
             .find(|known| known.position.index == index)?;
         Some((known.position, Some(known.running_hash)))
@@ -219,90 +274,103 @@ impl Progress {
 
     /// Whether it responded to this leader within that time.
     pub fn is_responsive(&self, now: Time, within: Duration) -> bool {
-        self.has_answered() && now < self.acknowledged_at + within
+        self.has_answered() && now < self.acknowledged.at + within
     }
 
     /// Whether it has ever responded to this leader.
     pub fn has_answered(&self) -> bool {
-        self.acknowledged_round > 0
+        self.acknowledged.round != NO_ROUND
     }
 
     /// Whether it holds the leader's log, except for entries appended within that time (thesis 4.2.1).
     pub fn is_caught_up(&self, now: Time, within: Duration) -> bool {
-        let CatchUp { round, caught_up } = self.catch_up;
-        caught_up && round.is_none_or(|(_, since)| now - since <= within)
+        let CatchUp { stage, caught_up } = self.catch_up;
+        caught_up && stage.is_none_or(|(_, since)| now - since <= within)
     }
 
     /// Whether it would execute operations as leader, as far as it has reported: it keeps up with the log, and its replicator
     /// has not failed for a while. If all replicators share a slow endpoint, each works for moments, and leadership would
     /// follow.
     pub(super) fn can_execute(&self) -> bool {
-        self.catch_up.caught_up && !self.execution_failed_lately
+        self.catch_up.caught_up && !self.execution.failed_lately
     }
 
-    /// It reports whether its replicator fails to execute.
+    /// Takes the follower's report on whether its replicator fails to execute.
     pub(super) fn report_execution(&mut self, fails: bool, now: Time) {
         if fails {
-            self.execution_failed_at = Some(now);
+            self.execution.failed_at = Some(now);
         }
-        self.execution_fails = fails;
-        self.execution_failed_lately = self
-            .execution_failed_at
+        self.execution.fails = fails;
+        self.execution.failed_lately = self
+            .execution
+            .failed_at
             .is_some_and(|failed_at| now < failed_at + EXECUTION_FAILS_MAX);
     }
 
-    /// Updates the catch-up round after a response; the leader's log ends at `last`.
+    /// Updates the stage of catching up after a response; the leader's log ends at `last`.
     pub(super) fn update_catch_up(&mut self, last: LogIndex, now: Time, within: Duration) {
-        let CatchUp { round, caught_up } = &mut self.catch_up;
-        match *round {
+        let CatchUp { stage, caught_up } = &mut self.catch_up;
+        match *stage {
             Some((end, _)) if self.match_index < end => return,
             Some((_, since)) => *caught_up = now - since <= within,
             None => *caught_up |= self.match_index == last,
         }
-        *round = (self.match_index < last).then_some((last, now));
+        *stage = (self.match_index < last).then_some((last, now));
     }
 
     /// Whether it lacks entries that the leader has compacted, so that it needs a snapshot.
     pub fn needs_snapshot(&self) -> bool {
-        self.snapshot != SnapshotNeed::None
+        matches!(self.mode, Mode::NeedsSnapshot { .. })
+    }
+
+    pub(super) fn is_pipelining(&self) -> bool {
+        matches!(self.mode, Mode::Pipelining)
     }
 
     /// Weight of the entries in flight.
     pub fn in_flight_bytes(&self) -> usize {
-        self.in_flight_bytes
+        self.in_flight.bytes
     }
 
     /// Bytes of entries that may still be sent before a response.
     pub(super) fn in_flight_capacity(&self, bytes_max: usize) -> usize {
         bytes_max
-            .min(self.window_bytes)
-            .saturating_sub(self.in_flight_bytes)
+            .min(self.in_flight.window_bytes)
+            .saturating_sub(self.in_flight.bytes)
     }
 
-    /// Whether a message may contain entries; `due` if it is sent even without.
-    pub(super) fn may_send_entries(&self, due: bool) -> bool {
-        (self.pipelining || due && !self.has_probed) && !self.reading && !self.needs_snapshot()
+    /// Whether the next message may contain entries. They are no reason to send a probe, but they go with one that is due anyway.
+    pub(super) fn may_send_entries(&self) -> bool {
+        let by_mode = match self.mode {
+            Mode::Pipelining => true,
+            Mode::Probing { has_sent_entries } => {
+                !has_sent_entries && self.outbox.pending_send != PendingSend::Nothing
+            }
+            Mode::NeedsSnapshot { .. } => false,
+        };
+        by_mode && !self.from_disk.is_reading
     }
 
     /// Decides whether new entries wait. While faster members commit them, this follower needs a single message and fsync for all of
     /// them. It joins the quorum again once it acknowledges an entry before its commit.
     pub(super) fn delay_entries(&mut self, log: &Log<impl State>, now: Time) -> bool {
-        let has_message = self.pending_send != PendingSend::Nothing || !self.read_answers.is_empty();
-        self.entries_wait = self.is_outside_quorum
-            && self.pipelining
+        let has_message =
+            self.outbox.pending_send != PendingSend::Nothing || !self.outbox.read_answers.is_empty();
+        self.pacing.entries_wait = self.pacing.is_outside_quorum
+            && self.is_pipelining()
             && !has_message
-            && now < self.next_entries.min(self.next_commit_notice)
+            && now < self.pacing.next_entries.min(self.pacing.next_commit_notice)
             // A follower that catches up from disk gets large messages anyway.
             && log.entry(self.next_index).is_some();
-        self.entries_wait
+        self.pacing.entries_wait
     }
 
     /// When a message is due that carries this commit index, or delayed entries.
     pub(super) fn commit_notice_due(&self, commit: LogIndex) -> Time {
-        if self.entries_wait {
-            self.next_entries.min(self.next_commit_notice)
-        } else if self.pipelining && self.commit_sent < commit {
-            self.next_commit_notice
+        if self.pacing.entries_wait {
+            self.pacing.next_entries.min(self.pacing.next_commit_notice)
+        } else if self.is_pipelining() && self.pacing.commit_sent < commit {
+            self.pacing.next_commit_notice
         } else {
             Time::NEVER
         }
@@ -310,65 +378,65 @@ impl Progress {
 
     /// The next flush sends a message, to get its round acknowledged.
     pub(super) fn request_round(&mut self) {
-        self.pending_send = self.pending_send.max(PendingSend::Round);
+        self.outbox.pending_send = self.outbox.pending_send.max(PendingSend::Round);
     }
 
     /// The next flush sends a heartbeat.
     pub(super) fn request_heartbeat(&mut self) {
-        self.pending_send = PendingSend::Heartbeat;
-        self.requested_snapshot_sent = false;
-        if self.snapshot == SnapshotNeed::Sent {
-            self.snapshot = SnapshotNeed::Needed;
+        self.outbox.pending_send = PendingSend::Heartbeat;
+        self.outbox.requested_snapshot_sent = false;
+        if let Mode::NeedsSnapshot { is_sent } = &mut self.mode {
+            *is_sent = false;
         }
     }
 
     /// Whether to send it a snapshot now, after a response: once per heartbeat for as long as it needs a
     /// snapshot.
     pub(super) fn claim_needed_snapshot(&mut self) -> bool {
-        let due = self.snapshot == SnapshotNeed::Needed;
+        let due = matches!(self.mode, Mode::NeedsSnapshot { is_sent: false });
         if due {
-            self.snapshot = SnapshotNeed::Sent;
+            self.mode = Mode::NeedsSnapshot { is_sent: true };
         }
         due
     }
 
     /// Whether to send it a snapshot that it requested to compact its own log: once per heartbeat.
     pub(super) fn claim_requested_snapshot(&mut self) -> bool {
-        !std::mem::replace(&mut self.requested_snapshot_sent, true)
+        !std::mem::replace(&mut self.outbox.requested_snapshot_sent, true)
     }
 
     /// Entries through `last` were sent. A probe may have to be sent again, so it does not advance the next index.
     pub(super) fn record_sent(&mut self, last: LogIndex, bytes: usize) {
-        if !self.pipelining {
-            self.has_probed = true;
+        if let Mode::Probing { has_sent_entries } = &mut self.mode {
+            *has_sent_entries = true;
             return;
         }
         self.next_index = last + 1;
-        self.in_flight.push_back(Batch { last, bytes });
-        self.in_flight_bytes += bytes;
+        self.in_flight.batches.push_back(Batch { last, bytes });
+        self.in_flight.bytes += bytes;
     }
 
     /// The follower acknowledged a round. The round and its send time never decrease.
     pub(super) fn acknowledge_round(&mut self, round: u64, now: Time) {
-        self.acknowledged_round = self.acknowledged_round.max(round);
-        self.acknowledged_at = self.acknowledged_at.max(Time(round).min(now));
+        self.acknowledged.round = self.acknowledged.round.max(round);
+        self.acknowledged.at = self.acknowledged.at.max(Time(round).min(now));
     }
 
     /// The follower's log matches through `received`, and through `match_index` on disk.
     pub(super) fn acknowledge_entries(&mut self, match_index: LogIndex, received: LogIndex) {
         if match_index > self.match_index {
             self.match_index = match_index;
-            self.window_bytes = self.window_bytes.saturating_mul(2);
+            self.in_flight.window_bytes = self.in_flight.window_bytes.saturating_mul(WINDOW_FACTOR);
         }
         while let Some(batch) = self
             .in_flight
+            .batches
             .pop_front_if(|batch| batch.last <= self.match_index)
         {
-            self.in_flight_bytes -= batch.bytes;
+            self.in_flight.bytes -= batch.bytes;
         }
-        if !self.pipelining && received + 1 >= self.next_index {
-            self.pipelining = true;
-            self.snapshot = SnapshotNeed::None;
+        if !self.is_pipelining() && received + 1 >= self.next_index {
+            self.mode = Mode::Pipelining;
             self.next_index = received + 1;
             self.request_round();
         }
@@ -377,35 +445,36 @@ impl Progress {
 
     /// Probes for the last common entry from `next_index` on, one message at a time, after a conflict or a lost message.
     pub(super) fn probe_from(&mut self, next_index: LogIndex) {
-        self.stop_pipelining(next_index.max(self.match_index + 1));
-        self.snapshot = SnapshotNeed::None;
+        self.mode = Mode::Probing {
+            has_sent_entries: false,
+        };
+        self.restart_at(next_index.max(self.match_index + 1));
         self.request_round();
     }
 
     /// The last common entry is compacted: the follower needs a snapshot. Heartbeats find out when it has the
     /// snapshot; an immediate retry would loop.
     pub(super) fn require_snapshot(&mut self, base: LogIndex) {
-        self.stop_pipelining(base + 1);
         if !self.needs_snapshot() {
-            self.snapshot = SnapshotNeed::Needed;
+            self.mode = Mode::NeedsSnapshot { is_sent: false };
         }
+        self.restart_at(base + 1);
     }
 
-    fn stop_pipelining(&mut self, next_index: LogIndex) {
-        self.pipelining = false;
-        self.has_probed = false;
+    /// Moves the next index, and forgets the entries in flight.
+    fn restart_at(&mut self, next_index: LogIndex) {
         self.next_index = next_index;
-        self.in_flight.clear();
-        self.in_flight_bytes = 0;
+        self.in_flight.batches.clear();
+        self.in_flight.bytes = 0;
     }
 
     /// Resets the record after a broken connection: messages may be lost, and the follower may even have lost
     /// acknowledged entries. Nothing counts until it reports its log again.
     pub(super) fn reset(&mut self, last: LogIndex, in_flight_bytes_max: usize) {
-        let window_bytes = self.window_bytes.min(in_flight_bytes_max) / 4;
-        self.window_bytes = window_bytes.max(WINDOW_BYTES_MIN);
+        let window_bytes = self.in_flight.window_bytes.min(in_flight_bytes_max) / WINDOW_DIVISOR;
+        self.in_flight.window_bytes = window_bytes.max(WINDOW_BYTES_MIN);
         self.match_index = LogIndex(0);
-        self.commit_sent = LogIndex(0);
+        self.pacing.commit_sent = LogIndex(0);
         self.catch_up = CatchUp::default();
         self.probe_from(last + 1);
     }
@@ -413,7 +482,7 @@ impl Progress {
     /// Whether a conflict at `previous` concerns the current probe instead of an earlier message.
     pub(super) fn is_current_conflict(&self, previous: LogIndex) -> bool {
         previous > self.match_index
-            && (if self.pipelining {
+            && (if self.is_pipelining() {
                 previous < self.next_index
             } else {
                 previous == self.next_index - 1
@@ -422,13 +491,13 @@ impl Progress {
 
     /// Takes the responses that fit into one message.
     pub(super) fn take_read_answers(&mut self) -> Vec<ReadAnswer> {
-        let count = self.read_answers.len().min(READS_MAX);
-        self.read_answers.drain(..count).collect()
+        let count = self.outbox.read_answers.len().min(READS_MAX);
+        self.outbox.read_answers.drain(..count).collect()
     }
 
     /// Queues the response to a ReadIndex request for the next message.
     pub(super) fn answer_read(&mut self, id: u64, index: Option<OperationIndex>) {
-        self.read_answers.push(ReadAnswer { id, index });
+        self.outbox.read_answers.push(ReadAnswer { id, index });
     }
 }
 

@@ -149,7 +149,7 @@ impl<A: Application> Raft<A> {
             .confirming
             .retain(|read| of_others(&read.reader));
         if let Some(progress) = leader_state.peers.get_mut(&member) {
-            progress.read_answers.clear();
+            progress.outbox.read_answers.clear();
         }
     }
 

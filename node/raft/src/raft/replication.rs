@@ -7,7 +7,7 @@ use std::sync::Arc;
 use raftlog_planted::plant;
 use raftlog_time::Time;
 
-use super::progress::{PendingSend, Progress};
+use super::progress::{PendingSend, Progress, Reported};
 use super::{Raft, Role, message_to};
 use crate::application::{Application, EffectOf};
 use crate::config::Config;
@@ -44,7 +44,7 @@ impl<A: Application> Sender<'_, A> {
         let previous = progress.next_index - 1;
         if previous < self.log.base().position.index
             && progress.before_next(self.log, &start).is_none()
-            && !mem::replace(&mut progress.reading, true)
+            && !mem::replace(&mut progress.from_disk.is_reading, true)
         {
             self.effects.push(Effect::ReadEntries {
                 member: self.to,
@@ -53,11 +53,11 @@ impl<A: Application> Sender<'_, A> {
                 bytes_max: 1,
             });
         }
-        let due = progress.pending_send != PendingSend::Nothing;
+        let due = progress.outbox.pending_send != PendingSend::Nothing;
         let last = self.log.last().index;
         let capacity = progress.in_flight_capacity(self.config.in_flight_bytes_max);
         let may_send_entries =
-            progress.next_index <= last && capacity > 0 && !paused && progress.may_send_entries(due);
+            progress.next_index <= last && capacity > 0 && !paused && progress.may_send_entries();
         let mut entries = None;
         if may_send_entries {
             match self.log.cached(
@@ -74,9 +74,9 @@ impl<A: Application> Sender<'_, A> {
                     entries = Some(Arc::clone(found));
                 }
                 // A probe needs no entries.
-                None if !progress.pipelining => {}
+                None if !progress.is_pipelining() => {}
                 None => {
-                    progress.reading = true;
+                    progress.from_disk.is_reading = true;
                     self.effects.push(Effect::ReadEntries {
                         member: self.to,
                         first: progress.next_index,
@@ -87,7 +87,7 @@ impl<A: Application> Sender<'_, A> {
             }
         }
         let push_commit = progress.commit_notice_due(self.log.committed()) <= now;
-        if entries.is_none() && !due && !push_commit && progress.read_answers.is_empty() {
+        if entries.is_none() && !due && !push_commit && progress.outbox.read_answers.is_empty() {
             return false;
         }
         self.send_entries(now, round, entries.unwrap_or_default());
@@ -107,14 +107,14 @@ impl<A: Application> Sender<'_, A> {
             (start.position, Some(start.running_hash))
         });
         if let Some(last) = entries.last() {
-            progress.previous = last.end();
+            progress.from_disk.previous = last.end();
             progress.record_sent(last.position().index, entries.iter().map(Entry::weight).sum());
-            progress.next_entries = now + self.config.commit_notice_interval;
+            progress.pacing.next_entries = now + self.config.commit_notice_interval;
         }
-        if mem::replace(&mut progress.commit_sent, commit) < commit {
-            progress.next_commit_notice = now + self.config.commit_notice_interval;
+        if mem::replace(&mut progress.pacing.commit_sent, commit) < commit {
+            progress.pacing.next_commit_notice = now + self.config.commit_notice_interval;
         }
-        let pending_send = mem::take(&mut progress.pending_send);
+        let pending_send = mem::take(&mut progress.outbox.pending_send);
         // A message that only advances the commit index needs no response.
         let wants_answer = !entries.is_empty() || pending_send != PendingSend::Nothing;
         let request = AppendEntries {
@@ -180,11 +180,11 @@ impl<A: Application> Raft<A> {
         let mut peers = Vec::with_capacity(leader_state.peers.len());
         for (&id, progress) in &mut leader_state.peers {
             // Changes of members and of the leader never wait, and watches only under load.
-            if progress.commit_sent < self.log.configuration().version
+            if progress.pacing.commit_sent < self.log.configuration().version
                 || self.transfer.is_some()
-                || progress.is_watched && !self.load.is_high()
+                || progress.reported.is_watched && !self.load.is_high()
             {
-                progress.next_commit_notice = now;
+                progress.pacing.next_commit_notice = now;
             }
             if !progress.delay_entries(&self.log, now) {
                 peers.push((Reverse(progress.next_index), id));
@@ -221,12 +221,12 @@ impl<A: Application> Raft<A> {
         let Some(progress) = leader_state.peers.get_mut(&member) else {
             return;
         };
-        if !mem::take(&mut progress.reading) {
+        if !mem::take(&mut progress.from_disk.is_reading) {
             return;
         }
         if progress.before_next(&self.log, &start).is_none() {
             if let Some(previous) = entries.first() {
-                progress.previous = previous.end();
+                progress.from_disk.previous = previous.end();
                 progress.request_round();
             }
             return;
@@ -237,7 +237,7 @@ impl<A: Application> Raft<A> {
         let committed = entries
             .last()
             .is_some_and(|entry| entry.position().index <= self.log.committed());
-        if is_next && committed && progress.pipelining {
+        if is_next && committed && progress.is_pipelining() {
             leader_state.sent_round(round, now);
             let mut sender = self.sender(member).expect("the leader has this follower");
             sender.send_entries(now, round, Arc::new(entries));
@@ -260,7 +260,7 @@ impl<A: Application> Raft<A> {
         if let Some(progress) = leader_state.peers.get_mut(&member) {
             progress.reset(last, self.config.in_flight_bytes_max);
             // The next heartbeat tries again; an immediate retry would loop while the member is unreachable.
-            progress.pending_send = PendingSend::Nothing;
+            progress.outbox.pending_send = PendingSend::Nothing;
         }
         self.forget_reads_of(member);
     }
@@ -303,12 +303,15 @@ impl<A: Application> Raft<A> {
         let sent_at = round;
         plant!(self.config.planted, LeaseFromReceipt, let sent_at = if round > 0 { now.0 } else { round });
         progress.acknowledge_round(sent_at, now);
-        progress.supports = Some(supports);
-        progress.replicator_level = replicator_level;
-        progress.is_watched = is_watched;
-        progress.history_after = history_after;
-        progress.wants_snapshot = wants_snapshot;
-        let has_other_reserve = mem::replace(&mut progress.reserved_bytes, reserved_bytes) != reserved_bytes;
+        let has_other_reserve = progress.reported.reserved_bytes != reserved_bytes;
+        progress.reported = Reported {
+            supports: Some(supports),
+            replicator_level,
+            history_after,
+            wants_snapshot,
+            reserved_bytes,
+            is_watched,
+        };
         progress.report_execution(execution_fails, now);
         if full.shortage().is_some() {
             leader_state.full_members.insert(from, full);
@@ -345,6 +348,7 @@ impl<A: Application> Raft<A> {
                 || after == LogIndex(0)
                     && history_after.is_some()
                     && progress
+                        .reported
                         .supports
                         .is_some_and(|supports| supports.max() >= FeatureLevel::CONSUMERS)
         }) && (history_after.is_none()

@@ -40,7 +40,7 @@ impl<S: State> Leading<'_, S> {
 
     pub(super) fn smallest_reserve(&self) -> usize {
         let voters = self.log.configuration().voters();
-        let reserves = voters.filter_map(|voter| self.peer(voter.id)?.reserved_bytes);
+        let reserves = voters.filter_map(|voter| self.peer(voter.id)?.reported.reserved_bytes);
         reserves.min().unwrap_or(usize::MAX)
     }
 

@@ -106,7 +106,7 @@ impl<A: Application> Raft<A> {
             others
                 .max_by_key(|(id, p)| {
                     (
-                        p.acknowledged_at >= oldest_recent,
+                        p.acknowledged.at >= oldest_recent,
                         !leader_state.full_members.contains_key(id),
                         p.can_execute(),
                         p.match_index,

@@ -176,11 +176,11 @@ impl<S: State> Leading<'_, S> {
             self.has_space(now, id)
                 && self
                     .peer(id)
-                    .is_none_or(|progress| progress.wants_snapshot.is_none())
+                    .is_none_or(|progress| progress.reported.wants_snapshot.is_none())
         };
         // Such a follower is not left behind when its log is full.
         let must_execute_all = |(&id, progress): (&MemberId, &Progress)| {
-            progress.wants_snapshot == Some(LogIndex::MAX) && self.responds(now, id)
+            progress.reported.wants_snapshot == Some(LogIndex::MAX) && self.responds(now, id)
         };
         self.shortage(now).is_none()
             && self.log.configuration().is_quorum(has_spare_space)
