@@ -34,7 +34,7 @@ enum Admission {
 impl Replica {
     /// Takes a client's request. Each proposal is answered once its entry is committed, or it is refused.
     pub fn submit(&mut self, now: Time, request: Request) {
-        self.expire(now);
+        self.raft.expire(now);
         let is_plain = !request.needs_attributes && request.proposals.iter().all(Proposal::is_plain);
         if is_plain || !self.is_leader() {
             self.decide(now, request, None);
@@ -67,7 +67,7 @@ impl Replica {
         let stream = request.stream;
         let mut has_final_refusal = false;
         if self.is_leader() {
-            self.reserve_entries(request.proposals.len());
+            self.raft.reserve_entries(request.proposals.len());
         }
         for mut proposal in request.proposals {
             if let Some(held_back) = stream.and_then(|stream| self.repeats.held_back.get_mut(&stream)) {
@@ -81,7 +81,7 @@ impl Replica {
             {
                 Ok(Admission::Append) => {
                     let payload = self.payload(proposal, time);
-                    let at = self.append(payload);
+                    let at = self.raft.append(payload);
                     self.record_subjects(at);
                     self.answer_after_commit(id, at);
                 }
@@ -100,7 +100,7 @@ impl Replica {
         }
         // This looks at all refusals that wait, which other requests must not pay for.
         if has_final_refusal {
-            self.report_confirmation();
+            self.raft.report_confirmation();
         }
     }
 

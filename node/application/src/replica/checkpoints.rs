@@ -24,7 +24,7 @@ impl Replica {
     /// Appends changes that the table accepts, unless this leader has to wait. Returns whether it did. Checkpoints get no more space
     /// than operations of clients.
     pub fn append_checkpoint(&mut self, now: Time, changes: &Arc<Changes>) -> bool {
-        self.expire(now);
+        self.raft.expire(now);
         if self.checkpoints_in().is_none() || self.pause().is_some() || self.check_space(now).is_err() {
             return false;
         }
@@ -32,7 +32,7 @@ impl Replica {
             self.state().accepts(changes),
             "followers would refuse the checkpoint"
         );
-        self.append(Payload::Table(Arc::clone(changes)));
+        self.raft.append(Payload::Table(Arc::clone(changes)));
         true
     }
 }

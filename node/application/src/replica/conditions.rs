@@ -95,7 +95,7 @@ impl Replica {
     /// Takes the answer to [`ClientEffect::LookUpSubjects`]; `None` if the replicator has not answered in time. An answer from an earlier
     /// term finds no request.
     pub fn subjects_found(&mut self, now: Time, id: LookupId, found: Option<Found>) {
-        self.expire(now);
+        self.raft.expire(now);
         let Some(Lookup {
             request,
             subjects,
@@ -148,7 +148,7 @@ impl Replica {
             attempts: attempts + 1,
         };
         self.lookups().insert(id, lookup);
-        self.emit(ClientEffect::LookUpSubjects {
+        self.raft.emit(ClientEffect::LookUpSubjects {
             id,
             through,
             conditions,

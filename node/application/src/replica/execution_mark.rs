@@ -32,13 +32,13 @@ impl Replica {
     /// Appends a mark after the leader's replicator has executed through that committed operation. Only one mark is
     /// uncommitted at a time. Returns whether a mark was appended; without progress, none is.
     pub fn mark_execution(&mut self, now: Time, through: OperationIndex) -> bool {
-        self.expire(now);
+        self.raft.expire(now);
         let committed = self.log().committed_operations();
         let is_new = self.execution_mark() < through && through <= committed;
         if !is_new || self.is_marking_execution() || self.executes_in().is_none() {
             return false;
         }
-        self.append(Payload::ExecutionProgress {
+        self.raft.append(Payload::ExecutionProgress {
             executed_through: through,
         });
         true
@@ -47,7 +47,7 @@ impl Replica {
     /// Like [`Replica::mark_execution`], with the set that the replicator has parked, dropped or skipped by then. If that differs from the
     /// replicated set, a mark is appended even without progress. Returns whether the log has the set now.
     pub fn mark_parking(&mut self, now: Time, through: OperationIndex, set: &ParkedSet) -> bool {
-        self.expire(now);
+        self.raft.expire(now);
         let state = self.state();
         let committed = self.log().committed_operations();
         let is_valid = state.has_attributes() && through.max(set.last()) <= committed;
@@ -60,7 +60,7 @@ impl Replica {
         match changes {
             Some(changes) => {
                 let changes = Arc::new(changes);
-                self.append(Payload::Parking {
+                self.raft.append(Payload::Parking {
                     executed_through,
                     changes,
                 });

@@ -1,11 +1,12 @@
 //! One member: consensus, and the rules by which its leader appends.
 //!
 //! `admission` decides every request of a client, with `conditions` and `repeats`. Answers then wait in `waiting`. `ticks`,
-//! `outputs`, `execution_mark` and `checkpoints` append the leader's own entries.
+//! `outputs`, `execution_mark` and `checkpoints` append the leader's own entries. `events` passes all other events on to consensus.
 
 mod admission;
 mod checkpoints;
 mod conditions;
+mod events;
 mod execution_mark;
 mod outputs;
 mod repeats;
@@ -13,10 +14,10 @@ mod ticks;
 mod waiting;
 
 use std::collections::BTreeMap;
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
 
 use raftlog_planted::plant;
-use raftlog_raft::durability::{HardState, Ticket};
+use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{MemberId, Term};
 use raftlog_raft::log::State as _;
 use raftlog_raft::{Application, Config, Raft};
@@ -38,7 +39,7 @@ use waiting::Waiting;
 /// The default of [`Replica::set_subjects_max`].
 pub const SUBJECTS_MAX: usize = 200_000;
 
-/// A member. The events and getters of consensus are those of [`Raft`], to which it dereferences.
+/// A member. It dereferences to [`Raft`] for reading only: every change goes through a method of its own.
 #[derive(Debug)]
 pub struct Replica {
     raft: Raft<Hooks>,
@@ -128,16 +129,6 @@ impl Replica {
         self.raft.flush(now)
     }
 
-    /// [`Raft::message`]. Generic code is compiled where it is called, and debug builds optimize this crate but not its users.
-    pub fn message(&mut self, now: Time, message: Message) {
-        self.raft.message(now, message);
-    }
-
-    /// [`Raft::persisted`], for the same reason.
-    pub fn persisted(&mut self, now: Time, ticket: Ticket) {
-        self.raft.persisted(now, ticket);
-    }
-
     /// Reports this member's wall clock. The runtime repeats that often, as the clock may be set.
     pub fn set_wall_clock(&mut self, now: Time, wall_clock: UnixMicros) {
         let id = self.id();
@@ -190,11 +181,5 @@ impl Deref for Replica {
 
     fn deref(&self) -> &Raft<Hooks> {
         &self.raft
-    }
-}
-
-impl DerefMut for Replica {
-    fn deref_mut(&mut self) -> &mut Raft<Hooks> {
-        &mut self.raft
     }
 }

@@ -19,7 +19,7 @@ impl Replica {
     /// Appends the outputs that follow the number `after`, if they are the next and this leader need not wait. Returns whether it did.
     /// Outputs get no more space than operations of clients.
     pub fn append_outputs(&mut self, now: Time, after: u64, outputs: &Operations) -> bool {
-        self.expire(now);
+        self.raft.expire(now);
         if self.appends_outputs_after() != Some(after)
             || self.pause().is_some()
             || self.check_space(now).is_err()
@@ -27,7 +27,7 @@ impl Replica {
             return false;
         }
         let submission = Submission::new(outputs.clone(), Submitter::state_machine(), self.next_time(now));
-        let at = self.append(Payload::Submission(submission));
+        let at = self.raft.append(Payload::Submission(submission));
         self.record_subjects(at);
         true
     }

@@ -106,7 +106,7 @@ impl Replica {
             FirstCopy::NotCompared => return self.answer_not_compared(id, first),
             FirstCopy::OnDisk(at) => {
                 self.repeats.on_disk.insert(id, (repeat, operations));
-                self.emit(ClientEffect::ReadFirstCopy { id, at });
+                self.raft.emit(ClientEffect::ReadFirstCopy { id, at });
             }
             FirstCopy::Compacted => self.ask_for_hash(id, repeat, &operations),
         }
@@ -116,7 +116,7 @@ impl Replica {
     }
 
     fn ask_for_hash(&mut self, id: RequestId, repeat: Repeat, operations: &Operations) {
-        self.emit(ClientEffect::HashFirstCopy {
+        self.raft.emit(ClientEffect::HashFirstCopy {
             id,
             first: repeat.first,
         });
@@ -128,7 +128,7 @@ impl Replica {
     /// Takes the entry that was read from disk for [`ClientEffect::ReadFirstCopy`]; `None` if the log has been
     /// compacted meanwhile.
     pub fn first_copy_read(&mut self, now: Time, id: RequestId, entry: Option<&Entry>) {
-        self.expire(now);
+        self.raft.expire(now);
         let Some((repeat, operations)) = self.repeats.on_disk.remove(&id) else {
             return;
         };
@@ -146,7 +146,7 @@ impl Replica {
 
     /// Takes the replicator's answer to [`ClientEffect::HashFirstCopy`]; `None` if it does not have the operation, or does not answer.
     pub fn first_copy_hashed(&mut self, now: Time, id: RequestId, hash: Option<u64>) {
-        self.expire(now);
+        self.raft.expire(now);
         if let Some((repeat, own)) = self.repeats.compacted.remove(&id) {
             self.answer_repeat(now, id, &repeat, hash.map(|hash| hash == own));
         }

@@ -42,7 +42,7 @@ impl Replica {
     /// A tick gives the log a time at or after the deadline. So the next tick needs a later deadline, or a state machine that has applied
     /// the whole log, and one that is stuck or behind causes no further ticks.
     pub fn wake_state_machine(&mut self, now: Time, wake_at: UnixMicros, applied: OperationIndex) -> Wake {
-        self.expire(now);
+        self.raft.expire(now);
         let state = self.state();
         // The log has reached the deadline, and the state machine will learn that from an operation that it has yet to apply.
         let is_on_its_way = state.time >= wake_at && applied < state.operation_index;
@@ -58,7 +58,7 @@ impl Replica {
         if now < due {
             return Wake::Later(due);
         }
-        let at = self.append(Payload::Submission(tick(time)));
+        let at = self.raft.append(Payload::Submission(tick(time)));
         self.record_subjects(at);
         self.ticks.appended += 1;
         plant!(self.config().planted, TicksUnlimited, return Wake::Appended);

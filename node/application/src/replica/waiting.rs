@@ -93,7 +93,7 @@ impl Waiting {
 
 impl Replica {
     pub(super) fn answer(&mut self, id: RequestId, result: Result<Committed, Refusal>) {
-        self.emit(ClientEffect::Answer(id, result));
+        self.raft.emit(ClientEffect::Answer(id, result));
     }
 
     pub(super) fn answer_after_commit(&mut self, id: RequestId, at: LogIndex) {
@@ -146,7 +146,7 @@ impl Replica {
         if self.application().waiting.refusals.len() >= REFUSALS_MAX {
             return self.answer(id, Err(Refusal::Backpressure));
         }
-        let round = if has_lease { 0 } else { self.request_round() };
+        let round = if has_lease { 0 } else { self.raft.request_round() };
         let (hooks, _) = self.raft.application_mut();
         hooks.waiting.refusals.push((id, refused, round));
     }

@@ -1,0 +1,160 @@
+//! The events of consensus that a [`Replica`] passes on unchanged. [`Raft`](raftlog_raft::Raft) documents each under the same name.
+//!
+//! The methods by which an application appends entries or changes its state are left out on purpose: outside this crate, the only ways
+//! into the log are those of [`Replica`], which check what they append.
+
+use raftlog_raft::durability::Ticket;
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
+use raftlog_raft::log::Base;
+use raftlog_raft::membership::change::MembershipChange;
+use raftlog_raft::message::{Comparison, LogPosition};
+use raftlog_raft::{Installed, SnapshotConflict};
+use raftlog_time::Time;
+
+use super::Replica;
+use crate::consensus::Message;
+use crate::entry::Entry;
+use crate::replicated_state::ReplicatedState;
+
+/// Time, messages and the disk.
+impl Replica {
+    /// Handles all timeouts that are due.
+    pub fn tick(&mut self, now: Time) {
+        self.raft.tick(now);
+    }
+
+    /// Handles a message from another member.
+    pub fn message(&mut self, now: Time, message: Message) {
+        self.raft.message(now, message);
+    }
+
+    /// Reports that messages to that member may be lost.
+    pub fn peer_stream_broken(&mut self, member: MemberId) {
+        self.raft.peer_stream_broken(member);
+    }
+
+    /// Takes a term that came with something other than a message.
+    pub fn observe_peer_term(&mut self, now: Time, term: Term) {
+        self.raft.observe_peer_term(now, term);
+    }
+
+    /// Reports that all writes through that ticket are on disk.
+    pub fn persisted(&mut self, now: Time, ticket: Ticket) {
+        self.raft.persisted(now, ticket);
+    }
+
+    /// Takes entries that were read from disk for a follower.
+    pub fn entries_read(&mut self, now: Time, member: MemberId, entries: Vec<Entry>) {
+        self.raft.entries_read(now, member, entries);
+    }
+
+    /// Takes a running hash that was read from disk for a comparison.
+    pub fn hash_read(&mut self, now: Time, member: MemberId, theirs: Comparison, own: u64) {
+        self.raft.hash_read(now, member, theirs, own);
+    }
+}
+
+/// Requests of clients and administrators, other than proposals.
+impl Replica {
+    /// Requests the read index for a linearizable read.
+    pub fn read_index(&mut self, now: Time, id: RequestId) {
+        self.raft.read_index(now, id);
+    }
+
+    /// Transfers leadership to that node, or to the best voter.
+    pub fn transfer_leadership(&mut self, now: Time, id: RequestId, node: Option<NodeNumber>) {
+        self.raft.transfer_leadership(now, id, node);
+    }
+
+    /// Starts a membership change.
+    pub fn change_membership(&mut self, now: Time, change: &MembershipChange) {
+        self.raft.change_membership(now, change);
+    }
+
+    /// Lists a member at the addresses to which it has moved.
+    pub fn change_addresses(&mut self, now: Time, id: MemberId, peer_address: &str, client_address: &str) {
+        self.raft.change_addresses(now, id, peer_address, client_address);
+    }
+
+    /// Raises the feature level as soon as all members support a higher level.
+    pub fn end_feature_level_delay(&mut self, now: Time) {
+        self.raft.end_feature_level_delay(now);
+    }
+}
+
+/// Snapshots.
+impl Replica {
+    /// Compacts the log, which a snapshot on disk covers up to `base`.
+    pub fn compact_to(&mut self, base: Base) {
+        self.raft.compact_to(base);
+    }
+
+    /// Reports after which entry a whole log begins on disk.
+    pub fn set_history_start(&mut self, start: Base) {
+        self.raft.set_history_start(start);
+    }
+
+    /// Requests a snapshot from the leader, or withdraws the request.
+    pub fn request_snapshot(&mut self, after: Option<LogIndex>) {
+        self.raft.request_snapshot(after);
+    }
+
+    /// Truncates the entries that contradict a received snapshot, before that is saved.
+    pub fn prepare_snapshot(&mut self, now: Time, position: LogPosition) -> Option<Ticket> {
+        self.raft.prepare_snapshot(now, position)
+    }
+
+    /// Continues from a leader's snapshot that is on disk.
+    pub fn snapshot_installed(
+        &mut self,
+        now: Time,
+        position: LogPosition,
+        replicated_state: ReplicatedState,
+    ) -> Result<Installed, SnapshotConflict> {
+        self.raft.snapshot_installed(now, position, replicated_state)
+    }
+}
+
+/// Reports about this member's disk, log and replicator.
+impl Replica {
+    /// Reports that acknowledged entries may be missing at the end of the log.
+    pub fn set_suspect(&mut self) {
+        self.raft.set_suspect();
+    }
+
+    /// Reports whether the disk is full.
+    pub fn set_disk_full(&mut self, now: Time, full: bool) {
+        self.raft.set_disk_full(now, full);
+    }
+
+    /// Reports whether the log has reached its limit and cannot be compacted.
+    pub fn set_log_full(&mut self, now: Time, full: bool) {
+        self.raft.set_log_full(now, full);
+    }
+
+    /// Reports the highest feature level that the replicator supports.
+    pub fn set_replicator_level(&mut self, now: Time, level: Option<FeatureLevel>) {
+        self.raft.set_replicator_level(now, level);
+    }
+
+    /// Reports whether the replicator must execute every operation.
+    pub fn set_executes_all(&mut self, executes_all: bool) {
+        self.raft.set_executes_all(executes_all);
+    }
+
+    /// Reports since when the replicator cannot execute operations.
+    pub fn set_execution_failure(&mut self, since: Option<Time>) {
+        self.raft.set_execution_failure(since);
+    }
+
+    /// Reports whether the failure of execution is known to be this member's own.
+    pub fn set_unfit_to_lead(&mut self, now: Time, is_unfit: bool) {
+        self.raft.set_unfit_to_lead(now, is_unfit);
+    }
+
+    /// Reports whether clients watch the replicator.
+    pub fn set_watched(&mut self, is_watched: bool) {
+        self.raft.set_watched(is_watched);
+    }
+}
