@@ -298,14 +298,9 @@ impl LogState {
     }
 }
 
-/// Simulated corruption and other limits, for tests.
+/// Other limits on memory, for tests.
 #[cfg(test)]
 impl LogState {
-    /// Flips a bit in the running hash of the replicated state.
-    pub(crate) fn flip_hash(&mut self) {
-        self.replicated.running_hash ^= 1 << 17;
-    }
-
     /// Lets sessions take any amount of memory, like versions without a limit.
     pub(crate) fn remember_all_answers(&mut self) {
         self.replicated.sessions.set_bytes_max(usize::MAX);

@@ -1,7 +1,8 @@
 //! Raft consensus as a pure, deterministic state machine.
 //!
 //! This crate orders entries, and does not know what they mean. An [`Application`] supplies them, and the [`log::State`] that they
-//! lead to. `raftlog-application` is that of `raft-node`; it has an example, and the tests that run whole clusters.
+//! lead to. `raftlog-application` is that of `raft-node`; it has an example. The scenarios in `src/tests` run whole clusters with a toy
+//! application.
 //!
 //! # Events and effects
 //!
@@ -40,6 +41,12 @@ pub mod log;
 pub mod membership;
 pub mod message;
 mod raft;
+#[cfg(test)]
+mod tests;
+
+// `tests/cluster.rs` is shared with another crate, and so names this crate as others do.
+#[cfg(test)]
+extern crate self as raftlog_raft;
 
 pub use application::{Application, EffectOf, MessageOf};
 pub use config::Config;

@@ -1,7 +1,6 @@
 //! Submissions with conditions and idempotency keys.
 
 use bytes::Bytes;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
 use super::*;
@@ -69,7 +68,7 @@ impl Cluster {
 
     /// Answers the only lookup.
     fn find(&mut self, n: u64, found: Option<(u64, u64, u64)>) {
-        let [(id, ..)] = std::mem::take(&mut self.lookups)[..] else {
+        let [id] = std::mem::take(&mut self.asked.lookups)[..] else {
             panic!("one lookup waits")
         };
         let found = found.map(|(last, first, through)| Found {
@@ -165,7 +164,7 @@ fn refusal_waits_until_a_quorum_confirms_the_leader() {
 
 #[test]
 fn duplicates_are_found_before_conditions_are_checked() {
-    let (mut cluster, leader) = Cluster::at_level_3(|_| {});
+    let (mut cluster, leader) = Cluster::at_level_3(|config| config.recent_bytes_max = 0);
     let session = Some(SessionStamp {
         client_id: "shop".into(),
         sequence: 1,
@@ -178,7 +177,11 @@ fn duplicates_are_found_before_conditions_are_checked() {
     let keyed = |id, content| with_key(submission(id, &["b", "b"], &[("b", 0)]), 1, content);
     cluster.append(leader, vec![in_session(1, &["a", "a"]), keyed(2, 1)]);
     cluster.run(Duration::from_secs(1));
-    cluster.raft(leader).log_mut().evict_committed();
+    assert_eq!(
+        cluster.members[&leader].log().recent_bytes(),
+        0,
+        "the first copies are only on disk"
+    );
     cluster.append(
         leader,
         vec![
@@ -256,7 +259,7 @@ fn evicted() -> (Cluster, u64) {
     for (subject, id) in ["a", "b", "c", "d", "e", "f"].into_iter().zip(1..) {
         cluster.append(leader, vec![submission(id, &[subject], &[(subject, id - 1)])]);
     }
-    assert!(cluster.lookups.is_empty() && cluster.members[&leader].condition_counts().0 <= 2);
+    assert!(cluster.asked.lookups.is_empty() && cluster.members[&leader].condition_counts().0 <= 2);
     (cluster, leader)
 }
 

@@ -1,10 +1,6 @@
 //! Execution progress marks (`executeOn: leader`).
 
-use raftlog_raft::ids::OperationIndex;
-
 use super::*;
-
-const SECOND: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Reports that a member's replicator has executed `through`; returns whether the member appends a mark.

@@ -1,75 +1,75 @@
-//! Tests of consensus and of this application together, by section of the Raft paper (`s5_2`) or of the thesis (`t6_4`).
-//!
-//! Most of them run a [`Cluster`] of a few members.
+//! Tests of this application in a [`Cluster`] of a few members. The scenarios of consensus alone are in `raftlog-raft`.
 
 mod append;
-mod check_quorum;
 mod clocks;
+#[expect(dead_code, reason = "the scenarios of consensus use more of it")]
+#[path = "../../../raft/src/tests/cluster.rs"]
 mod cluster;
-mod commit_safety;
-mod divergence;
+mod consensus;
 mod execution_mark;
 mod feature_level;
-mod leader_election;
-mod leadership_transfer;
-mod leases;
-mod log_replication;
-mod membership;
-mod pacing;
 mod proposals;
-mod raising;
-mod read_index;
-mod reserves;
 mod sessions;
-mod snapshot;
 pub(crate) mod table;
-mod watchdog;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use raftlog_raft::durability::{HardState, Ticket};
-use raftlog_raft::effect::{ElectedBy, Notice, TransferRefusal};
+use raftlog_raft::durability::HardState;
 use raftlog_raft::feature::{FeatureLevel, Supports};
-use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
-use raftlog_raft::membership::change::{Change, ChangeRefusal, MembershipChange};
-use raftlog_raft::membership::{Configuration, Leader, Member};
-use raftlog_raft::message::{
-    AppendEntriesResponse, Conflict, Full, LogPosition, READS_MAX, RequestVote, VoteAnswer,
-};
+use raftlog_raft::ids::{LogIndex, NodeNumber, OperationIndex, RequestId, Term};
 use raftlog_raft::{Config, RoleName};
 use raftlog_time::Time;
-use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use crate::Replica;
-use crate::consensus::{AppendEntries, Body, Effect, Log, Message, Persist};
+use crate::consensus::{Body, Effect, Log, Message};
 use crate::entry::{Entry, Operation, Payload, SessionStamp};
-use crate::proposal::{ClientEffect, Committed, Proposal, Refusal, Request, StreamId};
+use crate::proposal::{ClientEffect, Committed, LookupId, Proposal, Refusal, Request, StreamId};
 use crate::replicated_state::ReplicatedState;
-use cluster::{Cluster, Disk, member};
+use cluster::{Cluster, SECOND, configuration, id, listed};
 
-fn id(n: u64) -> MemberId {
-    MemberId::new(n).unwrap()
+/// The questions that members have for their replicators. A cluster has no replicators, so the test answers them.
+#[derive(Default)]
+struct Asked {
+    /// Lookups of subjects.
+    lookups: Vec<LookupId>,
+    /// The proposals that wait for a hash, with the operation that they repeat.
+    hashes: Vec<(RequestId, u64)>,
 }
 
-fn listed(n: u64) -> Member {
-    Member {
-        id: id(n),
-        node: NodeNumber::try_from(n).unwrap(),
-        peer_address: format!("node{n}:5001"),
-        client_address: format!("node{n}:5001"),
-        voter: true,
+fn new_replica(config: Config, hard_state: HardState, log: Log, random: ChaCha8Rng, now: Time) -> Replica {
+    Replica::new(config, hard_state, log, random, now)
+}
+
+fn carry_out(cluster: &mut Cluster, n: u64, effect: ClientEffect) {
+    match effect {
+        ClientEffect::Answer(id, result) => cluster.record_answer(id, result),
+        ClientEffect::LookUpSubjects { id, .. } => cluster.asked.lookups.push(id),
+        ClientEffect::HashFirstCopy { id, first } => cluster.asked.hashes.push((id, first.0)),
+        ClientEffect::ReadFirstCopy { id, at } => {
+            let now = cluster.now;
+            let entry = cluster.disks[&n].entry(at).cloned();
+            cluster.raft(n).first_copy_read(now, id, entry.as_ref());
+            cluster.flush(n);
+        }
     }
 }
 
-fn configuration(voters: u64) -> Configuration {
-    Configuration::new(LogIndex(0), (1..=voters).map(listed).collect())
-}
+impl Cluster {
+    fn submit(&mut self, n: u64, request: RequestId) {
+        self.submit_as(n, request, "op", None);
+    }
 
-/// Member `n` as a refusal names it.
-fn as_leader(n: u64) -> Option<Leader> {
-    configuration(n).leader(id(n))
+    fn submit_as(&mut self, n: u64, request: RequestId, data: &'static str, session: Option<SessionStamp>) {
+        let operation = Operation {
+            data: data.into(),
+            session,
+        };
+        let now = self.now;
+        self.raft(n).submit(now, plain(request, None, operation));
+        self.flush(n);
+        self.deliver();
+    }
 }
 
 fn plain(id: RequestId, stream: Option<StreamId>, operation: Operation) -> Request {

@@ -42,7 +42,7 @@ fn entries_that_wait_for_the_leaders_disk_are_bounded() {
         config.recent_bytes_max = 1_000;
     });
     let leader = cluster.elect();
-    cluster.stalled.insert(leader, Vec::new());
+    cluster.stall(leader);
     for request in 1..=100 {
         cluster.submit(leader, request);
     }

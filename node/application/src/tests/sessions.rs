@@ -1,7 +1,5 @@
 //! Exactly-once sessions (thesis 6.3).
 
-use raftlog_raft::ids::OperationIndex;
-
 use super::*;
 
 /// A deposed leader that does not know of its successor must not report the successor's new session as expired.
@@ -294,7 +292,7 @@ fn sequence_of_a_compacted_operation_is_compared_with_the_copy_of_the_replicator
             cluster.raft(leader).submit(now, plain(id, stream, operation));
         }
         cluster.run(Duration::from_secs(1));
-        assert_eq!(cluster.hashes_requested, [(11, 1)]);
+        assert_eq!(cluster.asked.hashes, [(11, 1)]);
         assert_eq!(cluster.answers.len(), 1, "the stream waits");
         let now = cluster.now;
         let hash = copy.map(|copy| xxhash_rust::xxh3::xxh3_64(copy.as_bytes()));

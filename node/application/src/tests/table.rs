@@ -10,8 +10,6 @@ use crate::codec::DecodeError;
 use crate::replicated_state::{Decoder, EncodeProgress, Mismatch};
 use crate::table::{Change, Changes, Group, Table};
 
-const SECOND: Duration = Duration::from_secs(1);
-
 /// Gives a group one value, or removes it if the value is empty.
 fn setting(name: &str, value: &'static str) -> Arc<Changes> {
     let values = Some(value).filter(|value| !value.is_empty());

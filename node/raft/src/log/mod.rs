@@ -480,15 +480,15 @@ impl<S: State> Log<S> {
     }
 
     /// For tests: corrupts the last entry in memory.
-    #[doc(hidden)]
-    pub fn overwrite_last(&mut self, entry: S::Entry) {
+    #[cfg(test)]
+    pub(crate) fn overwrite_last(&mut self, entry: S::Entry) {
         self.recent.pop_back();
         self.recent.push_back(entry);
     }
 
     /// For tests: evicts all committed entries from now on, so that they are on disk only.
-    #[doc(hidden)]
-    pub fn evict_committed(&mut self) {
+    #[cfg(test)]
+    pub(crate) fn evict_committed(&mut self) {
         self.recent_bytes_max = 0;
         self.evict(self.committed);
     }

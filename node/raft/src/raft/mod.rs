@@ -199,8 +199,8 @@ impl<A: Application> Raft<A> {
     }
 
     /// For tests that simulate corruption or eviction.
-    #[doc(hidden)]
-    pub fn log_mut(&mut self) -> &mut Log<A::State> {
+    #[cfg(test)]
+    pub(crate) fn log_mut(&mut self) -> &mut Log<A::State> {
         &mut self.log
     }
 

@@ -75,7 +75,7 @@ fn t6_4_1_lease_ends_before_another_member_can_be_elected() {
     let timeout = cluster.members[&leader].config().election_timeout_min;
     assert_eq!(
         lease,
-        timeout * (1_000_000 - raftlog_raft::config::CLOCK_DRIFT_MAX_MILLIONTHS) / 1_000_000
+        timeout * (1_000_000 - crate::config::CLOCK_DRIFT_MAX_MILLIONTHS) / 1_000_000
     );
     for follower in cluster.followers(leader) {
         let raft = cluster.raft(follower);
@@ -250,7 +250,7 @@ fn t6_4_1_member_with_a_shorter_timeout_does_not_campaign_early() {
 fn t6_4_1_member_acknowledges_after_the_stated_timeout_is_on_disk() {
     let mut cluster = Cluster::new(3);
     let slow = 3;
-    cluster.stalled.insert(slow, Vec::new());
+    cluster.stall(slow);
     let leader = cluster.elect();
     assert_ne!(leader, slow, "its own vote is not on disk");
     cluster.run(Duration::from_secs(1));

@@ -2,8 +2,6 @@
 
 use super::*;
 
-const SECOND: Duration = Duration::from_secs(1);
-
 /// Submits 30 operations, and returns the weight of those that the leader has appended.
 fn accepted_bytes(cluster: &mut Cluster, leader: u64) -> usize {
     let before = cluster.members[&leader].log().recent_bytes();

@@ -1,21 +1,78 @@
-//! A cluster in one thread, whose messages, disks and clock the test controls.
+//! A cluster in one thread, whose messages, disks and clock the test controls. Members are named by their numbers, from 1.
+//!
+//! The tests of `raftlog-application` compile this file too, so it does not know its application. It takes that from the parent module:
+//! the types, `new_replica` to start a member, and `carry_out` for the application's own effects.
 
-use super::*;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
+use raftlog_raft::durability::HardState;
+use raftlog_raft::effect::{Notice, Roster, TransferRefusal};
+use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, RequestId};
+use raftlog_raft::log::Entry as _;
+use raftlog_raft::membership::change::{Change, ChangeRefusal, MembershipChange};
+use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::message::LogPosition;
+use raftlog_raft::{Config, Installed, RoleName};
+use raftlog_time::Time;
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+
+use super::{
+    Asked, Committed, Effect, Entry, Log, Message, Refusal, Replica, ReplicatedState, carry_out, new_replica,
+};
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+
+type Persist = raftlog_raft::effect::Persist<Entry>;
+/// The last entry that a snapshot covers, and the state there.
+pub(super) type Snapshot = (LogPosition, ReplicatedState);
+
+pub(super) fn id(n: u64) -> MemberId {
+    MemberId::new(n).unwrap()
+}
+
+/// Member `n` as a configuration lists it: a voter.
+pub(super) fn listed(n: u64) -> Member {
+    Member {
+        id: id(n),
+        node: NodeNumber::try_from(n).unwrap(),
+        peer_address: format!("node{n}:5001"),
+        client_address: format!("node{n}:5001"),
+        voter: true,
+    }
+}
+
+pub(super) fn configuration(voters: u64) -> Configuration {
+    Configuration::new(LogIndex(0), (1..=voters).map(listed).collect())
+}
+
+/// Starts member `n` from its disk, in a cluster that was founded with that many voters.
 pub(super) fn member(n: u64, voters: u64, config: Config, disk: &Disk, now: Time) -> Replica {
     let (base, replicated_state) = disk.beginning(voters);
     let mut log = Log::after_snapshot(base, replicated_state, config.recent_bytes_max);
     for entry in disk.entries_after(base.index.0) {
         log.append(entry.clone()).unwrap();
     }
-    Replica::new(config, disk.hard_state, log, ChaCha8Rng::seed_from_u64(n), now)
+    new_replica(config, disk.hard_state, log, ChaCha8Rng::seed_from_u64(n), now)
+}
+
+fn membership_change(request: RequestId, version: u64, changes: &[Change]) -> MembershipChange {
+    MembershipChange {
+        id: request,
+        expected_version: LogIndex(version),
+        changes: changes.to_vec(),
+        force: false,
+        dry_run: false,
+    }
 }
 
 /// The contents of one member's disk.
 #[derive(Default, Clone)]
 pub(super) struct Disk {
     pub(super) hard_state: HardState,
-    pub(super) snapshot: Option<(LogPosition, ReplicatedState)>,
+    pub(super) snapshot: Option<Snapshot>,
     pub(super) entries: Vec<Entry>,
 }
 
@@ -29,7 +86,7 @@ impl Disk {
     }
 
     /// The beginning of the log, and the replicated state there.
-    pub(super) fn beginning(&self, voters: u64) -> (LogPosition, ReplicatedState) {
+    pub(super) fn beginning(&self, voters: u64) -> Snapshot {
         let empty = || {
             (
                 LogPosition::default(),
@@ -43,6 +100,10 @@ impl Disk {
         self.entries
             .iter()
             .filter(move |entry| entry.log_index > LogIndex(index))
+    }
+
+    pub(super) fn entry(&self, at: LogIndex) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.log_index == at)
     }
 
     pub(super) fn write(&mut self, persist: &Persist) {
@@ -68,20 +129,15 @@ pub(super) struct Cluster {
     pub(super) lost: fn(&Message) -> bool,
     /// Members whose disks complete no writes, with their pending writes.
     pub(super) stalled: BTreeMap<u64, Vec<Persist>>,
-    /// Lookups of subjects that no replicator has answered.
-    pub(super) lookups: Vec<(
-        u64,
-        raftlog_raft::ids::OperationIndex,
-        Vec<crate::proposal::Condition>,
-    )>,
+    /// The application's effects that wait for the test.
+    pub(super) asked: Asked,
     pub(super) answers: BTreeMap<RequestId, Result<Committed, Refusal>>,
     pub(super) transferred: BTreeMap<RequestId, Result<MemberId, TransferRefusal>>,
     pub(super) changed: BTreeMap<RequestId, Result<Configuration, ChangeRefusal>>,
     pub(super) reads: BTreeMap<RequestId, Option<u64>>,
     /// Senders and receivers of requested snapshots.
     pub(super) snapshots_requested: Vec<(u64, u64)>,
-    /// The proposals that wait for a replicator, with the operation that they repeat.
-    pub(super) hashes_requested: Vec<(u64, u64)>,
+
     pub(super) notices: Vec<Notice>,
     pub(super) sent: Vec<Message>,
     /// Members that stopped because they are corrupt, with the reason.
@@ -104,13 +160,13 @@ impl Cluster {
             apart: BTreeSet::new(),
             lost: |_| false,
             stalled: BTreeMap::new(),
-            lookups: Vec::new(),
+            asked: Asked::default(),
             answers: BTreeMap::new(),
             transferred: BTreeMap::new(),
             changed: BTreeMap::new(),
             reads: BTreeMap::new(),
             snapshots_requested: Vec::new(),
-            hashes_requested: Vec::new(),
+
             notices: Vec::new(),
             sent: Vec::new(),
             stopped: BTreeMap::new(),
@@ -149,26 +205,26 @@ impl Cluster {
     /// Requests a membership change, based on the member's own configuration.
     pub(super) fn change(&mut self, n: u64, request: RequestId, changes: &[Change]) {
         let version = self.members[&n].configuration().version;
-        self.change_from(n, request, version.0, changes, false);
+        self.change_from(n, request, version.0, changes);
     }
 
-    pub(super) fn change_from(
-        &mut self,
-        n: u64,
-        request: RequestId,
-        version: u64,
-        changes: &[Change],
-        force: bool,
-    ) {
+    /// Requests a membership change that expects that version of the configuration.
+    pub(super) fn change_from(&mut self, n: u64, request: RequestId, version: u64, changes: &[Change]) {
+        self.request_change(n, &membership_change(request, version, changes));
+    }
+
+    /// Like [`Self::change_from`], with `force`.
+    pub(super) fn force_change(&mut self, n: u64, request: RequestId, version: u64, changes: &[Change]) {
         let change = MembershipChange {
-            id: request,
-            expected_version: LogIndex(version),
-            changes: changes.to_vec(),
-            force,
-            dry_run: false,
+            force: true,
+            ..membership_change(request, version, changes)
         };
+        self.request_change(n, &change);
+    }
+
+    fn request_change(&mut self, n: u64, change: &MembershipChange) {
         let now = self.now;
-        self.raft(n).change_membership(now, &change);
+        self.raft(n).change_membership(now, change);
         self.flush(n);
         self.deliver();
     }
@@ -191,7 +247,7 @@ impl Cluster {
 
     /// The voters and learners in a member's configuration.
     pub(super) fn roster(&self, n: u64) -> String {
-        raftlog_raft::effect::Roster::of(self.members[&n].configuration()).to_string()
+        Roster::of(self.members[&n].configuration()).to_string()
     }
 
     pub(super) fn raft(&mut self, n: u64) -> &mut Replica {
@@ -222,14 +278,7 @@ impl Cluster {
                     self.sent.push(message.clone());
                     self.queue.push_back(message);
                 }
-                Effect::Application(ClientEffect::Answer(id, result)) => {
-                    assert_eq!(self.answers.insert(id, result), None, "answered twice");
-                }
-                Effect::Application(ClientEffect::LookUpSubjects {
-                    id,
-                    through,
-                    conditions,
-                }) => self.lookups.push((id, through, conditions)),
+                Effect::Application(effect) => carry_out(self, n, effect),
                 Effect::Transferred(id, result) => assert_eq!(self.transferred.insert(id, result), None),
                 Effect::MembershipChanged(id, result) => {
                     assert_eq!(self.changed.insert(id, result), None, "answered twice");
@@ -255,25 +304,20 @@ impl Cluster {
                     self.flush(n);
                 }
                 Effect::ReadHash { member, theirs } => {
-                    let entries = &self.disks[&n].entries;
-                    let entry = entries.iter().find(|e| e.log_index == theirs.position.index);
-                    let own = entry.unwrap().running_hash;
+                    let own = self.disks[&n].entry(theirs.position.index).unwrap().running_hash;
                     self.raft(n).hash_read(now, member, theirs, own);
                     self.flush(n);
                 }
-                Effect::Application(ClientEffect::ReadFirstCopy { id, at }) => {
-                    let entries = &self.disks[&n].entries;
-                    let entry = entries.iter().find(|e| e.log_index == at).cloned();
-                    self.raft(n).first_copy_read(now, id, entry.as_ref());
-                    self.flush(n);
-                }
-                Effect::Application(ClientEffect::HashFirstCopy { id, first }) => {
-                    self.hashes_requested.push((id, first.0));
-                }
+
                 Effect::SendSnapshot { member } => self.snapshots_requested.push((n, member.get())),
                 Effect::Notice(notice) => self.notices.push(notice),
             }
         }
+    }
+
+    /// Lets a member's disk complete no writes until [`Self::resume_disk`].
+    pub(super) fn stall(&mut self, n: u64) {
+        self.stalled.insert(n, Vec::new());
     }
 
     pub(super) fn resume_disk(&mut self, n: u64) {
@@ -341,27 +385,11 @@ impl Cluster {
         panic!("no leader after 20 s");
     }
 
-    pub(super) fn submit_as(
-        &mut self,
-        n: u64,
-        request: RequestId,
-        data: &'static str,
-        session: Option<SessionStamp>,
-    ) {
-        let operation = Operation {
-            data: data.into(),
-            session,
-        };
-        let now = self.now;
-        self.raft(n).submit(now, plain(request, None, operation));
-        self.flush(n);
-        self.deliver();
+    pub(super) fn record_answer(&mut self, request: RequestId, result: Result<Committed, Refusal>) {
+        assert_eq!(self.answers.insert(request, result), None, "answered twice");
     }
 
-    pub(super) fn submit(&mut self, n: u64, request: RequestId) {
-        self.submit_as(n, request, "op", None);
-    }
-
+    /// The operation index at which that request was committed.
     pub(super) fn index_of(&self, request: RequestId) -> u64 {
         self.answers[&request].as_ref().unwrap().operation_index.0
     }
@@ -374,5 +402,103 @@ impl Cluster {
 
     pub(super) fn followers(&self, leader: u64) -> Vec<u64> {
         (1..=self.voters).filter(|&n| n != leader).collect()
+    }
+}
+
+/// Snapshots.
+impl Cluster {
+    /// A snapshot of a member's log at an index.
+    fn snapshot_of(&self, n: u64, index: u64) -> Snapshot {
+        let disk = &self.disks[&n];
+        let (mut position, mut replicated_state) = disk.beginning(self.voters);
+        for entry in disk.entries_after(position.index.0) {
+            if entry.log_index <= LogIndex(index) {
+                replicated_state.apply(entry);
+                position = LogPosition {
+                    index: entry.log_index,
+                    term: entry.term,
+                };
+            }
+        }
+        assert_eq!(position.index, LogIndex(index));
+        (position, replicated_state)
+    }
+
+    /// Compacts a member's log up to its commit index.
+    pub(super) fn compact(&mut self, n: u64) -> Snapshot {
+        let commit = self.members[&n].commit();
+        let (position, replicated_state) = self.snapshot_of(n, commit.0);
+        self.raft(n).compact_to(replicated_state.base(position));
+        (position, replicated_state)
+    }
+
+    /// Installs a snapshot as a node does: prepares, saves and continues from it. `None` if the member does not accept
+    /// it.
+    pub(super) fn install(&mut self, n: u64, (position, replicated_state): Snapshot) -> Option<Installed> {
+        let now = self.now;
+        let ticket = self.raft(n).prepare_snapshot(now, position)?;
+        self.flush(n);
+        assert!(self.members[&n].is_persisted(ticket));
+        self.disks.get_mut(&n).unwrap().snapshot = Some((position, replicated_state.clone()));
+        let installed = self
+            .raft(n)
+            .snapshot_installed(now, position, replicated_state)
+            .unwrap();
+        if installed == Installed::LogReplaced {
+            self.disks.get_mut(&n).unwrap().entries.clear();
+        }
+        self.flush(n);
+        self.deliver();
+        Some(installed)
+    }
+}
+
+/// Members of different versions. The newer version supports [`FeatureLevel::REHEARSED`].
+impl Cluster {
+    /// A cluster in which the members `later` run the newer version.
+    pub(super) fn of_versions(voters: u64, later: &[u64]) -> Self {
+        Self::with(voters, |config| {
+            if later.contains(&config.id.get()) {
+                config.supports = Supports::REHEARSAL;
+            } else {
+                config.supports = Supports::UNSTATED;
+            }
+            config.feature_level_delay = Duration::ZERO;
+        })
+        .with_replicators()
+    }
+
+    /// Restarts a member with the version that supports these levels.
+    pub(super) fn install_version(&mut self, n: u64, supports: Supports) {
+        let config = Config {
+            supports,
+            ..self.members[&n].config().clone()
+        };
+        let raft = member(n, self.voters, config, &self.disks[&n], self.now);
+        self.members.insert(n, raft);
+        self.connect_replicator(n, Some(FeatureLevel::LATEST));
+    }
+
+    pub(super) fn levels(&self) -> Vec<FeatureLevel> {
+        self.members
+            .values()
+            .map(|raft| raft.committed_feature_level())
+            .collect()
+    }
+
+    /// Log index at which the level is raised in a member's log.
+    pub(super) fn raised_at(&self, n: u64) -> Option<u64> {
+        let raises = |entry: &&Entry| entry.raised_level().is_some();
+        let entry = self.disks[&n].entries.iter().find(raises)?;
+        Some(entry.log_index.0)
+    }
+
+    pub(super) fn unsupported_level_notices(&self) -> Vec<String> {
+        let is_unsupported = |notice: &&Notice| matches!(notice, Notice::FeatureLevelUnsupported { .. });
+        self.notices
+            .iter()
+            .filter(is_unsupported)
+            .map(ToString::to_string)
+            .collect()
     }
 }

@@ -1,8 +1,7 @@
 //! Linearizable reads by ReadIndex (thesis 6.4).
 
-use raftlog_raft::ids::OperationIndex;
-
 use super::*;
+use crate::ids::OperationIndex;
 
 #[test]
 fn t6_4_reads_through_any_member_see_acknowledged_operations() {
@@ -95,12 +94,8 @@ fn t6_4_response_to_a_read_before_a_restart_is_not_reused() {
         cluster.flush(reader);
     };
     // A read that starts before an operation is committed, and whose round no member acknowledges.
-    let operation = Operation {
-        data: "op".into(),
-        session: None,
-    };
     let now = cluster.now;
-    cluster.raft(leader).submit(now, plain(1, None, operation));
+    cluster.raft(leader).submit(now, 1, "op");
     cluster.flush(leader);
     let append = std::mem::take(&mut cluster.queue);
     read(&mut cluster);

@@ -1,16 +1,9 @@
 //! Stalled disks, full disks, full logs, and replicators that do not execute.
 
-use raftlog_raft::log::Base;
-
 use super::*;
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::log::Base;
 
 impl Cluster {
-    pub(super) fn stall(&mut self, n: u64) {
-        self.stalled.insert(n, Vec::new());
-    }
-
     pub(super) fn set_disk_full(&mut self, n: u64, full: bool) {
         let now = self.now;
         self.raft(n).set_disk_full(now, full);
@@ -70,7 +63,7 @@ fn leader_with_a_stalled_disk_hands_over() {
 fn cluster_replaces_a_leader_with_a_stalled_disk() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    cluster.stalled.insert(leader, Vec::new());
+    cluster.stall(leader);
     cluster.submit(leader, 1);
     cluster.run(Duration::from_secs(10));
     let new = cluster.leader().unwrap();

@@ -1,59 +1,12 @@
 //! Snapshots from a leader (Raft 7).
 
 use proptest::prelude::*;
-use raftlog_raft::Installed;
-use raftlog_raft::ids::OperationIndex;
 
 use super::*;
-
-type Snapshot = (LogPosition, ReplicatedState);
+use crate::Installed;
+use crate::ids::OperationIndex;
 
 impl Cluster {
-    /// A snapshot of a member's log at an index.
-    fn snapshot_of(&self, n: u64, index: u64) -> Snapshot {
-        let disk = &self.disks[&n];
-        let (mut position, mut replicated_state) = disk.beginning(self.voters);
-        for entry in disk.entries_after(position.index.0) {
-            if entry.log_index <= LogIndex(index) {
-                replicated_state.apply(entry);
-                position = LogPosition {
-                    index: entry.log_index,
-                    term: entry.term,
-                };
-            }
-        }
-        assert_eq!(position.index, LogIndex(index));
-        (position, replicated_state)
-    }
-
-    /// Compacts a member's log up to its commit index.
-    pub(super) fn compact(&mut self, n: u64) -> Snapshot {
-        let commit = self.members[&n].commit();
-        let (position, replicated_state) = self.snapshot_of(n, commit.0);
-        self.raft(n).compact_to(replicated_state.base(position));
-        (position, replicated_state)
-    }
-
-    /// Installs a snapshot as a node does: prepares, saves and continues from it. `None` if the member does not accept
-    /// it.
-    fn install(&mut self, n: u64, (position, replicated_state): Snapshot) -> Option<Installed> {
-        let now = self.now;
-        let ticket = self.raft(n).prepare_snapshot(now, position)?;
-        self.flush(n);
-        assert!(self.members[&n].is_persisted(ticket));
-        self.disks.get_mut(&n).unwrap().snapshot = Some((position, replicated_state.clone()));
-        let installed = self
-            .raft(n)
-            .snapshot_installed(now, position, replicated_state)
-            .unwrap();
-        if installed == Installed::LogReplaced {
-            self.disks.get_mut(&n).unwrap().entries.clear();
-        }
-        self.flush(n);
-        self.deliver();
-        Some(installed)
-    }
-
     fn needs_snapshot(&self, leader: u64) -> Vec<u64> {
         let progress = self.members[&leader].progress();
         let needs = progress.filter(|(_, progress)| progress.needs_snapshot());
@@ -323,10 +276,7 @@ fn entries_of(terms: &[u64]) -> Vec<Entry> {
     let mut replicated_state = ReplicatedState::new(configuration(3));
     let mut entries = Vec::new();
     for (at, &term) in (1..).zip(terms) {
-        let payload = Payload::Operation(Operation {
-            data: "op".into(),
-            session: None,
-        });
+        let payload = Payload::Operation("op");
         let entry = replicated_state.next_entry(LogIndex(at), Term(term), payload);
         replicated_state.apply(&entry);
         entries.push(entry);
@@ -445,8 +395,8 @@ fn after_a_snapshot() -> Replica {
         term: Term(3),
     };
     let log = Log::after_snapshot(position, ReplicatedState::new(configuration(3)), 1 << 20);
-    let random = rand_chacha::ChaCha8Rng::seed_from_u64(1);
-    Replica::new(Config::new(id(1)), HardState::default(), log, random, Time(0))
+    let random = ChaCha8Rng::seed_from_u64(1);
+    new_replica(Config::new(id(1)), HardState::default(), log, random, Time(0))
 }
 
 #[test]

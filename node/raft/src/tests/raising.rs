@@ -1,10 +1,8 @@
 //! When a leader raises the feature level: at once in a new cluster, and otherwise after a delay.
 
-use raftlog_raft::feature::Holdback;
-
 use super::*;
+use crate::feature::Holdback;
 
-const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_mins(1);
 const FIRST: FeatureLevel = FeatureLevel::FIRST;
 const ATTRIBUTES: FeatureLevel = FeatureLevel::ATTRIBUTES;

@@ -1,8 +1,7 @@
 //! Log replication (Raft 5.3).
 
-use raftlog_raft::ids::OperationIndex;
-
 use super::*;
+use crate::ids::OperationIndex;
 
 #[test]
 fn s5_3_entry_on_a_majority_of_disks_is_committed_everywhere_at_once() {
@@ -47,11 +46,11 @@ fn s5_3_minority_commits_nothing() {
 fn s5_3_leaders_disk_counts_like_any_other() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    cluster.stalled.insert(leader, Vec::new());
+    cluster.stall(leader);
     cluster.submit(leader, 1);
     assert_eq!(cluster.index_of(1), 1, "the two followers are a majority");
     let followers = cluster.followers(leader);
-    cluster.stalled.insert(followers[0], Vec::new());
+    cluster.stall(followers[0]);
     cluster.submit(leader, 2);
     assert!(!cluster.answers.contains_key(&2), "only one of three disks works");
     cluster.resume_disk(leader);
@@ -92,7 +91,7 @@ fn s5_3_entries_in_flight_to_a_stalled_follower_are_bounded() {
     let mut cluster = Cluster::with(3, |config| config.in_flight_bytes_max = 1_000);
     let leader = cluster.elect();
     let slow = cluster.followers(leader)[0];
-    cluster.stalled.insert(slow, Vec::new());
+    cluster.stall(slow);
     for request in 1..=100 {
         cluster.submit(leader, request);
     }
@@ -124,9 +123,7 @@ fn s5_3_lagging_follower_receives_old_entries_from_the_leaders_disk() {
         cluster.submit(leader, request);
     }
     assert!(cluster.members[&leader].log().recent_bytes() <= 1_000);
-    let now = cluster.now;
     cluster.raft(leader).peer_stream_broken(id(away));
-    cluster.now = now;
     cluster.cut_off.clear();
     cluster.run(Duration::from_secs(3));
     assert_eq!(cluster.disks[&away].entries, cluster.disks[&leader].entries);
@@ -137,11 +134,7 @@ fn s5_3_lost_messages_are_sent_again() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     let now = cluster.now;
-    let operation = Operation {
-        data: "op".into(),
-        session: None,
-    };
-    cluster.raft(leader).submit(now, plain(1, None, operation));
+    cluster.raft(leader).submit(now, 1, "op");
     cluster.flush(leader);
     cluster.queue.clear();
     cluster.run(Duration::from_secs(3));
@@ -157,14 +150,9 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
     let term = cluster.members[&leader].term();
     let held = cluster.disks[&leader].entries.clone();
     let log = cluster.members[&leader].log();
-    let next = log.replicated_state().next_entry(
-        log.last().index + 1,
-        term,
-        Payload::Operation(Operation {
-            data: "x".into(),
-            session: None,
-        }),
-    );
+    let next = log
+        .replicated_state()
+        .next_entry(log.last().index + 1, term, Payload::Operation("x"));
     let first = held[0].clone();
     let second = held[1].clone();
     let bad = [
@@ -388,7 +376,7 @@ fn broken_streams_make_batches_smaller_until_entries_arrive() {
         cluster.cut_off.insert(follower);
         let data: &'static str = "x".repeat(1_000).leak();
         for request in 1..=600 {
-            cluster.submit_as(leader, request, data, None);
+            cluster.submit_data(leader, request, data);
         }
         for _ in 0..5 {
             cluster.raft(leader).peer_stream_broken(id(follower));

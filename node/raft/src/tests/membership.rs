@@ -5,8 +5,6 @@ use rand::RngExt;
 use super::*;
 use Change::{AddLearner, Demote, Promote, Remove};
 
-const SECOND: Duration = Duration::from_secs(1);
-
 #[test]
 fn t4_2_1_learner_receives_the_log_and_has_no_vote() {
     let mut cluster = Cluster::new(3);
@@ -203,7 +201,7 @@ fn s6_only_one_change_is_open_and_repetitions_wait_for_it() {
     cluster.change(leader, 1, &[AddLearner(listed(4))]);
     cluster.change(leader, 2, &[AddLearner(listed(5))]);
     assert!(matches!(cluster.changed[&2], Err(ChangeRefusal::NotNow(_))));
-    cluster.change_from(leader, 3, 0, &[AddLearner(listed(4))], false);
+    cluster.change_from(leader, 3, 0, &[AddLearner(listed(4))]);
     assert_eq!(cluster.changed.len(), 1, "both requests for Node 4 wait");
     cluster.cut_off.clear();
     cluster.run(2 * SECOND);
@@ -215,27 +213,27 @@ fn s6_only_one_change_is_open_and_repetitions_wait_for_it() {
 fn change_expects_a_version_and_can_be_repeated() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    cluster.change_from(leader, 1, 0, &[AddLearner(listed(4))], false);
+    cluster.change_from(leader, 1, 0, &[AddLearner(listed(4))]);
     let version = cluster.changed[&1].as_ref().unwrap().version;
     assert_eq!(version, LogIndex(2), "after the no-op of the term");
-    cluster.change_from(leader, 2, 0, &[AddLearner(listed(4))], false);
+    cluster.change_from(leader, 2, 0, &[AddLearner(listed(4))]);
     assert_eq!(cluster.changed[&1], cluster.changed[&2]);
     assert_eq!(
         cluster.members[&leader].log().last().index,
         LogIndex(2),
         "nothing was appended"
     );
-    cluster.change_from(leader, 3, 0, &[AddLearner(listed(5))], false);
+    cluster.change_from(leader, 3, 0, &[AddLearner(listed(5))]);
     assert_eq!(cluster.changed[&3], Err(ChangeRefusal::OtherVersion(version)));
-    cluster.change_from(leader, 4, version.0, &[Promote(id(9))], false);
+    cluster.change_from(leader, 4, version.0, &[Promote(id(9))]);
     assert!(matches!(cluster.changed[&4], Err(ChangeRefusal::Invalid(_))));
     let follower = cluster.followers(leader)[0];
-    cluster.change_from(follower, 5, version.0, &[AddLearner(listed(5))], false);
-    let leader = Some(id(leader));
+    cluster.change_from(follower, 5, version.0, &[AddLearner(listed(5))]);
+
     assert_eq!(
         cluster.changed[&5],
         Err(ChangeRefusal::NotLeader {
-            leader: leader.and_then(|id| as_leader(id.get()))
+            leader: configuration(3).leader(id(leader))
         })
     );
 }
@@ -284,7 +282,7 @@ fn t4_2_1_lagging_learner_is_promoted_only_by_force() {
     cluster.change(leader, 2, &[Promote(id(4))]);
     assert_eq!(cluster.changed[&2], Err(ChangeRefusal::NotCaughtUp(id(4))));
     let version = cluster.members[&leader].configuration().version;
-    cluster.change_from(leader, 3, version.0, &[Promote(id(4))], true);
+    cluster.force_change(leader, 3, version.0, &[Promote(id(4))]);
     assert!(cluster.changed[&3].is_ok(), "three of four respond");
 }
 
@@ -306,7 +304,7 @@ fn change_that_loses_quorum_needs_force() {
     cluster.change(leader, 2, &[Remove(id(dead))]);
     assert!(cluster.changed[&2].is_ok());
     let version = cluster.members[&leader].configuration().version;
-    cluster.change_from(leader, 3, version.0, &[Remove(id(alive))], true);
+    cluster.force_change(leader, 3, version.0, &[Remove(id(alive))]);
     assert!(cluster.changed[&3].is_ok());
     assert_eq!(cluster.roster(leader), format!("voters {leader}"));
     cluster.submit(leader, 1);
@@ -324,16 +322,16 @@ fn force_does_not_promote_a_learner_without_the_configuration() {
         let new = voters + 1;
         cluster.change(leader, 1, &[AddLearner(listed(new))]);
         let version = cluster.members[&leader].configuration().version;
-        cluster.change_from(leader, 2, version.0, &[Promote(id(new))], true);
+        cluster.force_change(leader, 2, version.0, &[Promote(id(new))]);
         assert_eq!(cluster.changed[&2], Err(ChangeRefusal::NotCaughtUp(id(new))));
         // It responds, but its disk is stalled.
         cluster.start(new, Config::new(id(new)));
         cluster.stall(new);
         cluster.run(2 * SECOND);
-        cluster.change_from(leader, 3, version.0, &[Promote(id(new))], true);
+        cluster.force_change(leader, 3, version.0, &[Promote(id(new))]);
         assert_eq!(cluster.changed[&3], Err(ChangeRefusal::NotCaughtUp(id(new))));
         cluster.resume_disk(new);
-        cluster.change_from(leader, 4, version.0, &[Promote(id(new))], true);
+        cluster.force_change(leader, 4, version.0, &[Promote(id(new))]);
         assert!(cluster.changed[&4].is_ok(), "{:?}", cluster.changed);
     }
 }
@@ -520,7 +518,7 @@ fn random_changes_keep_all_invariants() {
     let mut done = 0;
     for seed in seeds {
         println!(
-            "RAFT_TEST_SEED={seed} cargo test -p raftlog-application -- random_changes_keep_all_invariants --nocapture"
+            "RAFT_TEST_SEED={seed} cargo test -p raftlog-raft -- random_changes_keep_all_invariants --nocapture"
         );
         done += RandomChanges::new(seed).run();
     }

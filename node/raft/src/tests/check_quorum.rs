@@ -21,8 +21,7 @@ fn t6_2_leader_without_a_quorum_steps_down() {
 fn t6_2_leader_steps_down_first_after_a_suspension() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let now = cluster.now + Duration::from_secs(10);
-    cluster.now = now;
+    cluster.now = cluster.now + Duration::from_secs(10);
     cluster.submit(leader, 1);
     assert_eq!(
         cluster.answers[&1],

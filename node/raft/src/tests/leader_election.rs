@@ -59,7 +59,7 @@ fn s5_2_voter_votes_once_per_term_even_after_a_restart() {
 fn s5_2_vote_counts_only_after_it_is_on_disk() {
     let mut cluster = Cluster::new(3);
     for n in 1..=3 {
-        cluster.stalled.insert(n, Vec::new());
+        cluster.stall(n);
     }
     cluster.run(Duration::from_secs(4));
     assert_eq!(cluster.leader(), None);
@@ -211,7 +211,7 @@ fn t4_2_3_voter_caps_the_timeout_that_a_leader_states() {
     cluster.raft(follower).message(now, message);
     cluster.flush(follower);
     let stated = cluster.disks[&follower].hard_state.leader_timeout_min;
-    assert_eq!(stated, raftlog_raft::config::ELECTION_TIMEOUT_MAX);
+    assert_eq!(stated, crate::config::ELECTION_TIMEOUT_MAX);
     // The cap also applies to a larger timeout that is already on disk.
     cluster.cut_off.insert(leader);
     for other in cluster.followers(leader) {
@@ -219,7 +219,7 @@ fn t4_2_3_voter_caps_the_timeout_that_a_leader_states() {
         disk.hard_state.leader_timeout_min = Duration::MAX;
         cluster.restart(other);
     }
-    cluster.run(raftlog_raft::config::ELECTION_TIMEOUT_MAX + Duration::from_secs(20));
+    cluster.run(crate::config::ELECTION_TIMEOUT_MAX + Duration::from_secs(20));
     assert!(cluster.leader().is_some(), "the two followers elect a leader");
 }
 

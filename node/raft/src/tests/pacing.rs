@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::load::{OPERATIONS_MAX, PERIOD};
-
 use super::*;
+use crate::load::{OPERATIONS_MAX, PERIOD};
 
 const INTERVAL: Duration = Duration::from_millis(5);
 
@@ -148,7 +147,7 @@ fn commit_index_alone_does_not_keep_a_follower_outside_the_quorum() {
     let (mut cluster, leader, quorum, others) = busy_cluster();
     cluster.run(INTERVAL * 2);
     for &n in quorum.iter().chain(&others) {
-        cluster.stalled.insert(n, Vec::new());
+        cluster.stall(n);
     }
     cluster.submit(leader, 11);
     cluster.run(INTERVAL);

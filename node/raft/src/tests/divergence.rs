@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::message::Comparison;
-
 use super::*;
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::message::Comparison;
 
 /// The same log with one operation changed, and all hashes after it.
 fn altered(entries: &[Entry], changed: u64) -> Vec<Entry> {
-    let mut replicated_state = ReplicatedState::default();
+    let mut replicated_state = ReplicatedState::new(configuration(0));
     let mut altered = Vec::new();
     for entry in entries {
         let mut payload = entry.payload.clone();
         if let (true, Payload::Operation(operation)) = (entry.log_index == LogIndex(changed), &mut payload) {
-            operation.data = "another".into();
+            *operation = "another";
         }
         let entry = replicated_state.next_entry(entry.log_index, entry.term, payload);
         replicated_state.apply(&entry);
@@ -161,9 +158,7 @@ fn leader_with_an_entry_corrupt_in_memory_stops() {
     let Payload::Operation(operation) = &mut entry.payload else {
         panic!("the last entry is not an operation")
     };
-    let mut data = operation.data.to_vec();
-    data[0] ^= 1;
-    operation.data = data.into();
+    *operation = "oq";
     log.overwrite_last(entry);
     cluster.cut_off.clear();
     cluster.run(5 * SECOND);
@@ -209,7 +204,7 @@ fn no_member_stops_because_of_the_leaders_hash_alone() {
         |append| {
             for entry in Arc::make_mut(&mut append.entries) {
                 if let Payload::Operation(operation) = &mut entry.payload {
-                    operation.data = "lie".into();
+                    *operation = "lie";
                 }
             }
         },
@@ -218,13 +213,8 @@ fn no_member_stops_because_of_the_leaders_hash_alone() {
         let (mut cluster, leader) = Cluster::with_ten_operations(5);
         let victims = cluster.followers(leader);
         for request in 11..=13 {
-            let operation = Operation {
-                data: "op".into(),
-                session: None,
-            };
             let now = cluster.now;
-            let proposal = plain(request, None, operation);
-            cluster.raft(leader).submit(now, proposal);
+            cluster.raft(leader).submit(now, request, "op");
             cluster.flush(leader);
             for message in &mut cluster.queue {
                 if let Body::AppendEntries(append) = &mut message.body {
