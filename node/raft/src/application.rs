@@ -20,11 +20,11 @@ pub type EffectOf<A> =
 pub trait Application: Debug + Sized {
     /// An entry of the log.
     type Entry: Entry;
-    /// What the entries lead to.
+    /// The state that results from the entries of a log.
     type State: State<Entry = Self::Entry>;
-    /// What every message carries for the application of its receiver.
+    /// The data that every message carries for the application of its receiver.
     type Attachment: Copy + Debug;
-    /// Its own effects, which leave in order with those of consensus.
+    /// The application's own effects, which leave in order with those of consensus.
     type Effect: Debug;
 
     /// This leader has advanced its commit index. The new committed entries are still in memory.

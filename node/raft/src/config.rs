@@ -11,6 +11,9 @@ use crate::ids::{MemberId, NodeNumber};
 /// it has heard the leader.
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_hours(1);
 
+/// The denominator of [`CLOCK_DRIFT_MAX_MILLIONTHS`].
+const MILLION: u32 = 1_000_000;
+
 /// Maximum drift between the clocks of two members, in millionths: a lease is shorter than the minimum election timeout
 /// by this fraction. 10 % allows each of two clocks to be off by 5 %; clocks of computers are off by less than 0.1 %. A
 /// leader whose clock is slower still, or stops (a virtual machine that is paused without notice), may use an expired
@@ -91,8 +94,8 @@ impl Config {
 
     /// Length of a lease, counted from the send time of the round that a quorum acknowledged.
     pub fn lease(&self) -> Duration {
-        let kept = 1_000_000 - CLOCK_DRIFT_MAX_MILLIONTHS;
+        let kept = MILLION - CLOCK_DRIFT_MAX_MILLIONTHS;
         // Voters cap the timeout that a leader states.
-        self.election_timeout_min.min(ELECTION_TIMEOUT_MAX) * kept / 1_000_000
+        self.election_timeout_min.min(ELECTION_TIMEOUT_MAX) * kept / MILLION
     }
 }

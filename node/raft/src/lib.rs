@@ -21,6 +21,15 @@
 //!    on disk.
 //! 4. Once a quorum has the entry on disk, the commit index advances, and the application [learns that](Application::committed).
 //!
+//! # Terms
+//!
+//! - An *entry* is a record of the log, and has a log index. It carries any number of the application's *operations*, which have indexes of
+//!   their own. Its *weight* is its approximate size in memory.
+//! - The *running hash* of an entry covers all operations through that entry. Members compare it to detect corruption.
+//! - The *base* is the last entry that a snapshot covers. The log in memory begins after it.
+//! - A *round* is the set of messages that a leader sends in one flush. A follower's response acknowledges the round.
+//! - A member's *replicator* is the process next to it that executes committed operations. Consensus knows only its health.
+//!
 //! # Rules
 //!
 //! - No I/O, no clock, no threads, no unordered iteration. Time and the random generator are passed in, so a run can be

@@ -1,4 +1,5 @@
-//! Whether operations arrive so fast that messages should wait for each other, although a watch waits for them.
+//! Measures whether the load is high. A client that watches a member usually gets each commit at once. Under high load, several commits
+//! share a message even then.
 
 use std::time::Duration;
 
@@ -13,17 +14,21 @@ pub const PERIOD: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 pub(crate) struct Load {
-    /// When the period began, and the last operation at that time.
-    start: (Time, OperationIndex),
+    /// The start of the current period.
+    since: Time,
+    /// The last operation of the log at that time.
+    last_before: OperationIndex,
+    /// Whether the previous period reached [`OPERATIONS_MAX`].
     is_high: bool,
 }
 
 impl Load {
     /// Takes the last operation of the log, which a truncation lowers.
     pub(crate) fn observe(&mut self, now: Time, last: OperationIndex) {
-        let is_full = last >= self.start.1.saturating_add(OPERATIONS_MAX);
-        if is_full || now >= self.start.0 + PERIOD {
-            self.start = (now, last);
+        let is_full = last >= self.last_before.saturating_add(OPERATIONS_MAX);
+        if is_full || now >= self.since + PERIOD {
+            self.since = now;
+            self.last_before = last;
             self.is_high = is_full;
         }
     }

@@ -115,6 +115,12 @@ pub struct ReadAnswer {
     pub index: Option<OperationIndex>,
 }
 
+/// The value of [`AppendEntriesResponse::wants_snapshot`] by which a follower asks for the leader's newest snapshot, wherever that ends.
+pub const ANY_SNAPSHOT: LogIndex = LogIndex(0);
+/// The value of [`AppendEntriesResponse::wants_snapshot`] by which a follower only reports that its log is nearly full. It can use no
+/// snapshot, because its replicator must execute every operation.
+pub const NO_SNAPSHOT_HELPS: LogIndex = LogIndex::MAX;
+
 /// The response to AppendEntries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppendEntriesResponse {
@@ -135,7 +141,7 @@ pub struct AppendEntriesResponse {
     /// Feature levels that the follower supports.
     pub supports: Supports,
     /// Set if the follower's log is nearly full because its replicator does not execute: a snapshot of the leader that
-    /// ends after this entry would let it compact. [`LogIndex::MAX`] if none would, because it must execute every operation.
+    /// ends after this entry would let it compact. See also [`ANY_SNAPSHOT`] and [`NO_SNAPSHOT_HELPS`].
     pub wants_snapshot: Option<LogIndex>,
     /// Set if the follower keeps its whole log, which begins after this entry.
     pub history_after: Option<LogIndex>,
@@ -159,7 +165,7 @@ pub enum VoteAnswer {
     GrantedIfAll,
 }
 
-/// Which resources of a member are full.
+/// The resources of a member that are full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Full {
     /// The disk is full.

@@ -1,4 +1,4 @@
-//! Effects: the actions and responses that the core returns to the runtime.
+//! Effects: the actions and responses that consensus returns to the runtime.
 
 mod notice;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::feature::{FeatureLevel, Supports};
 use crate::ids::{LogIndex, NodeNumber, Term};
-use crate::membership::Configuration;
+use crate::membership::{Configuration, Member};
 
 /// How a leader was elected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -271,17 +271,17 @@ pub struct Roster {
 impl Roster {
     /// The members of a configuration; of a joint configuration, those after the change.
     pub fn of(configuration: &Configuration) -> Self {
-        let numbers = |voter| {
+        let numbers = |is_listed: fn(&Member) -> bool| {
             let members = configuration
                 .remaining_members()
-                .filter(|member| member.voter == voter);
+                .filter(|member| is_listed(member));
             let mut numbers: Vec<NodeNumber> = members.map(|member| member.node).collect();
             numbers.sort_unstable();
             numbers
         };
         Self {
-            voters: numbers(true),
-            learners: numbers(false),
+            voters: numbers(|member| member.voter),
+            learners: numbers(|member| !member.voter),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The log as the core sees it: terms and operation indexes of all entries after the base, the latest entries
+//! The log as consensus sees it: terms and operation indexes of all entries after the base, the latest entries
 //! themselves, and the [`State`] at the end of the log. Older entries are read from disk; a snapshot covers
 //! everything up to the base.
 
@@ -12,6 +12,9 @@ use crate::ids::{LogIndex, OperationIndex, Term};
 use crate::membership::Configuration;
 use crate::message::LogPosition;
 pub use state::{Control, Entry, State};
+
+/// After a compaction, the list of spans keeps memory for this multiple of its length, so that it need not grow again at once.
+const SPANS_CAPACITY_FACTOR: usize = 2;
 
 /// Consecutive entries of one term. All but the first have the same number of operations, so that operation indexes follow from the
 /// position.
@@ -334,7 +337,8 @@ impl<S: State> Log<S> {
         }
         self.spans.drain(..dropped);
         // Many terms, or entries without operations, make many spans: release the memory after compaction.
-        self.spans.shrink_to(self.spans.len().saturating_mul(2));
+        self.spans
+            .shrink_to(self.spans.len().saturating_mul(SPANS_CAPACITY_FACTOR));
     }
 
     fn span_of(&self, index: LogIndex) -> Option<&Span> {

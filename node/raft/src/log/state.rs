@@ -1,4 +1,4 @@
-//! What a log needs to know about its entries, and about the state that they lead to. Both are opaque otherwise.
+//! The traits by which a log sees its entries, and the state that results from them. Both are opaque otherwise.
 
 use std::fmt::{Debug, Display};
 

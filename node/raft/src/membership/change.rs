@@ -95,8 +95,8 @@ impl Configuration {
         for change in changes {
             match change {
                 Change::AddLearner(member) => add_learner(&mut members, member)?,
-                Change::Promote(id) => set_voter(&mut members, *id, true)?,
-                Change::Demote(id) => set_voter(&mut members, *id, false)?,
+                Change::Promote(id) => listed(&mut members, *id)?.voter = true,
+                Change::Demote(id) => listed(&mut members, *id)?.voter = false,
                 Change::Remove(id) => members.retain(|member| member.id != *id),
             }
         }
@@ -168,14 +168,9 @@ fn add_learner(members: &mut Vec<Member>, new: &Member) -> Result<(), InvalidCha
     }
 }
 
-fn set_voter(members: &mut [Member], id: MemberId, voter: bool) -> Result<(), InvalidChange> {
-    match members.iter_mut().find(|member| member.id == id) {
-        Some(member) => {
-            member.voter = voter;
-            Ok(())
-        }
-        None => Err(InvalidChange::Unknown(id)),
-    }
+fn listed(members: &mut [Member], id: MemberId) -> Result<&mut Member, InvalidChange> {
+    let member = members.iter_mut().find(|member| member.id == id);
+    member.ok_or(InvalidChange::Unknown(id))
 }
 
 /// Rejects invalid member lists. A node that lost its disk is a new learner with the same node number, next to its old

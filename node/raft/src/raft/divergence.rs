@@ -19,7 +19,7 @@ use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
 use crate::log::{Base, Entry as _, Log};
 use crate::message::{Body, Comparison, LogPosition};
 
-/// What a member knows about damage to its log.
+/// A member's knowledge of damage to its log.
 #[derive(Debug, Default)]
 pub(super) struct Integrity {
     /// Acknowledged entries may be missing. Until the leader has sent them again, this member does not campaign, and
@@ -30,17 +30,20 @@ pub(super) struct Integrity {
     pub(super) rejection: Option<String>,
     /// The running comparison of hashes, which finds out whether this member or another is corrupt.
     pub(super) check: Option<DivergenceCheck>,
-    /// Set once this member is known to be corrupt.
+    /// The reason to stop, once this member is known to be corrupt.
     pub(super) corrupt: Option<String>,
 }
 
-/// A member, in any role, while it compares hashes.
+/// The parts of a member, in any role, that a comparison of hashes needs.
 pub(super) struct Comparer<'a, A: Application> {
     pub(super) integrity: &'a mut Integrity,
     pub(super) config: &'a Config,
     pub(super) log: &'a Log<A::State>,
     pub(super) effects: &'a mut Vec<EffectOf<A>>,
 }
+
+/// The term of messages that compare hashes. Any member may send them in any term, and their receivers ignore the term.
+const NO_TERM: Term = Term(0);
 
 /// A comparison in progress.
 #[derive(Debug)]
@@ -98,7 +101,7 @@ impl<A: Application> Comparer<'_, A> {
         self.effects.extend(to_voters::<A>(
             self.config,
             self.log,
-            Term(0),
+            NO_TERM,
             Body::Compare(comparison),
         ));
     }
@@ -115,12 +118,13 @@ impl<A: Application> Comparer<'_, A> {
         }
     }
 
+    /// Answers a request to compare, now that the own `running_hash` at that entry is known.
     pub(super) fn compare(&mut self, now: Time, from: MemberId, theirs: Comparison, running_hash: u64) {
         let own = Comparison {
             position: theirs.position,
             running_hash,
         };
-        let answer = message_to::<A>(self.config, self.log, from, Term(0), Body::Compared(own));
+        let answer = message_to::<A>(self.config, self.log, from, NO_TERM, Body::Compared(own));
         self.effects.push(Effect::Send(answer));
         if theirs.running_hash == running_hash {
             self.check_entry_after(own);

@@ -45,8 +45,8 @@ impl Votes {
 
 impl<A: Application> Raft<A> {
     /// Starts a pre-vote after an election timeout: asks whether an election could be won, so that a member that was
-    /// partitioned does not disrupt the others with a higher term (thesis 9.6). Not for a leader.
-    pub fn start_pre_vote(&mut self, now: Time) {
+    /// partitioned does not disrupt the others with a higher term (thesis 9.6). A leader must not call this.
+    pub(crate) fn start_pre_vote(&mut self, now: Time) {
         self.timer.reset(now, &self.config);
         self.leader = None;
         if self.disk_stalled() {
@@ -64,12 +64,17 @@ impl<A: Application> Raft<A> {
         };
         self.role = Role::PreCandidate(votes);
         if !self.tally_pre_votes(now) {
-            self.request_votes(self.term + 1, true, false);
+            let request = RequestVote {
+                pre_vote: true,
+                transfer: false,
+                last: self.log.last(),
+            };
+            self.request_votes(self.term + 1, request);
         }
     }
 
-    /// Starts an election in a new term. Not for a leader.
-    pub fn start_election(&mut self, now: Time, elected_by: ElectedBy) {
+    /// Starts an election in a new term. A leader must not call this.
+    pub(crate) fn start_election(&mut self, now: Time, elected_by: ElectedBy) {
         self.timer.reset(now, &self.config);
         self.term += 1;
         self.voted_for = Some(self.config.id);
@@ -87,15 +92,15 @@ impl<A: Application> Raft<A> {
             term: self.term,
             transfer,
         });
-        self.request_votes(self.term, false, transfer);
-    }
-
-    fn request_votes(&mut self, term: Term, pre_vote: bool, transfer: bool) {
         let request = RequestVote {
-            pre_vote,
+            pre_vote: false,
             transfer,
             last: self.log.last(),
         };
+        self.request_votes(self.term, request);
+    }
+
+    fn request_votes(&mut self, term: Term, request: RequestVote) {
         self.effects.extend(to_voters::<A>(
             &self.config,
             &self.log,
@@ -115,7 +120,7 @@ impl<A: Application> Raft<A> {
         // A voter with a stalled disk could not persist its vote.
         let ignores = ignores || (request.pre_vote && self.disk_stalled());
         if ignores || term < self.term || (request.pre_vote && term == self.term) {
-            return self.reject_vote(from, request.pre_vote);
+            return self.reject_vote(from, request);
         }
         let up_to_date = self.log.is_up_to_date(request.last);
         plant!(self.config.planted, NotUpToDate, let up_to_date = true);
@@ -132,22 +137,25 @@ impl<A: Application> Raft<A> {
             } else {
                 term
             };
-            let pre_vote = true;
-            let answer = granted;
-            return self.send(from, term, Body::Vote { pre_vote, answer });
+            let vote = Body::Vote {
+                pre_vote: true,
+                answer: granted,
+            };
+            return self.send(from, term, vote);
         }
         if request.pre_vote {
-            // Under load, only a quorum has the last entries. Its members make up for the timeouts of the others, which cannot win.
+            // Under load, only a quorum has the last entries, and the other members cannot win. So a member that is more up to date than a
+            // candidate shortens its own timeout, to elect a leader as soon as if all could win.
             if self.leader.is_some() {
                 self.timer.halve(now);
             }
-            return self.reject_vote(from, true);
+            return self.reject_vote(from, request);
         }
         self.observe_term(now, term);
         let has_vote_left = self.voted_for.is_none_or(|voted| voted == from) && self.leader.is_none();
         plant!(self.config.planted, TwoVotesInATerm, let has_vote_left = true);
         if !up_to_date || !has_vote_left {
-            return self.reject_vote(from, false);
+            return self.reject_vote(from, request);
         }
         self.voted_for = Some(from);
         self.unwritten.hard_state_changed = true;
@@ -163,9 +171,12 @@ impl<A: Application> Raft<A> {
         self.send_persisted(from, vote);
     }
 
-    fn reject_vote(&mut self, from: MemberId, pre_vote: bool) {
-        let answer = VoteAnswer::Refused;
-        self.send(from, self.term, Body::Vote { pre_vote, answer });
+    fn reject_vote(&mut self, from: MemberId, request: RequestVote) {
+        let vote = Body::Vote {
+            pre_vote: request.pre_vote,
+            answer: VoteAnswer::Refused,
+        };
+        self.send(from, self.term, vote);
     }
 
     /// Whether this member ignores candidates: it leads, or has recently heard a leader, possibly before a restart.
@@ -220,9 +231,11 @@ impl<A: Application> Raft<A> {
         let me = self.config.id;
         if let Role::Candidate(votes) = &mut self.role
             && self.durability.is_done(votes.own_vote)
-            && votes.answers.insert(me, VoteAnswer::Granted).is_none()
         {
-            self.tally_votes(now);
+            let earlier = votes.answers.insert(me, VoteAnswer::Granted);
+            if earlier.is_none() {
+                self.tally_votes(now);
+            }
         }
     }
 

@@ -16,12 +16,13 @@ use crate::log::{Control, Entry, Log, State};
 use crate::membership::Member;
 use crate::message::Body;
 
+/// The state about feature levels that a member has in any role.
 #[derive(Debug)]
 pub(super) struct Levels {
     /// A level in use by others that this member does not support.
     pub(super) unsupported: Option<FeatureLevel>,
-    /// Set while this process has founded its cluster, and knows of no older version in it. So there is no upgrade that anyone could want
-    /// to undo. Clients wait for the level until this time.
+    /// Set if this process is a founding member of its cluster, and knows of no older version in it. There is then no upgrade that anyone
+    /// could want to undo, so the level is raised without the delay. Clients wait for that until this time.
     pub(super) founding: Option<Time>,
 }
 
@@ -63,9 +64,10 @@ impl<A: Application> Raft<A> {
     /// Reports the highest feature level that the own replicator supports; `None` while it is not connected. That only gates raising the
     /// level: a member without a replicator still votes and appends.
     pub fn set_replicator_level(&mut self, now: Time, level: Option<FeatureLevel>) {
-        if std::mem::replace(&mut self.health.replicator_level, level) == level {
+        if self.health.replicator_level == level {
             return;
         }
+        self.health.replicator_level = level;
         if self.committed_feature_level() < self.config.supports.max() {
             self.report_to_leader();
         }
@@ -88,8 +90,11 @@ impl<A: Application> Raft<A> {
     /// Why this leader's committed feature level is below the highest of its version; `None` if it is not, and on other members.
     pub fn feature_level_holdback(&self, now: Time) -> Option<Holdback> {
         let leading = self.leading()?;
-        if self.is_raising() || self.feature_level() >= self.config.supports.max() {
-            return self.is_raising().then_some(Holdback::Raising);
+        if self.is_raising() {
+            return Some(Holdback::Raising);
+        }
+        if self.feature_level() >= self.config.supports.max() {
+            return None;
         }
         Some(match (leading.common_level(now), leading.state.raising) {
             (Err(holdback), _) => holdback,
@@ -197,7 +202,8 @@ impl<A: Application> Raft<A> {
         if level <= supports.max() {
             return true;
         }
-        if self.levels.unsupported.replace(level) != Some(level) {
+        if self.levels.unsupported != Some(level) {
+            self.levels.unsupported = Some(level);
             let node = self.own_node();
             self.notice(Notice::FeatureLevelUnsupported {
                 node,

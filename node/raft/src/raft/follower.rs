@@ -12,7 +12,7 @@ use crate::config::ELECTION_TIMEOUT_MAX;
 use crate::effect::Notice;
 use crate::ids::{LogIndex, MemberId, Term};
 use crate::log::{Entry as _, State};
-use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict, LogPosition};
+use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict, LogPosition, NO_ROUND};
 
 /// Why no leader can have sent an entry. `M` is the [`State::Mismatch`].
 #[derive(Debug, Error)]
@@ -31,6 +31,7 @@ enum Rejection<M> {
 
 type Checked<A> = Result<(), Rejection<<<A as Application>::State as State>::Mismatch>>;
 
+/// The state of a follower or learner. It begins anew with each leader.
 #[derive(Debug)]
 pub(super) struct FollowerState {
     /// The log is known to equal the leader's up to here.
@@ -63,7 +64,7 @@ impl<A: Application> Raft<A> {
     ) {
         if term < self.term {
             // The response makes the sender step down.
-            self.respond(from, 0, None);
+            self.respond(from, NO_ROUND, None);
             return;
         }
         self.observe_term(now, term);
@@ -90,7 +91,11 @@ impl<A: Application> Raft<A> {
                 previous: previous.index,
                 hint,
             };
-            let round = if self.may_acknowledge_round() { round } else { 0 };
+            let round = if self.may_acknowledge_round() {
+                round
+            } else {
+                NO_ROUND
+            };
             self.respond(from, round, Some(conflict));
             return;
         }
@@ -126,9 +131,10 @@ impl<A: Application> Raft<A> {
             follower_state.complete_at.get_or_insert(verified);
         }
         follower_state.verified = follower_state.verified.max(verified);
-        if has_entries && !is_persisted || round > 0 && !may_acknowledge_round {
+        let wants_response = round != NO_ROUND;
+        if (has_entries && !is_persisted) || (wants_response && !may_acknowledge_round) {
             follower_state.pending_round = Some(round);
-        } else if round > 0 {
+        } else if wants_response {
             self.respond(from, round, None);
         }
         self.clear_suspicion();
@@ -255,7 +261,9 @@ impl<A: Application> Raft<A> {
         Ok(())
     }
 
+    /// Drops the entries from that index on: in memory at once, and on disk with the next write.
     pub(super) fn truncate(&mut self, from: LogIndex) {
+        // The disk has been given the entries up to here.
         let submitted = self
             .unwritten
             .entries
@@ -337,7 +345,7 @@ impl<A: Application> Raft<A> {
         let commit = self.log.committed();
         if let Role::Follower(follower_state) = &mut self.role {
             follower_state.verified = follower_state.verified.max(commit);
-            follower_state.pending_round.get_or_insert(0);
+            follower_state.pending_round.get_or_insert(NO_ROUND);
         }
         self.acknowledge_persisted();
     }
@@ -345,7 +353,7 @@ impl<A: Application> Raft<A> {
     /// Sends the leader this follower's state without being asked.
     pub(super) fn report_to_leader(&mut self) {
         if let (Some(leader), Role::Follower(_)) = (self.leader, &self.role) {
-            self.respond(leader, 0, None);
+            self.respond(leader, NO_ROUND, None);
         }
     }
 

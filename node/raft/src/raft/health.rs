@@ -1,4 +1,4 @@
-//! What the runtime has reported about a member's disk, log and replicator. Followers pass it on to their leader with each response.
+//! The runtime's reports about a member's disk, log and replicator. Followers pass them on to their leader with each response.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(super) struct Health {
     pub(super) stalled_since: Option<Time>,
     /// Since when the replicator cannot execute operations.
     pub(super) execution_fails_since: Option<Time>,
-    /// While this member should not lead: the earliest time of the next attempt to hand over.
+    /// Set while this member is unfit to lead. It is the earliest time of its next attempt to hand over.
     pub(super) unfit_handover: Option<Time>,
     /// The highest feature level that the replicator supports, while it is connected.
     pub(super) replicator_level: Option<FeatureLevel>,
@@ -33,7 +33,7 @@ pub(super) struct Health {
     pub(super) is_watched: bool,
 }
 
-/// What has no space for further entries.
+/// The resource that has no space for further entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shortage {
     /// A disk is full.

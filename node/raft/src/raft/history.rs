@@ -1,5 +1,5 @@
-//! Members that keep their whole log. Snapshots still move the base of their [`Log`](crate::log::Log), but the entries before it stay
-//! on disk. A leader sends them to followers that keep their whole log as well, instead of its latest snapshot.
+//! Members that keep their whole log, which is called their *history*. Snapshots still move the base of their [`Log`](crate::log::Log), but
+//! the entries before it stay on disk. A leader sends them to followers that keep their whole log as well, instead of its latest snapshot.
 //!
 //! A log that was compacted before its member began to keep everything follows a snapshot. Only a follower that has nothing to lose
 //! starts from such a snapshot, and only if no voter may have older entries: the leader hands over to that voter, or waits for it
@@ -19,7 +19,7 @@ use crate::membership::Member;
 use crate::message::LogPosition;
 
 const LACKS_HISTORY: &str = "another member needs older entries than it has";
-/// Between two attempts to hand over, each of which holds up proposals.
+/// The minimum time between two attempts to hand over, each of which holds up proposals.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -55,12 +55,13 @@ impl<A: Application> Raft<A> {
     pub fn set_history_start(&mut self, start: Base) {
         let base = *self.log.base();
         let start = std::cmp::min_by_key(start, base, |base| base.position.index);
-        if std::mem::replace(&mut self.history.start, start) != start {
+        if self.history.start != start {
+            self.history.start = start;
             self.require_snapshots();
         }
     }
 
-    /// What this member reports of its history.
+    /// The entry after which this member's history begins, for its leader; `None` unless it keeps its whole log.
     pub(super) fn history_after(&self) -> Option<LogIndex> {
         plant!(self.config.planted, HistoryGapAccepted, return None);
         self.config
@@ -116,8 +117,9 @@ impl<A: Application> Raft<A> {
         (can_commit || !configuration.is_voter(member)).then_some(holder)
     }
 
-    /// If that follower keeps its whole log and needs older entries than this leader has: the voter that has the oldest, or that may
-    /// have some because it has not answered yet. Voters that the follower or any learner replaces do not count.
+    /// Finds a voter for a follower that keeps its whole log and needs older entries than this leader has. That is the voter with the
+    /// oldest entries, or one that may have some because it has not answered yet. Voters that the follower or any learner replaces do not
+    /// count.
     fn voter_with_history_for(&self, member: MemberId) -> Option<MemberId> {
         let peers = &self.leader_state()?.peers;
         let needs_history =

@@ -32,13 +32,13 @@ pub(super) struct LeaderState {
     /// The weight of the committed entries that a quorum of members with space still lacks, because full members have acknowledged them
     /// first.
     pub(super) claimed_reserve: usize,
-    /// The earliest time at which it hands over because its replicator does not execute.
+    /// The earliest time at which this leader hands over because its replicator does not execute.
     pub(super) next_execution_handover: Time,
     /// The last round that was sent.
     pub(super) round: u64,
     /// The largest difference between a round's number and its send time, in microseconds.
     rounds_ahead: u64,
-    /// Whether it has sent TimeoutNow in this term.
+    /// Whether this leader has sent TimeoutNow in this term.
     pub(super) sent_timeout_now: bool,
     /// Requests that wait for the open membership change.
     pub(super) pending_changes: Vec<RequestId>,
@@ -47,7 +47,7 @@ pub(super) struct LeaderState {
     pub(super) raising: Option<Raising>,
 }
 
-/// All members support a higher level.
+/// A planned raise of the feature level. It exists while all members support a higher level.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Raising {
     /// The level that the delay is for.
@@ -60,7 +60,8 @@ pub(super) struct Raising {
     pub(super) round: Option<u64>,
 }
 
-/// A leader, for questions about its followers that change nothing. `lease`, `reserves`, `watchdog` and others add theirs.
+/// A read-only view of a leader, which answers questions about its followers. The modules `lease`, `reserves`, `watchdog` and
+/// `feature_level` add methods to it.
 pub(super) struct Leading<'a, S: State> {
     pub(super) state: &'a LeaderState,
     pub(super) config: &'a Config,
@@ -76,7 +77,7 @@ impl<'a, S: State> Leading<'a, S> {
         self.state.peers.get(&id)
     }
 
-    /// What that follower has reported as full.
+    /// The resources that this follower has reported as full.
     pub(super) fn full(&self, id: MemberId) -> Full {
         self.state.full_members.get(&id).copied().unwrap_or_default()
     }
@@ -175,12 +176,13 @@ impl LeaderState {
         now.0.max(self.round + 1)
     }
 
+    /// Records that messages of that round were sent at `now`.
     pub(super) fn sent_round(&mut self, round: u64, now: Time) {
         self.round = round;
         self.rounds_ahead = self.rounds_ahead.max(round.saturating_sub(now.0));
     }
 
-    /// A lower bound on the send time of a round; [`Time`] 0 for round 0, which means none.
+    /// A lower bound on the send time of a round; [`Time`] 0 for [`NO_ROUND`](crate::message::NO_ROUND).
     pub(super) fn sent_at(&self, round: u64) -> Time {
         Time(round.saturating_sub(self.rounds_ahead))
     }
@@ -227,8 +229,9 @@ impl<A: Application> Raft<A> {
         self.timer.reset(now, &self.config);
     }
 
+    /// Appends the entry that begins a leader's term (Raft 8).
     pub(super) fn append_noop(&mut self) {
-        // Another leader may have served clients for any time.
+        // A cluster with operations is not new any more: an earlier leader may have served clients for any length of time.
         if self.log.operation_index_at(self.log.last().index) > OperationIndex(0) {
             self.levels.founding = None;
         }

@@ -17,12 +17,11 @@ use super::leader::Leading;
 use crate::log::State;
 
 impl<S: State> Leading<'_, S> {
-    /// When the lease ends; time 0 without a lease.
-    pub(super) fn lease_end(&self) -> Time {
-        let none = Time(0);
+    /// When the lease ends; `None` if this leader has not had a lease, or may not use it.
+    pub(super) fn lease_end(&self) -> Option<Time> {
         // Before the term's first commit, the leader's commit index may be too low.
         if !self.config.lease_reads || self.state.sent_timeout_now || !self.log.has_commit_in(self.term) {
-            return none;
+            return None;
         }
         // The leader itself votes for no other candidate while it leads.
         let since = self
@@ -30,9 +29,7 @@ impl<S: State> Leading<'_, S> {
             .of_quorum(self.log.configuration(), Time::NEVER, |progress| {
                 self.state.sent_at(progress.acknowledged.round)
             });
-        if since == none {
-            return none;
-        }
-        since + self.config.lease()
+        let is_acknowledged = since > Time(0);
+        is_acknowledged.then(|| since + self.config.lease())
     }
 }

@@ -66,10 +66,10 @@ pub struct Raft<A: Application> {
     /// The leader of this term, once known.
     leader: Option<MemberId>,
     timer: ElectionTimer,
-    /// Its commit index may be ahead of the own disk, because other members can form the quorum.
+    /// The log's commit index may be ahead of the own disk, because other members can form the quorum.
     log: Log<A::State>,
     history: History,
-    /// Never counts an entry as persisted that `log` does not have.
+    /// The writes in progress. No entry counts as persisted that `log` does not have.
     durability: Durability,
     unwritten: Unwritten<A>,
     health: Health,
@@ -79,11 +79,11 @@ pub struct Raft<A: Application> {
     reads: OwnReads,
     transfer: Option<Transfer>,
     application: A,
-    /// Collected for the next flush.
+    /// The effects that the next flush returns.
     effects: Vec<EffectOf<A>>,
 }
 
-/// What the next flush writes, and what waits for writes.
+/// The changes that the next flush writes, and the messages that wait for a write.
 #[derive(Debug)]
 struct Unwritten<A: Application> {
     truncate_from: Option<LogIndex>,
@@ -289,7 +289,8 @@ impl<A: Application> Raft<A> {
 
     /// Whether this member holds a lease: no other member can have been elected until `now`.
     pub fn has_lease(&self, now: Time) -> bool {
-        self.leading().is_some_and(|leading| now < leading.lease_end())
+        let end = self.leading().and_then(|leading| leading.lease_end());
+        end.is_some_and(|end| now < end)
     }
 
     /// Whether that member holds this leader's log, except for the latest entries.
@@ -458,8 +459,8 @@ impl<A: Application> Raft<A> {
         self.health.execution_fails_since = since;
     }
 
-    /// Reports whether the failure of execution is known to be this member's own. A leader then hands over without the usual delays, which
-    /// keep leadership from going round in circles.
+    /// Reports whether the failure of execution is known to be this member's own. A leader then hands over at once, without the usual
+    /// delays that keep leadership from going round in circles.
     pub fn set_unfit_to_lead(&mut self, now: Time, is_unfit: bool) {
         self.health.unfit_handover = is_unfit.then(|| self.health.unfit_handover.unwrap_or(now));
     }
@@ -516,8 +517,8 @@ impl<A: Application> Raft<A> {
         std::mem::take(&mut self.effects)
     }
 
-    /// Runs before any effect leaves, in production too: a member that stops does less harm than one that sends or stores a wrong state.
-    /// No message and no file can break these; handlers refuse input that would.
+    /// Checks the invariants before any effect leaves, in production too: a member that stops does less harm than one that sends or stores
+    /// a wrong state. No message and no file can break these; handlers refuse input that would.
     fn assert_invariants(&self) {
         let last = self.log.last();
         self.log.assert_invariants();
@@ -542,6 +543,7 @@ impl<A: Application> Raft<A> {
         }
     }
 
+    /// Turns everything that is unwritten into one write.
     fn persist(&mut self, now: Time) {
         if self.unwritten.is_empty() {
             return;
@@ -674,7 +676,7 @@ fn own_node(config: &Config, configuration: &Configuration) -> NodeNumber {
         .map_or(config.node, |member| member.node)
 }
 
-/// The flush adds the attachment.
+/// Creates a message of this member. The flush adds the attachment.
 fn message_to<A: Application>(
     config: &Config,
     log: &Log<A::State>,

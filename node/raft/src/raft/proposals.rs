@@ -1,5 +1,5 @@
-//! What an application needs to append entries. It decides itself which entries to append, and has to respect [`Raft::pause`],
-//! [`Raft::shortage`] and [`Raft::memory_left`] for all that it cannot bound otherwise.
+//! The methods by which an application appends entries. The application decides which entries to append. Unless it limits them in another
+//! way, it first has to ask [`Raft::pause`], [`Raft::shortage`] and [`Raft::memory_left`].
 
 use raftlog_time::Time;
 
@@ -12,9 +12,9 @@ use crate::log::{Control, Entry, Log, State as _};
 /// Memory for new entries, by their weight.
 #[derive(Debug, Clone, Copy)]
 pub struct Capacity {
-    /// What uncommitted entries leave.
+    /// The weight that may be appended now.
     pub left: usize,
-    /// Without uncommitted entries.
+    /// The weight that could be appended if no entry were uncommitted.
     pub max: usize,
 }
 
@@ -37,7 +37,7 @@ impl<A: Application> Raft<A> {
         (&mut self.application, &self.log)
     }
 
-    /// For changes of the part of the state that is not replicated.
+    /// The state at the end of the log. Only the part that is not replicated may be changed.
     pub fn state_mut(&mut self) -> &mut A::State {
         self.log.state_mut()
     }
@@ -47,7 +47,7 @@ impl<A: Application> Raft<A> {
         self.effects.push(Effect::Application(effect));
     }
 
-    /// Appends an entry to the log of this leader, after [`Raft::expire`].
+    /// Appends an entry to the log of this leader. The caller has called [`Raft::expire`], and has then checked that it still leads.
     pub fn append(&mut self, payload: <A::Entry as Entry>::Payload) -> LogIndex {
         assert!(self.is_leader(), "only a leader creates entries");
         let at = self.log.last().index + 1;
@@ -101,7 +101,7 @@ impl<A: Application> Raft<A> {
         self.leading().map_or(0, |leading| leading.memory().left)
     }
 
-    /// The weight of proposals that need not wait. Only a leader has a limit: other members refuse proposals at once.
+    /// The weight of the proposals that the runtime may pass on now. Only a leader has a limit: other members refuse proposals at once.
     pub fn capacity(&self) -> Capacity {
         match self.leading() {
             None => Capacity::UNLIMITED,

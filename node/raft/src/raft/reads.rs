@@ -10,7 +10,7 @@ use super::{Raft, Role};
 use crate::application::Application;
 use crate::effect::Effect;
 use crate::ids::{LogIndex, MemberId, OperationIndex, RequestId};
-use crate::message::{AppendEntriesResponse, Body, ReadAnswer};
+use crate::message::{AppendEntriesResponse, Body, NO_ROUND, ReadAnswer};
 
 /// The source of a ReadIndex request: this member or a follower.
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +36,7 @@ pub struct ReadCounts {
     pub by_round: u64,
 }
 
-/// What a member keeps about reads in any role.
+/// The state about reads that a member has in any role.
 #[derive(Debug, Default)]
 pub(super) struct OwnReads {
     /// Its pending ReadIndex requests to the leader, with the time of each.
@@ -44,6 +44,7 @@ pub(super) struct OwnReads {
     pub(super) counts: ReadCounts,
 }
 
+/// The reads that a leader has not answered yet.
 #[derive(Debug, Default)]
 pub(super) struct LeaderReads {
     /// Reads that wait for the term's first commit; before it, the leader's commit index may be too low.
@@ -81,11 +82,12 @@ impl<A: Application> Raft<A> {
         match self.leader {
             Some(leader) if self.reads.asked.len() < self.config.reads_max => {
                 self.reads.asked.insert(id, now);
+                // The request travels in a response that acknowledges nothing.
                 let response = AppendEntriesResponse {
                     match_index: LogIndex(0),
                     received: LogIndex(0),
                     read_requests: vec![id],
-                    ..self.response(0, None)
+                    ..self.response(NO_ROUND, None)
                 };
                 self.send(leader, self.term, Body::AppendEntriesResponse(response));
             }
@@ -156,7 +158,7 @@ impl<A: Application> Raft<A> {
     /// Lets an acknowledged `round` count for reads that began after it was sent. Only a planted bug calls this.
     pub(super) fn count_for_later_reads(&mut self, round: u64) {
         if let Role::Leader(leader_state) = &mut self.role
-            && round > 0
+            && round != NO_ROUND
         {
             let waiting = leader_state.reads.confirming.iter_mut();
             waiting.for_each(|read| read.round = read.round.min(round));
@@ -212,8 +214,9 @@ impl<A: Application> Raft<A> {
         let limit = self.config.election_timeout_max;
         self.reads.asked.retain(|&id, &mut since| {
             let is_expired = now >= since + limit;
-            self.effects
-                .extend(is_expired.then_some(Effect::ReadReady(id, None)));
+            if is_expired {
+                self.effects.push(Effect::ReadReady(id, None));
+            }
             !is_expired
         });
     }

@@ -15,9 +15,9 @@ use crate::effect::Effect;
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, Term};
 use crate::log::{Base, Entry, Log};
-use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict};
+use crate::message::{ANY_SNAPSHOT, AppendEntries, AppendEntriesResponse, Body, Conflict, NO_ROUND};
 
-/// A leader while it sends to one follower.
+/// The parts of a leader that it needs to send to one follower.
 struct Sender<'a, A: Application> {
     to: MemberId,
     progress: &'a mut Progress,
@@ -30,8 +30,8 @@ struct Sender<'a, A: Application> {
 }
 
 impl<A: Application> Sender<'_, A> {
-    /// Sends one message to the follower if there is a reason to; without entries if `paused`. `shared` has the entries of the last
-    /// message since the log has changed, which the next follower usually needs as well.
+    /// Sends one message to the follower if there is a reason to, and returns whether it did. A `paused` follower gets no entries. `shared`
+    /// has the entries of the previous message of this flush, which the next follower usually needs as well.
     fn send_next(
         &mut self,
         now: Time,
@@ -44,8 +44,10 @@ impl<A: Application> Sender<'_, A> {
         let previous = progress.next_index - 1;
         if previous < self.log.base().position.index
             && progress.before_next(self.log, &start).is_none()
-            && !mem::replace(&mut progress.from_disk.is_reading, true)
+            && !progress.from_disk.is_reading
         {
+            // A message needs the term of the entry before it, which is only on disk. A read returns at least one entry.
+            progress.from_disk.is_reading = true;
             self.effects.push(Effect::ReadEntries {
                 member: self.to,
                 first: previous,
@@ -111,9 +113,10 @@ impl<A: Application> Sender<'_, A> {
             progress.record_sent(last.position().index, entries.iter().map(Entry::weight).sum());
             progress.pacing.next_entries = now + self.config.commit_notice_interval;
         }
-        if mem::replace(&mut progress.pacing.commit_sent, commit) < commit {
+        if progress.pacing.commit_sent < commit {
             progress.pacing.next_commit_notice = now + self.config.commit_notice_interval;
         }
+        progress.pacing.commit_sent = commit;
         let pending_send = mem::take(&mut progress.outbox.pending_send);
         // A message that only advances the commit index needs no response.
         let wants_answer = !entries.is_empty() || pending_send != PendingSend::Nothing;
@@ -122,7 +125,7 @@ impl<A: Application> Sender<'_, A> {
             previous_hash,
             entries,
             commit,
-            round: if wants_answer { round } else { 0 },
+            round: if wants_answer { round } else { NO_ROUND },
             heartbeat: pending_send == PendingSend::Heartbeat,
             minimum_election_timeout: minimum,
             read_answers: progress.take_read_answers(),
@@ -155,7 +158,7 @@ impl<A: Application> Raft<A> {
         })
     }
 
-    /// Takes whether clients watch the own replicator. The leader learns that with the next response.
+    /// Reports whether clients watch the own replicator. The leader learns that with the next response.
     pub fn set_watched(&mut self, is_watched: bool) {
         self.health.is_watched = is_watched;
     }
@@ -179,7 +182,8 @@ impl<A: Application> Raft<A> {
         let round = leader_state.next_round(now);
         let mut peers = Vec::with_capacity(leader_state.peers.len());
         for (&id, progress) in &mut leader_state.peers {
-            // Changes of members and of the leader never wait, and watches only under load.
+            // A follower learns at once of a change of members or of the leader. If clients watch it, it learns at once of every commit,
+            // unless the load is high.
             if progress.pacing.commit_sent < self.log.configuration().version
                 || self.transfer.is_some()
                 || progress.reported.is_watched && !self.load.is_high()
@@ -221,9 +225,10 @@ impl<A: Application> Raft<A> {
         let Some(progress) = leader_state.peers.get_mut(&member) else {
             return;
         };
-        if !mem::take(&mut progress.from_disk.is_reading) {
+        if !progress.from_disk.is_reading {
             return;
         }
+        progress.from_disk.is_reading = false;
         if progress.before_next(&self.log, &start).is_none() {
             if let Some(previous) = entries.first() {
                 progress.from_disk.previous = previous.end();
@@ -301,7 +306,7 @@ impl<A: Application> Raft<A> {
         }
         // A round's number is its send time.
         let sent_at = round;
-        plant!(self.config.planted, LeaseFromReceipt, let sent_at = if round > 0 { now.0 } else { round });
+        plant!(self.config.planted, LeaseFromReceipt, let sent_at = if round == NO_ROUND { round } else { now.0 });
         progress.acknowledge_round(sent_at, now);
         let has_other_reserve = progress.reported.reserved_bytes != reserved_bytes;
         progress.reported = Reported {
@@ -321,7 +326,7 @@ impl<A: Application> Raft<A> {
         let base = self.log.base().position.index;
         let floor = progress.floor(base, start);
         if progress.needs_snapshot() && progress.next_index > floor + 1 {
-            // The leader did not know that it keeps its whole log.
+            // The leader did not know that the follower keeps its whole log, and can send it older entries after all.
             progress.probe_from(floor + 1);
         }
         match conflict {
@@ -341,18 +346,7 @@ impl<A: Application> Raft<A> {
             }
             None => progress.acknowledge_entries(match_index, received),
         }
-        // A snapshot covers the entries up to the base. A follower that keeps its whole log needs these entries first.
-        // If it asks for any snapshot at all, it gets an answer without a base too, unless it is too old to understand that there is none.
-        let is_requested = wants_snapshot.is_some_and(|after| {
-            after < base
-                || after == LogIndex(0)
-                    && history_after.is_some()
-                    && progress
-                        .reported
-                        .supports
-                        .is_some_and(|supports| supports.max() >= FeatureLevel::CONSUMERS)
-        }) && (history_after.is_none()
-            || progress.is_caught_up(now, self.config.election_timeout_min))
+        let is_requested = is_requested_snapshot_due(progress, base, now, &self.config)
             && progress.claim_requested_snapshot();
         if progress.claim_needed_snapshot() || is_requested {
             self.effects.push(Effect::SendSnapshot { member: from });
@@ -380,4 +374,22 @@ impl<A: Application> Raft<A> {
         self.report_confirmation();
         self.raise_feature_level(now);
     }
+}
+
+/// Whether the follower has requested a snapshot, and the leader should answer now. The leader's snapshot covers the entries up to `base`.
+fn is_requested_snapshot_due(progress: &Progress, base: LogIndex, now: Time, config: &Config) -> bool {
+    let reported = &progress.reported;
+    let Some(after) = reported.wants_snapshot else {
+        return false;
+    };
+    if reported.history_after.is_none() {
+        return after < base;
+    }
+    // A leader without a snapshot says so, unless the follower's version is too old to understand that.
+    let understands_none = reported
+        .supports
+        .is_some_and(|supports| supports.max() >= FeatureLevel::CONSUMERS);
+    let has_answer = after < base || (after == ANY_SNAPSHOT && understands_none);
+    // A follower that keeps its whole log needs the entries first.
+    has_answer && progress.is_caught_up(now, config.election_timeout_min)
 }

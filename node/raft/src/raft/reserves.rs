@@ -1,8 +1,8 @@
 //! The leader accepts no more than a quorum can store, so that full disks still elect a leader, and that leader commits and answers reads.
 //!
-//! A member that has not reported a full disk can store its reserve after the entries that it has acknowledged, and then the writes of
-//! many elections. Invariant: a leader accepts a proposal only while the entries that a quorum of such members has not acknowledged weigh
-//! less than the smallest reserve of a voter.
+//! A member's *reserve* is disk space that it has set aside. As long as a member has not reported a full disk, it can store that many bytes
+//! of entries beyond those that it has acknowledged, and then the writes of many elections. Invariant: a leader accepts a proposal only
+//! while the entries that a quorum of such members has not acknowledged weigh less than the smallest reserve of a voter.
 
 use raftlog_time::Time;
 
@@ -10,11 +10,12 @@ use super::Capacity;
 use super::leader::Leading;
 use crate::ids::LogIndex;
 use crate::log::{Entry, State};
+use crate::message::NO_ROUND;
 
 impl<S: State> Leading<'_, S> {
     /// Whether this is a new leader that no quorum has told yet how much it can store.
     pub(super) fn awaits_reserves(&self) -> bool {
-        !self.log.has_commit_in(self.term) && self.state.round_of_quorum(self.log.configuration()) == 0
+        !self.log.has_commit_in(self.term) && self.state.round_of_quorum(self.log.configuration()) == NO_ROUND
     }
 
     /// The limit on the weight of uncommitted entries, and what is left of it.

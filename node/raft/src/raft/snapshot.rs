@@ -51,7 +51,8 @@ impl<A: Application> Raft<A> {
     }
 
     /// Requests a snapshot from the leader that ends after the entry at `after`, because the log is nearly full and
-    /// the own replicator does not execute. `None` withdraws the request. [`LogIndex::MAX`] only reports the state of the log.
+    /// the own replicator does not execute. `None` withdraws the request. [`NO_SNAPSHOT_HELPS`](crate::message::NO_SNAPSHOT_HELPS) only
+    /// reports that the log is nearly full.
     pub fn request_snapshot(&mut self, after: Option<LogIndex>) {
         self.health.wants_snapshot = after;
     }

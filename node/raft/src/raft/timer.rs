@@ -10,6 +10,10 @@ use rand_chacha::ChaCha8Rng;
 use crate::config::{Config, ELECTION_TIMEOUT_MAX};
 use crate::durability::Ticket;
 
+/// The pre-vote of an outdated candidate divides the time that is left by this. Under load, only about half of the members have the last
+/// entries and can win, so each of them has to time out twice as fast.
+const TIME_LEFT_DIVISOR: u32 = 2;
+
 #[derive(Debug)]
 pub(super) struct ElectionTimer {
     random: ChaCha8Rng,
@@ -56,7 +60,7 @@ impl ElectionTimer {
     pub(super) fn halve(&mut self, now: Time) {
         if now < self.deadline && !self.is_halved {
             self.is_halved = true;
-            self.deadline = now + (self.deadline - now) / 2;
+            self.deadline = now + (self.deadline - now) / TIME_LEFT_DIVISOR;
         }
     }
 

@@ -12,6 +12,9 @@ use crate::message::Body;
 
 const RESIGNED: &str = "it is no voter any more";
 
+/// A voter that has missed two heartbeats is a poor target. Counted back from the next heartbeat, that is this many intervals.
+const RECENT_HEARTBEATS: u32 = 3;
+
 /// A transfer in progress.
 #[derive(Debug)]
 pub(super) struct Transfer {
@@ -82,6 +85,8 @@ impl<A: Application> Raft<A> {
         }
     }
 
+    /// The voter with that node number. Without a number, the best voter is one that responds, then one with space, then one whose
+    /// replicator executes, and then the one with the longest log.
     pub(super) fn choose_target(&self, node: Option<NodeNumber>) -> Result<MemberId, TransferRefusal> {
         let Some(leader_state) = self.leader_state() else {
             return Err(TransferRefusal::NotLeader {
@@ -117,9 +122,9 @@ impl<A: Application> Raft<A> {
         target.ok_or(TransferRefusal::NoTarget)
     }
 
-    /// The earliest acknowledgement that counts as recent: a voter that has missed two heartbeats is a poor target.
+    /// The earliest acknowledgement that counts as recent.
     fn oldest_recent_acknowledgement(&self, heartbeat_due: Time) -> Time {
-        let span = self.config.heartbeat_interval.saturating_mul(3);
+        let span = self.config.heartbeat_interval.saturating_mul(RECENT_HEARTBEATS);
         Time(
             heartbeat_due
                 .0
@@ -183,12 +188,7 @@ impl<A: Application> Raft<A> {
 
     /// Gives up a transfer whose target has not taken over in time, so that the leader accepts proposals again.
     pub(super) fn expire_transfer(&mut self, now: Time) {
-        if self
-            .transfer
-            .as_ref()
-            .is_some_and(|transfer| now >= transfer.deadline)
-            && let Some(transfer) = self.transfer.take()
-        {
+        if let Some(transfer) = self.transfer.take_if(|transfer| now >= transfer.deadline) {
             self.answer_transfer(transfer.id, Err(TransferRefusal::TimedOut));
             if self.is_leader_without_vote() {
                 self.step_down(now, RESIGNED);

@@ -15,8 +15,9 @@ use super::leader::Leading;
 use super::{Progress, Raft, Role};
 use crate::application::Application;
 use crate::effect::Notice;
-use crate::ids::{LogIndex, MemberId};
+use crate::ids::MemberId;
 use crate::log::State;
+use crate::message::NO_SNAPSHOT_HELPS;
 
 const DISK_BEHIND: &str = "its own disk is behind those of a majority";
 const DISK_FULL: &str = "its own disk is full";
@@ -56,6 +57,7 @@ impl<A: Application> Raft<A> {
             .map_or(Time::NEVER, |since| since + timeout)
     }
 
+    /// Notices a stall of the disk, and lets a leader whose disk lags hand over or step down.
     pub(super) fn watch_disk(&mut self, now: Time) {
         if now >= self.stall_deadline() {
             self.health.stalled_since = self.durability.waiting_since();
@@ -117,6 +119,7 @@ impl<A: Application> Raft<A> {
         self.hand_over_for_history(now);
     }
 
+    /// Updates the smallest reserve that a voter has reported.
     pub(super) fn find_smallest_reserve(&mut self) {
         let smallest = self.leading().map(|leading| leading.smallest_reserve());
         if let (Some(smallest), Role::Leader(leader_state)) = (smallest, &mut self.role) {
@@ -124,7 +127,8 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    /// Call this whenever the commit index or a match index may have advanced.
+    /// Updates the part of the reserves that committed entries have claimed. It is due whenever the commit index or a match index may have
+    /// advanced.
     pub(super) fn count_claims_on_reserves(&mut self, now: Time) {
         let claimed = self
             .leading()
@@ -158,8 +162,8 @@ impl<S: State> Leading<'_, S> {
     /// Whether to send a follower no entries because its log is full and a quorum commits without it. It gets a
     /// snapshot instead, or has space again once its replicator executes. A member that responds but does not keep up,
     /// because its disk is slow or it has just restarted, does not count for that quorum. A follower that keeps its
-    /// whole log needs all entries anyway, and can use a snapshot only once it has them. One that must execute everything
-    /// is not left behind as long as it responds.
+    /// whole log needs all entries anyway, and can use a snapshot only once it has them. A follower whose replicator must execute every
+    /// operation is not left behind as long as it responds.
     pub(super) fn is_paused_while_full(&self, now: Time, id: MemberId) -> bool {
         let full = self.full(id);
         let commits = |id| self.has_space(now, id) && (id == self.config.id || self.is_caught_up(now, id));
@@ -180,7 +184,7 @@ impl<S: State> Leading<'_, S> {
         };
         // Such a follower is not left behind when its log is full.
         let must_execute_all = |(&id, progress): (&MemberId, &Progress)| {
-            progress.reported.wants_snapshot == Some(LogIndex::MAX) && self.responds(now, id)
+            progress.reported.wants_snapshot == Some(NO_SNAPSHOT_HELPS) && self.responds(now, id)
         };
         self.shortage(now).is_none()
             && self.log.configuration().is_quorum(has_spare_space)
@@ -191,7 +195,7 @@ impl<S: State> Leading<'_, S> {
         self.log.configuration().is_quorum(|id| self.has_space(now, id))
     }
 
-    /// Members that do not respond do not count.
+    /// Whether that member has space on its disk and in its log. A follower that does not respond counts as full.
     pub(super) fn has_space(&self, now: Time, id: MemberId) -> bool {
         if id == self.config.id {
             return self.health.full.shortage().is_none();

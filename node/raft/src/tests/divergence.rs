@@ -11,7 +11,9 @@ fn altered(entries: &[Entry], changed: u64) -> Vec<Entry> {
     let mut altered = Vec::new();
     for entry in entries {
         let mut payload = entry.payload.clone();
-        if let (true, Payload::Operation(operation)) = (entry.log_index == LogIndex(changed), &mut payload) {
+        if entry.log_index == LogIndex(changed)
+            && let Payload::Operation(operation) = &mut payload
+        {
             *operation = "another";
         }
         let entry = replicated_state.next_entry(entry.log_index, entry.term, payload);

@@ -430,10 +430,14 @@ fn unreachable_member_does_not_count_as_having_space() {
     assert_eq!(cluster.index_of(2), 1);
 }
 
-/// Sets whether a member's replicator fails to execute from now on.
-fn fail_execution(cluster: &mut Cluster, n: u64, fails: bool) {
-    let since = fails.then_some(cluster.now);
-    cluster.raft(n).set_execution_failure(since);
+/// Lets a member's replicator fail to execute from now on.
+fn fail_execution(cluster: &mut Cluster, n: u64) {
+    let now = cluster.now;
+    cluster.raft(n).set_execution_failure(Some(now));
+}
+
+fn resume_execution(cluster: &mut Cluster, n: u64) {
+    cluster.raft(n).set_execution_failure(None);
 }
 
 #[test]
@@ -442,8 +446,8 @@ fn leader_whose_replicator_does_not_execute_hands_over() {
     let first = cluster.elect();
     cluster.run(20 * SECOND);
     let others = cluster.followers(first);
-    fail_execution(&mut cluster, others[0], true);
-    fail_execution(&mut cluster, first, true);
+    fail_execution(&mut cluster, others[0]);
+    fail_execution(&mut cluster, first);
     cluster.run(9 * SECOND);
     assert_eq!(cluster.leader(), Some(first), "a short failure moves nothing");
     cluster.run(3 * SECOND);
@@ -455,8 +459,8 @@ fn leader_whose_replicator_does_not_execute_hands_over() {
     assert_eq!(cluster.notices_with("its own replicator does not execute"), 1);
 
     // The next leader fails as well, and another member has recovered meanwhile.
-    fail_execution(&mut cluster, others[0], false);
-    fail_execution(&mut cluster, others[1], true);
+    resume_execution(&mut cluster, others[0]);
+    fail_execution(&mut cluster, others[1]);
     cluster.run(50 * SECOND);
     assert_eq!(
         cluster.leader(),
@@ -471,7 +475,7 @@ fn leader_whose_replicator_does_not_execute_hands_over() {
 fn leader_stays_if_no_other_member_would_execute() {
     type Prepare = fn(&mut Cluster, u64);
     let cases: [(&str, Prepare); 3] = [
-        ("all fail", |cluster, n| fail_execution(cluster, n, true)),
+        ("all fail", fail_execution),
         ("the others have full disks", |cluster, n| {
             cluster.set_disk_full(n, true);
         }),
@@ -486,7 +490,7 @@ fn leader_stays_if_no_other_member_would_execute() {
         for n in cluster.followers(leader) {
             prepare(&mut cluster, n);
         }
-        fail_execution(&mut cluster, leader, true);
+        fail_execution(&mut cluster, leader);
         cluster.run(600 * SECOND);
         let raft = &cluster.members[&leader];
         assert_eq!((cluster.leader(), raft.term()), (Some(leader), term), "{name}");
@@ -500,7 +504,7 @@ fn failed_handover_of_execution_is_not_repeated_at_once() {
     cluster.lost = |message| message.body == Body::TimeoutNow;
     let leader = cluster.elect();
     cluster.run(20 * SECOND);
-    fail_execution(&mut cluster, leader, true);
+    fail_execution(&mut cluster, leader);
     cluster.run(120 * SECOND);
     assert_eq!(cluster.leader(), Some(leader));
     assert_eq!(cluster.notices_with("its own replicator does not execute"), 2);
