@@ -1,4 +1,5 @@
-//! The time of operations. It never goes back, so a wrong clock must not take it into the future, and timers must not wait for one.
+//! The time of operations. It never goes back, so a wrong clock must not take it into the future, and the timers of state machines must not
+//! have to wait for a clock that is behind.
 //!
 //! - **One wrong clock** is outvoted. Every message carries its sender's wall clock, so the votes that elect a leader already bring those
 //!   of a quorum. The leader takes their lower median.
@@ -20,7 +21,8 @@ use crate::consensus::{Body, Log, Message, WallClock};
 
 /// The medians are computed again after this long. Meanwhile the monotonic clock advances them.
 const ESTIMATE_INTERVAL: Duration = Duration::from_millis(100);
-/// Messages take time, so equal clocks seem to be behind the own clock. If that is ahead of a median by less than this, it counts.
+/// Messages take time, so equal clocks seem to be behind the own clock. If the own clock is ahead of a median by less than this, it
+/// replaces that median.
 const DELAY_MAX_MICROS: i128 = 100_000;
 /// A step up to this size is followed at once.
 pub const STEP_MAX: Duration = Duration::from_secs(1);
@@ -83,14 +85,14 @@ pub(crate) struct Clocks {
     own: Option<Offset>,
     /// The clock of the cluster without the jumps that have not lasted. The leader sets it, and the others copy it.
     trusted: Option<Offset>,
-    /// At most every clock that this member has read or heard since its start.
+    /// The lowest of all clocks that this member has read or heard since its start.
     slowest: Option<Offset>,
     /// The time of the last operation in the log, and when this member first saw it there. The operation is at least that old.
     last_operation: (UnixMicros, Time),
     in_term: InTerm,
 }
 
-/// What a candidate and leader knows about clocks in one term.
+/// The clocks that a candidate or leader has heard in one term.
 #[derive(Debug, Default)]
 struct InTerm {
     term: Term,
@@ -102,7 +104,7 @@ struct InTerm {
 }
 
 impl Clocks {
-    /// What messages carry.
+    /// This member's clocks, as its messages carry them.
     pub(crate) fn report(&self, now: Time) -> Option<WallClock> {
         Some(WallClock {
             own: self.own?.at(now),
@@ -161,7 +163,7 @@ impl Clocks {
         }
     }
 
-    /// The clock of the log, which is not before its last operation.
+    /// The clock that gives operations their time. It is not before its last operation.
     fn of_log(&self, now: Time, medians: Medians) -> Offset {
         let trusted = self.trusted.unwrap_or(medians.lower);
         // A trusted clock that is ahead of the medians may have been wrong from the start. It counts only as far as the log has used it.
@@ -250,7 +252,7 @@ impl Clocks {
         }
     }
 
-    /// `None` until a quorum was heard.
+    /// The medians of the voters' clocks; `None` until a quorum was heard.
     fn medians(&self, leader: MemberId, log: &Log) -> Option<Medians> {
         let own = self.own;
         let clock_of = |id| {

@@ -12,7 +12,7 @@ use raftlog_time::UnixMicros;
 
 use crate::codec::{DecodeError, get_u64};
 
-/// Keys that are kept for each session that is kept, so 500,000 in binaries. Tests lower both limits together.
+/// The limit on keys is this multiple of the limit on sessions, so 500,000 in binaries. Tests lower both limits together.
 pub const KEYS_PER_SESSION: usize = 5;
 /// A key is forgotten at this age.
 pub const KEY_AGE_MAX: Duration = Duration::from_hours(24);
@@ -20,6 +20,8 @@ pub const KEY_AGE_MAX: Duration = Duration::from_hours(24);
 pub const KEY_AGE_MIN: Duration = Duration::from_mins(1);
 /// A leader divides [`KEY_AGE_MIN`] into this many steps, and holds back space for new keys in each.
 const STEPS: u32 = 600;
+/// The table is divided by this to give the part that is held back. The other half takes a burst at once.
+const HELD_BACK_DIVISOR: usize = 2;
 /// The length of a step: a leader that has refused a new key has space again after this time.
 pub const KEY_STEP: Duration = KEY_AGE_MIN.checked_div(STEPS).expect("there are steps");
 
@@ -79,7 +81,7 @@ pub struct Keys {
     first_number: u32,
 }
 
-/// The rest follows from them.
+/// Only `uses` is compared, because the other fields follow from it.
 impl PartialEq for Keys {
     fn eq(&self, other: &Self) -> bool {
         self.uses == other.uses
@@ -137,7 +139,7 @@ impl Keys {
     /// leave one share free for each of the other steps. That refuses neither a burst of half the table, nor an even rate that the table
     /// can hold. The answer depends on the table alone, so a new leader continues at the same pace.
     pub(crate) fn has_space(&self, time: UnixMicros, limit: usize) -> bool {
-        let share = limit / 2 / STEPS as usize;
+        let share = limit / HELD_BACK_DIVISOR / STEPS as usize;
         let mut step = 1;
         while step <= STEPS {
             let allowed = limit - share * (STEPS - step) as usize;
@@ -210,8 +212,8 @@ impl Keys {
         Some(oldest)
     }
 
-    /// Appends the keys after the first `done` until they take `bytes`, and returns how many are done then. Each is encoded as the hashes of
-    /// key and content, `first u64, time u64`.
+    /// Appends the keys after the first `done` until they take `bytes`, and returns how many are done then. Each is encoded as the hashes
+    /// of key and content, `first u64, time u64`.
     pub(crate) fn encode_after(&self, mut done: usize, bytes: usize, out: &mut Vec<u8>) -> usize {
         let most = out.len().saturating_add(bytes);
         for used in self.uses.range(done..) {
@@ -230,7 +232,7 @@ impl Keys {
     pub(crate) fn decode_next(
         &mut self,
         from: &mut Bytes,
-        last: (OperationIndex, UnixMicros),
+        (last_index, last_time): (OperationIndex, UnixMicros),
     ) -> Result<(), DecodeError> {
         let used = KeyUse {
             stamp: KeyStamp::decode(from)?,
@@ -242,7 +244,8 @@ impl Keys {
             .back()
             .map(|previous| (previous.first, previous.time))
             .unwrap_or_default();
-        let is_in_order = index < used.first && used.first <= last.0 && (time..=last.1).contains(&used.time);
+        let is_in_order =
+            index < used.first && used.first <= last_index && (time..=last_time).contains(&used.time);
         if !is_in_order || self.numbers.contains_key(&used.stamp.key) {
             return Err(DecodeError::Field("idempotency key"));
         }

@@ -1,4 +1,4 @@
-//! What the entries of the Raft log mean, and which of them a leader appends. It is as pure as `raftlog-raft`, whose
+//! The meaning of the entries of the Raft log, and the rules by which a leader appends them. This crate is as pure as `raftlog-raft`, whose
 //! [`Application`](raftlog_raft::Application) it is.
 //!
 //! - [`entry`] has the kinds of entries. The [replicated state](replicated_state) is a function of them alone: [sessions](session),

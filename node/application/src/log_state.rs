@@ -24,7 +24,7 @@ use crate::table::Table;
 #[derive(Debug, Default)]
 pub struct LogState {
     replicated: ReplicatedState,
-    /// One for each uncommitted entry.
+    /// One undo record for each uncommitted entry, oldest first.
     undo: VecDeque<Undo>,
     older_answers: OlderAnswers,
     spared_keys: SparedKeys,
@@ -61,7 +61,7 @@ impl State for LogState {
         }
     }
 
-    /// Counts from now on, without the entries that were read from disk.
+    /// Resets the counters, so that they leave out the entries that were read from disk.
     fn start(&mut self, planted: Planted) {
         self.planted = planted;
         self.sessions_evicted = 0;
@@ -189,8 +189,8 @@ impl LogState {
         }
     }
 
-    /// The use of a key that a submission at `time` would repeat. A key that is too old by that time still counts if it is young by the
-    /// time `slowest` and by the monotonic clock: the time of the log has jumped then.
+    /// The use of a key that a submission at `time` would repeat. The time of the log may have jumped ahead. So a key that has expired at
+    /// `time` still counts if it is alive both at `slowest`, the time by the slowest clock, and by the monotonic clock.
     pub(crate) fn key_use(
         &self,
         key: Digest,

@@ -21,10 +21,12 @@ pub const STATE_WITH_PARKED: u8 = 3;
 pub const STATE_WITHOUT_PARKED: u8 = 1;
 /// The longest encoding of changes. The largest change reaches it only in a log of more than 2^42 operations.
 const ENCODED_BYTES_MAX: usize = 1 << 20;
+/// The most changes between two sets: every operation of a full set leaves, and as many others enter.
+const CHANGES_MAX: usize = 2 * (PARKED_MAX + CLOSED_MAX);
 /// The bits for the state in the encoding of a change.
 const STATE_BITS: u32 = 3;
 
-/// What has become of an operation that was not executed.
+/// The state of an operation that was not executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OperationState {
     /// Parked behind an earlier operation of its subject.
@@ -57,7 +59,7 @@ impl OperationState {
 /// An index with its state; none if the operation leaves the set.
 type Change = (OperationIndex, Option<OperationState>);
 
-/// See the [module](self).
+/// The operations that execution has passed without executing them, each with its state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ParkedSet {
     /// Up to here, an operation that the set does not have may still have been dropped or skipped.
@@ -95,7 +97,7 @@ impl ParkedSet {
         self.unknown_through
     }
 
-    /// Nothing more is known of the operations up to `index` than the set has.
+    /// Records that operations up to `index` may have been dropped or skipped although the set lacks them.
     pub fn forget_through(&mut self, index: OperationIndex) {
         self.unknown_through = self.unknown_through.max(index);
     }
@@ -260,7 +262,7 @@ impl Changes {
             index = index.saturating_add(distance);
             let is_valid =
                 distance > 0 && index.0 <= u64::MAX >> STATE_BITS && (state.is_some() || code == 0);
-            if !is_valid || list.len() == 2 * (PARKED_MAX + CLOSED_MAX) {
+            if !is_valid || list.len() == CHANGES_MAX {
                 return Err(BAD);
             }
             list.push((index, state));

@@ -1,4 +1,4 @@
-//! What clients want in the log, and what becomes of it. Every call of the API that appends is a [`Request`].
+//! The requests by which clients ask for entries in the log, and the answers to them. Every call of the API that appends is a [`Request`].
 
 use raftlog_raft::Shortage;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
@@ -23,11 +23,11 @@ pub type StreamId = u64;
 /// Proposals that are decided in order. Each gets a [`ClientEffect::Answer`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Request {
-    /// A single proposal needs no allocation.
+    /// The proposals, in order. A single proposal needs no allocation.
     pub proposals: SmallVec<[Proposal; 1]>,
     /// The stream, if any. Once a proposal of a stream is rejected, so are all its later proposals.
     pub stream: Option<StreamId>,
-    /// Below feature level 3, even plain operations are refused, as the client expects their time.
+    /// Set if the client expects its operations to get a time. Below feature level 3, even plain operations are then refused.
     pub needs_attributes: bool,
 }
 
@@ -88,9 +88,9 @@ impl Proposal {
 /// Holds if no operation with the subject has an index above `unchanged_since`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
-    /// Not empty.
+    /// The subject, which is not empty.
     pub subject: String,
-    /// 0: the subject was never used.
+    /// With 0, the condition holds only if the subject was never used.
     pub unchanged_since: OperationIndex,
 }
 

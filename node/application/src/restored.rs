@@ -14,7 +14,7 @@ use crate::replicated_state::ReplicatedState;
 use crate::session::owner;
 use crate::table::{Change, Changes, Group, Table};
 
-/// No client can use this ID.
+/// The ID of the reserved session. No client can use it.
 const SESSION: &str = owner::SEPARATOR;
 
 /// The stamp for the first entry of restored operations that end with `last`.
@@ -36,7 +36,8 @@ pub fn id_after_erasure(parent: ClusterId, random: ClusterId) -> ClusterId {
     ClusterId::new(id).expect("one bit is set")
 }
 
-/// Whether the ID is from [`id_after_erasure`]. That also holds for one random ID in four billion, whose readers then start again needlessly.
+/// Whether the ID is from [`id_after_erasure`]. That also holds for one random ID in four billion, whose readers then start again
+/// needlessly.
 pub fn is_after_erasure(cluster: ClusterId, parent: ClusterId) -> bool {
     (cluster.get() ^ parent.get()) & ERASURE_BITS == ERASURE_BITS
 }

@@ -1,7 +1,8 @@
 //! Idempotency keys that the replicated table has forgotten by age, and that may be younger than the time of the log says.
 //!
 //! When that time jumps ahead, every member forgets keys early: that is a rule of the replicated state. But only the leader decides whether
-//! a submission is a repeat. So each member keeps such keys in memory, until it has known them for their whole life by its monotonic clock.
+//! a submission is a repeat. So each member *spares* such keys: it keeps them in memory, until it has known them for their whole life by
+//! its monotonic clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::keys::{Digest, KEY_AGE_MAX, KeyUse, Keys};
 /// The commit index is noted at most this often, which bounds the notes to 1,441.
 const NOTE_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The spared keys of one member. They are in its log, before all keys of the table. Together they keep the limit of the table.
+/// The spared keys of one member. They were used before all keys of the table. The spared keys and the table together stay within the
+/// table's limit.
 #[derive(Debug, Default)]
 pub(crate) struct SparedKeys {
     /// The latest use of each key.

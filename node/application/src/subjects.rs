@@ -15,6 +15,9 @@ use crate::entry::{Entry, Payload};
 /// Subjects are kept as hashes, so that their length does not matter. A collision would make a condition fail, never hold.
 type Generation = HashMap<[u8; 16], OperationIndex>;
 
+/// The table has an older and a newer generation, and each gets an equal share of the limit.
+const GENERATIONS: usize = 2;
+
 /// Two generations of subjects. The older is dropped as a whole, so that eviction needs no order among subjects.
 #[derive(Debug)]
 pub(crate) struct SubjectTable {
@@ -49,7 +52,7 @@ impl SubjectTable {
         self.floor
     }
 
-    /// Number of subjects, of which some count twice.
+    /// Number of subjects. A subject that is in both generations counts twice.
     pub(crate) fn len(&self) -> usize {
         self.older.len() + self.newer.len()
     }
@@ -77,7 +80,7 @@ impl SubjectTable {
     /// Drops the older generation once the newer has half of `subjects_max`. It waits until the older is committed; the limit on
     /// uncommitted entries bounds the table meanwhile.
     pub(crate) fn evict(&mut self, log: &Log, subjects_max: usize) {
-        if self.newer.len() * 2 >= subjects_max && self.middle <= log.committed_operations() {
+        if self.newer.len() * GENERATIONS >= subjects_max && self.middle <= log.committed_operations() {
             self.floor = std::mem::replace(&mut self.middle, log.replicated_state().operation_index);
             std::mem::swap(&mut self.older, &mut self.newer);
             self.newer.clear();

@@ -14,14 +14,21 @@ pub const CHANGES_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of groups.
 pub const GROUPS_MAX: usize = 128;
 
+/// The size of the count with which encoded [`Changes`] begin.
+const COUNT_BYTES: usize = size_of::<u16>();
+/// The size of the length before a name, a key or a value.
+const LENGTH_BYTES: usize = size_of::<u16>();
+/// The size of `clears` and of `is_present` in the encoding.
+const FLAG_BYTES: usize = size_of::<u8>();
+
 /// The values of a group by their keys. Keys and values are shorter than 64 KiB.
 pub type Group = BTreeMap<Bytes, Bytes>;
 
-/// No group is empty. Clones share the groups that neither changes.
+/// The groups by their names. No group is empty. Clones share the groups that neither changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Table {
     groups: BTreeMap<Arc<str>, SizedGroup>,
-    /// The sum over all groups.
+    /// The sum of the bytes of all groups.
     bytes: usize,
 }
 
@@ -146,7 +153,7 @@ impl Table {
         let last = part.last().map(|change| Arc::clone(&change.name));
         for change in part {
             let group = Changes(vec![change]);
-            out.put_u32_le(u32::try_from(2 + group.bytes()).expect("a group is bounded"));
+            out.put_u32_le(u32::try_from(COUNT_BYTES + group.bytes()).expect("a group is bounded"));
             group.encode(out);
         }
         last.filter(|_| has_more)
@@ -156,7 +163,7 @@ impl Table {
     pub(crate) fn decode_next(&mut self, from: &mut Bytes) -> Result<(), DecodeError> {
         const INVALID: DecodeError = DecodeError::Field("group of the table");
         let length = usize::try_from(get_u32(from)?).unwrap_or(usize::MAX);
-        if length > 2 + CHANGES_BYTES_MAX {
+        if length > COUNT_BYTES + CHANGES_BYTES_MAX {
             return Err(INVALID);
         }
         if from.len() < length {
@@ -180,12 +187,12 @@ impl Table {
 
 /// The size of a change without its values.
 fn name_bytes(name: &str) -> usize {
-    7 + name.len()
+    LENGTH_BYTES + name.len() + FLAG_BYTES + size_of::<u32>()
 }
 
 /// The size of a value in a change, or of its removal.
 fn value_bytes(key: &Bytes, value: Option<&Bytes>) -> usize {
-    3 + key.len() + value.map_or(0, |value| 2 + value.len())
+    LENGTH_BYTES + key.len() + FLAG_BYTES + value.map_or(0, |value| LENGTH_BYTES + value.len())
 }
 
 impl Change {
@@ -267,7 +274,7 @@ impl Changes {
             }
             changes.push(Change { name, clears, values });
         }
-        if length - from.len() > 2 + CHANGES_BYTES_MAX {
+        if length - from.len() > COUNT_BYTES + CHANGES_BYTES_MAX {
             return Err(DecodeError::Field("size of the changes"));
         }
         Ok(Self(changes))

@@ -13,8 +13,15 @@ pub const HEADERS_MAX: usize = 32;
 pub const FEW_HEADERS_MAX: usize = 16;
 /// Maximum size of the names and values of an operation's headers, in bytes.
 pub const HEADERS_BYTES_MAX: usize = 4 << 10;
+/// The size of the length that precedes each text.
+const LENGTH_BYTES: usize = size_of::<u16>();
+/// A header has a name and a value.
+const TEXTS_PER_HEADER: usize = 2;
+/// The size of a header's encoding without its texts.
+const HEADER_LENGTHS_BYTES: usize = TEXTS_PER_HEADER * LENGTH_BYTES;
 /// The longest encoding of an [`Envelope`].
-pub const ENVELOPE_BYTES_MAX: usize = 2 + SUBJECT_BYTES_MAX + 4 * HEADERS_MAX + HEADERS_BYTES_MAX;
+pub const ENVELOPE_BYTES_MAX: usize =
+    LENGTH_BYTES + SUBJECT_BYTES_MAX + HEADER_LENGTHS_BYTES * HEADERS_MAX + HEADERS_BYTES_MAX;
 
 /// Why a subject or headers are refused. The texts leave out what the client sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -62,7 +69,7 @@ impl Envelope {
         if subject.is_empty() && count == 0 {
             return Ok(Self(None));
         }
-        let mut out = Vec::with_capacity(2 + subject.len() + 4 * count + bytes);
+        let mut out = Vec::with_capacity(LENGTH_BYTES + subject.len() + HEADER_LENGTHS_BYTES * count + bytes);
         put_bytes(subject.as_bytes(), &mut out);
         for (name, value) in headers {
             put_bytes(name.as_bytes(), &mut out);
@@ -120,7 +127,7 @@ impl Envelope {
 
     pub(crate) fn has_many_headers_in(mut encoded: &[u8]) -> bool {
         let names_and_values = std::iter::from_fn(|| next_bytes(&mut encoded)).skip(1);
-        names_and_values.count() > 2 * FEW_HEADERS_MAX
+        names_and_values.count() > TEXTS_PER_HEADER * FEW_HEADERS_MAX
     }
 
     /// Bytes of the subject and of the names and values, which count towards the limits of submissions and requests.
@@ -150,7 +157,7 @@ impl Envelope {
     }
 }
 
-/// Returns their number, and the bytes of names and values.
+/// Checks headers. Returns their number, and the bytes of names and values.
 fn check_headers<'a>(
     headers: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(usize, usize), InvalidEnvelope> {

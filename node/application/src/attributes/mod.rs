@@ -74,7 +74,7 @@ pub struct Attributes {
     pub envelope: Envelope,
     /// Never below the time of the previous operation.
     pub time: UnixMicros,
-    /// Who submitted it.
+    /// The client that submitted the operation.
     pub submitter: Submitter,
     /// The next operation belongs to the same submission.
     pub continues: bool,

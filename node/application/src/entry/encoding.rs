@@ -1,4 +1,4 @@
-//! The encoding of entries on disk. Snapshots use that of configurations as well.
+//! The encoding of entries on disk. Snapshots encode a configuration in the same way.
 
 use std::sync::Arc;
 

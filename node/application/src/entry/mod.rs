@@ -26,6 +26,11 @@ pub const OPERATION_BYTES_MAX: usize = 1 << 20;
 /// The longest `client_id`, in bytes.
 pub const CLIENT_ID_BYTES_MAX: usize = 256;
 
+/// The weight of a session stamp without its client ID: the two sequences.
+const STAMP_WEIGHT: usize = 2 * size_of::<u64>();
+/// The approximate weight of a member in a configuration, with its addresses.
+const MEMBER_WEIGHT: usize = 128;
+
 /// One entry of the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
@@ -132,7 +137,11 @@ impl Entry {
         FIXED
             + match &self.payload {
                 Payload::Operation(operation) => {
-                    operation.data.len() + operation.session.as_ref().map_or(0, |s| s.client_id.len() + 16)
+                    operation.data.len()
+                        + operation
+                            .session
+                            .as_ref()
+                            .map_or(0, |s| s.client_id.len() + STAMP_WEIGHT)
                 }
                 Payload::Submission(submission) => {
                     // Each further operation takes memory once it is fed to the replicator.
@@ -140,7 +149,10 @@ impl Entry {
                     let further = usize::from(submission.operations.packed.saturating_sub(1));
                     let submitter = submission.submitter.as_bytes().len();
                     submission.operations.body.len()
-                        + submission.session.as_ref().map_or(0, |s| s.client_id.len() + 16)
+                        + submission
+                            .session
+                            .as_ref()
+                            .map_or(0, |s| s.client_id.len() + STAMP_WEIGHT)
                         + submission.key.as_ref().map_or(0, |_| size_of::<KeyStamp>())
                         + submitter
                         + further * (PER_OPERATION + submitter)
@@ -148,7 +160,7 @@ impl Entry {
                 Payload::Parking { changes, .. } => changes.weight(),
                 Payload::Table(changes) => changes.weight(),
                 Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } => {
-                    c.members().len() * 128
+                    c.members().len() * MEMBER_WEIGHT
                 }
                 _ => 0,
             }

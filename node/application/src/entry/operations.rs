@@ -11,6 +11,9 @@ use crate::codec::{DecodeError, put_bytes};
 /// Maximum number of operations in a submission.
 pub const OPERATIONS_MAX: usize = 1_024;
 
+/// The size of the two lengths in the encoding of an operation.
+const LENGTHS_BYTES: usize = size_of::<u16>() + size_of::<u32>();
+
 /// Why operations cannot be a submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum InvalidOperations {
@@ -31,7 +34,8 @@ pub struct Operations {
     /// The data of a plain operation. Otherwise for each operation, little-endian: `length of the envelope u16`, the envelope, `length of
     /// the data u32`, the data.
     pub(super) body: Bytes,
-    /// Their number; 0 for a plain operation, which is a single operation without subject and headers, and needs no copy.
+    /// The number of operations in `body`; 0 for a plain operation, which is a single operation without subject and headers, and needs no
+    /// copy.
     pub(super) packed: u16,
 }
 
@@ -57,7 +61,7 @@ impl Operations {
         }
         let sizes = operations
             .iter()
-            .map(|(envelope, data)| 6 + envelope.as_bytes().len() + data.len());
+            .map(|(envelope, data)| LENGTHS_BYTES + envelope.as_bytes().len() + data.len());
         let mut body = Vec::with_capacity(sizes.sum());
         for (envelope, data) in operations {
             put_bytes(envelope.as_bytes(), &mut body);

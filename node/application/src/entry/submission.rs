@@ -55,7 +55,7 @@ pub struct Submission {
     pub session: Option<SessionStamp>,
     /// The idempotency key.
     pub key: Option<Box<KeyStamp>>,
-    /// Who submitted them.
+    /// The client that submitted the operations.
     pub submitter: Submitter,
     /// Never below the time of the previous submission.
     pub time: UnixMicros,
@@ -107,9 +107,9 @@ impl Submission {
     }
 
     /// Appends the encoding: little-endian, `time u64, attributes_hash u64, flags u8`, and then by flag: (1) `client_id` after its length
-    /// (u16), `sequence u64, acknowledged_through u64`; (2) the hashes of key and content, 16 bytes each; (4) the submitter after its length
-    /// (u16); (8) `count u16`, and with a count above 1 the running hash and the attributes hash before the entry, u64 each. The rest is
-    /// the data of a plain operation, or with flag 8 the encoding of [`Operations`].
+    /// (u16), `sequence u64, acknowledged_through u64`; (2) the hashes of key and content, 16 bytes each; (4) the submitter after its
+    /// length (u16); (8) `count u16`, and with a count above 1 the running hash and the attributes hash before the entry, u64 each. The
+    /// rest is the data of a plain operation, or with flag 8 the encoding of [`Operations`].
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let submitter = self.submitter.as_bytes();
         let packed = self.operations.packed;

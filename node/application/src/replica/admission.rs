@@ -6,10 +6,10 @@ use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_raft::ids::{OperationIndex, RequestId};
 use raftlog_time::{Time, UnixMicros};
 
-use super::Replica;
 use super::conditions::Searched;
 use super::repeats::FirstCopy;
 use super::waiting::FinalRefusal;
+use super::{Replica, Stream};
 use crate::entry::{
     CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, Operation, Operations, Payload, SessionStamp, Submission,
 };
@@ -21,12 +21,12 @@ use crate::session::{self, Verdict};
 /// Sessions that may be opened before the first operation while log space is short: one of them will submit it.
 const SESSIONS_BEFORE_OPERATIONS: usize = 64;
 
-/// What becomes of a proposal that is not refused at once.
+/// The decision about a proposal that is not refused at once.
 enum Admission {
     Append,
-    /// It has the sequence of that operation.
+    /// The proposal has the sequence of that operation.
     RepeatsSequence(OperationIndex, FirstCopy),
-    /// It has the key and the content of that submission.
+    /// The proposal has the key and the content of that submission.
     RepeatsKey(KeyUse),
     RefuseForGood(FinalRefusal),
 }
@@ -53,7 +53,7 @@ impl Replica {
         Refusal::FeatureUnavailable(needed, holdback)
     }
 
-    /// The stream has ended.
+    /// Forgets a stream that has ended, and refuses its proposals that were held back.
     pub fn stream_closed(&mut self, stream: StreamId) {
         self.streams.remove(&stream);
         for proposal in self.repeats.held_back.remove(&stream).unwrap_or_default() {
@@ -129,7 +129,7 @@ impl Replica {
     /// Refuses a proposal, and with it the rest of its stream.
     pub(super) fn refuse(&mut self, id: RequestId, stream: Option<StreamId>, refusal: Refusal) {
         if let Some(stream) = stream {
-            self.streams.insert(stream, None);
+            self.streams.insert(stream, Stream::Refused);
         }
         self.answer(id, Err(refusal));
     }
@@ -141,8 +141,9 @@ impl Replica {
                 leader: self.known_leader(),
             });
         }
-        let term = Some(self.term());
-        if stream.is_some_and(|stream| *self.streams.entry(stream).or_insert(term) != term) {
+        let current = Stream::BegunIn(self.term());
+        let state = stream.map(|stream| *self.streams.entry(stream).or_insert(current));
+        if state.is_some_and(|state| state != current) {
             return Err(Refusal::NotAppended(
                 "an earlier operation of this stream was not appended",
             ));
@@ -150,7 +151,7 @@ impl Replica {
         self.pause().map_or(Ok(()), |why| Err(Refusal::NotAppended(why)))
     }
 
-    /// Gives the proposal the session ID that its entry has to carry.
+    /// Decides about a proposal, and gives it the session ID that its entry has to carry.
     fn admit(
         &self,
         now: Time,
@@ -222,7 +223,7 @@ impl Replica {
         }
     }
 
-    /// `None` if the sequence is new.
+    /// Looks for an earlier operation with the proposal's sequence; `None` if the sequence is new.
     fn find_sequence(
         &self,
         now: Time,

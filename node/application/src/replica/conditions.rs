@@ -1,5 +1,6 @@
-//! Conditions, on the leader. Its [table of subjects](crate::subjects) decides those that reach back no further than its floor. For the
-//! others it asks its replicator, and the whole request waits meanwhile, because its submissions are decided in order.
+//! The leader decides the conditions of submissions. Its [table of subjects](crate::subjects) covers the operations above an index, the
+//! *floor*. For a condition that reaches back further, the leader needs a *lookup*: it asks its replicator, and the whole request waits
+//! meanwhile, because its submissions are decided in order.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +15,13 @@ use crate::subjects::SubjectTable;
 
 /// Maximum number of requests that wait for a lookup. Clients retry further requests.
 const LOOKUPS_MAX: usize = 4_096;
-/// Lookups for one request. Another is needed if the floor has passed the end of the search.
+/// Maximum number of lookups for one request. Another is needed if the floor has passed the end of the search.
 const ATTEMPTS_MAX: u8 = 3;
 
 /// The part of a leader's state that decides conditions.
 #[derive(Debug, Default)]
 pub(super) struct Conditions {
-    /// Built for the first condition of the term, so that clusters without conditions have none.
+    /// The table is built for the first condition of the term, so that clusters without conditions have none.
     table: Option<SubjectTable>,
     lookups: BTreeMap<LookupId, Lookup>,
 }
@@ -36,18 +37,20 @@ struct Lookup {
 /// The result of a lookup.
 #[derive(Debug)]
 pub(super) struct Searched {
-    /// In ascending order. Each was searched back to the lowest `unchanged_since` that the request has for it.
+    /// The subjects, in ascending order. Each was searched back to the lowest `unchanged_since` that the request has for it.
     subjects: Vec<String>,
     found: Found,
 }
 
-/// What is known about the operations of a subject above an index.
+/// The leader's knowledge of whether a subject has operations above an index.
 enum Change {
+    /// There is none.
     None,
-    /// The last of them.
+    /// The last of them has this index.
     At(OperationIndex),
     /// There is none from this operation on, and earlier operations were dropped.
     Dropped(OperationIndex),
+    /// The table does not reach back that far, and no current lookup has the subject.
     Unknown,
 }
 
@@ -115,6 +118,7 @@ impl Replica {
         }
     }
 
+    /// Decides a request if its conditions can be decided, and otherwise begins another lookup. It has had `attempts` lookups.
     fn continue_request(&mut self, now: Time, request: Request, searched: Option<&Searched>, attempts: u8) {
         let conditions = || request.proposals.iter().flat_map(|proposal| &proposal.conditions);
         let is_open =
@@ -163,7 +167,7 @@ impl Replica {
         }
     }
 
-    /// `None` if all conditions hold. A condition that fails takes precedence over those that cannot be decided.
+    /// Checks conditions, and returns `None` if all hold. A condition that fails takes precedence over those that cannot be decided.
     pub(super) fn check_conditions(
         &self,
         conditions: &[Condition],

@@ -65,7 +65,9 @@ impl Replica {
                     changes,
                 });
             }
-            None => _ = self.mark_execution(now, through),
+            None => {
+                self.mark_execution(now, through);
+            }
         }
         true
     }

@@ -43,8 +43,8 @@ pub const SUBJECTS_MAX: usize = 200_000;
 #[derive(Debug)]
 pub struct Replica {
     raft: Raft<Hooks>,
-    /// Streams of proposals: the term in which each began, or `None` once one of its proposals was rejected.
-    pub(crate) streams: BTreeMap<StreamId, Option<Term>>,
+    /// The open streams of proposals that have reached this member.
+    pub(crate) streams: BTreeMap<StreamId, Stream>,
     repeats: Repeats,
     ticks: Ticks,
     /// The last lookup of subjects, in any term.
@@ -52,11 +52,20 @@ pub struct Replica {
     subjects_max: usize,
 }
 
+/// The state of a stream of proposals. They have to be appended in order and without a gap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stream {
+    /// The stream's proposals are accepted only in this term, because a new leader may have truncated the earlier ones.
+    BegunIn(Term),
+    /// One of its proposals was refused, and so are all later ones.
+    Refused,
+}
+
 /// The part of a [`Replica`] that consensus calls back.
 #[derive(Debug, Default)]
 pub struct Hooks {
     clocks: Clocks,
-    /// Empty unless this member leads, like `conditions`.
+    /// This and `conditions` are empty unless this member leads.
     waiting: Waiting,
     conditions: Conditions,
 }
@@ -88,7 +97,7 @@ impl Application for Hooks {
         leader: Option<MemberId>,
         state: &mut LogState,
     ) {
-        // Only members count, which bounds the clocks of a term.
+        // Only the clocks of members are recorded, which limits their number.
         if state.configuration().member(message.from).is_some() {
             self.clocks.heard(now, message, term, leader);
         }

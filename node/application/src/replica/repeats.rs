@@ -12,16 +12,16 @@ use crate::entry::{Entry, Operations, SessionStamp};
 use crate::proposal::{ClientEffect, Proposal, Refusal, Request, StreamId};
 use crate::session;
 
-/// Maximum number of operations that wait for their first copy. Clients retry further operations.
+/// Maximum number of operations that wait for the disk. Clients retry further operations.
 const REPEATS_MAX: usize = 64;
-/// Likewise for those that wait for the replicator. They keep only a hash.
+/// Maximum number of operations that wait for the replicator. It is higher, because they keep only a hash.
 const COMPACTED_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
-    /// Those that wait for the disk, with their data.
+    /// The operations that wait for the disk, with their data.
     on_disk: BTreeMap<RequestId, (Repeat, Operations)>,
-    /// Those that wait for the replicator, with the hash of their data.
+    /// The operations that wait for the replicator, with the hash of their data.
     compacted: BTreeMap<RequestId, (Repeat, u64)>,
     /// The later proposals of each stream with such an operation, in order.
     pub(super) held_back: BTreeMap<StreamId, VecDeque<Proposal>>,
@@ -152,7 +152,8 @@ impl Replica {
         }
     }
 
-    /// `is_same` is `None` if the first copy, which is then committed, cannot be read any more.
+    /// Answers a repetition after the comparison, and continues its stream. `is_same` is `None` if the first copy, which is then committed,
+    /// cannot be read any more.
     fn answer_repeat(&mut self, now: Time, id: RequestId, repeat: &Repeat, is_same: Option<bool>) {
         let Repeat { term, stream, first } = *repeat;
         let held_back = stream.and_then(|stream| self.repeats.held_back.remove(&stream));

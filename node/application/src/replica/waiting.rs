@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
+use raftlog_raft::message::NO_ROUND;
 use raftlog_time::{Time, UnixMicros};
 
 use super::Replica;
@@ -23,9 +24,9 @@ const REFUSALS_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
-    /// In the order of their log indexes.
+    /// The proposals that wait for the commit of an entry, in the order of the log.
     proposals: VecDeque<(LogIndex, RequestId)>,
-    /// Each with the round that a quorum has to acknowledge; 0 if a lease has confirmed the leader.
+    /// The final refusals, each with the round that a quorum has to acknowledge; [`NO_ROUND`] if a lease has confirmed the leader.
     refusals: Vec<(RequestId, FinalRefusal, u64)>,
 }
 
@@ -33,7 +34,7 @@ pub(super) struct Waiting {
 #[derive(Debug)]
 pub(super) struct FinalRefusal {
     pub(super) refusal: Refusal,
-    /// It holds once this operation is committed.
+    /// The refusal holds once this operation is committed.
     pub(super) rests_on: OperationIndex,
 }
 
@@ -136,6 +137,7 @@ impl Replica {
         self.answer_duplicate(id, first, |committed| committed.not_compared = true);
     }
 
+    /// Answers with a final refusal once that is certain, as the top of this file describes.
     pub(super) fn refuse_for_good(&mut self, now: Time, id: RequestId, refused: FinalRefusal) {
         let has_lease = self.has_lease(now);
         let is_certain = has_lease && refused.rests_on <= self.log().committed_operations();
@@ -146,7 +148,11 @@ impl Replica {
         if self.application().waiting.refusals.len() >= REFUSALS_MAX {
             return self.answer(id, Err(Refusal::Backpressure));
         }
-        let round = if has_lease { 0 } else { self.raft.request_round() };
+        let round = if has_lease {
+            NO_ROUND
+        } else {
+            self.raft.request_round()
+        };
         let (hooks, _) = self.raft.application_mut();
         hooks.waiting.refusals.push((id, refused, round));
     }

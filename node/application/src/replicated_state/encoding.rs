@@ -18,9 +18,12 @@ use crate::parked::ParkedSet;
 use crate::session::{AnswerFormat, Sessions};
 use crate::table::{GROUPS_MAX, Table};
 
-/// Is added to the feature level in the first byte if there are groups in the table, or outputs. Version 0.2.0 decodes level 4 before it
-/// refuses the level, so it would call their fields corrupt. It refuses higher levels at once.
+/// This is added to the feature level in the first byte if there are groups in the table, or outputs. Version 0.2.0 decodes level 4 before
+/// it refuses the level, so it would call their fields corrupt. It refuses higher levels at once.
 const EXTENDED: u8 = 100;
+
+/// Larger operation indexes are refused, so that the operations that follow a snapshot always have an index.
+const OPERATION_INDEX_MAX: u64 = u64::MAX / 2;
 
 /// Progress of an encoding in pieces. The replicated state must not change meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -159,7 +162,7 @@ impl ReplicatedState {
         let running_hash = get_u64(from)?;
         let executed_through = OperationIndex(get_u64(from)?);
         let per_entry = if has_attributes { OPERATIONS_MAX as u64 } else { 1 };
-        if operation_index.0 > at.0.saturating_mul(per_entry).min(u64::MAX / 2) {
+        if operation_index.0 > at.0.saturating_mul(per_entry).min(OPERATION_INDEX_MAX) {
             return Err(DecodeError::Field("operation index"));
         }
         if executed_through > operation_index {
@@ -347,7 +350,7 @@ impl Decoder {
                 }
             }
         }
-        // A copy, as the piece is much longer.
+        // The rest is copied, because a slice would keep the whole piece in memory.
         self.rest = Bytes::copy_from_slice(&from);
     }
 

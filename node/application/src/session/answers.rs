@@ -10,8 +10,13 @@ use raftlog_raft::ids::OperationIndex;
 
 /// Limit on the runs of a block. A change decodes and encodes one block.
 const RUNS_MAX: usize = 64;
-/// Approximate memory of a block apart from its encoded runs: its slot in the list, and the allocator's overhead.
+/// Approximate memory of a block apart from its encoded runs: its slot in the list, and 16 bytes of the allocator's overhead.
 const BLOCK_BYTES: usize = size_of::<Block>() + 16;
+
+/// The bytes to allocate for each encoded run. Most runs take no more.
+const RUN_BYTES_USUAL: usize = 2;
+/// The bytes to allocate in addition for the first run of a block, whose index is no small difference.
+const FIRST_RUN_BYTES: usize = 8;
 
 /// Sequences in ascending order, with the operation index of each.
 #[derive(Debug, Clone, Default)]
@@ -209,7 +214,10 @@ impl Answers {
             long => long / 2,
         };
         let (low, high) = runs.split_at(split);
-        if let (Some(block), Some(new), true) = (self.blocks.get_mut(at), Block::new(low), high.is_empty()) {
+        if high.is_empty()
+            && let Some(block) = self.blocks.get_mut(at)
+            && let Some(new) = Block::new(low)
+        {
             self.bytes = self.bytes + new.bytes() - block.bytes();
             *block = new;
             return;
@@ -299,7 +307,7 @@ impl Block {
     /// difference of the indexes, and the count.
     fn new(runs: &[Run]) -> Option<Self> {
         let first = runs.first()?.sequence;
-        let mut out = Vec::with_capacity(runs.len() * 2 + 8);
+        let mut out = Vec::with_capacity(runs.len() * RUN_BYTES_USUAL + FIRST_RUN_BYTES);
         let mut sequence = first.wrapping_sub(1);
         let mut index = OperationIndex(0);
         for run in runs {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::Session;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Table {
+pub(super) struct SessionsById {
     /// In no order.
     rows: Vec<(Arc<str>, Session)>,
     /// The position of each ID in `rows`.
@@ -17,7 +17,7 @@ pub(super) struct Table {
     latest: usize,
 }
 
-impl Table {
+impl SessionsById {
     pub(super) fn len(&self) -> usize {
         self.rows.len()
     }
@@ -75,7 +75,7 @@ impl Table {
 }
 
 /// Positions depend on the history, and are no part of the state.
-impl PartialEq for Table {
+impl PartialEq for SessionsById {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
     }
@@ -87,8 +87,8 @@ mod tests {
 
     use super::*;
 
-    fn table(ids: &[&str]) -> Table {
-        let mut table = Table::default();
+    fn table(ids: &[&str]) -> SessionsById {
+        let mut table = SessionsById::default();
         for &id in ids {
             table.insert(id.into(), Session::default()).last_use = LogIndex(id.len() as u64);
         }

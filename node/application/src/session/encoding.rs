@@ -15,7 +15,7 @@ use crate::entry::CLIENT_ID_BYTES_MAX;
 pub(crate) enum AnswerFormat {
     /// Below feature level 3: `sequence u64, operation_index u64` for each.
     Single,
-    /// The same for the first of each longest run of consecutive sequences and indexes, followed by `length u16`.
+    /// From feature level 3 on: `sequence u64, operation_index u64, length u16` for each longest run of consecutive sequences and indexes.
     Runs,
 }
 
@@ -46,7 +46,8 @@ impl Sessions {
             out.put_u64_le(session.remembers_from);
             out.put_u16_le(u16::try_from(session.answers.len()).expect("answers are bounded"));
             for (sequence, index, length) in session.answers.longest_runs() {
-                for offset in 0..if format == AnswerFormat::Runs { 1 } else { length } {
+                let encoded = if format == AnswerFormat::Runs { 1 } else { length };
+                for offset in 0..encoded {
                     out.put_u64_le(sequence + offset);
                     out.put_u64_le(index.0 + offset);
                 }

@@ -17,7 +17,8 @@ use super::{ANSWERS_PER_SESSION_MAX, Session, Sessions};
 pub(super) const BYTES_PER_SESSION: usize = 1_024;
 /// A session keeps the answers to this many of its highest sequences in any case: clients repeat their last requests.
 const ANSWERS_KEPT: usize = 16;
-/// Sessions whose answers take no more bytes keep them: 16 answers may take as many, and a run of operations takes few.
+/// A session keeps all its answers if they take at most this many bytes. [`ANSWERS_KEPT`] scattered answers may take as much, so forgetting
+/// would gain nothing.
 const ANSWER_BYTES_KEPT: usize = 400;
 
 const _: () = assert!(ANSWERS_KEPT < ANSWERS_PER_SESSION_MAX);

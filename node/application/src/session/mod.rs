@@ -4,15 +4,16 @@
 //! change can be undone, for truncated entries. Only the answers of idle sessions may differ: a member forgets them when
 //! the sessions take too much memory, see `session/memory.rs`.
 //!
-//! A session remembers few sequences. In addition to the replicated state, each member records the outcome of the sequences
-//! below them, as far as its log reaches: see [`LogState::verdict`](crate::log_state::LogState::verdict).
+//! An *answer* is the operation index of one sequence. A session remembers few answers. In addition to the replicated state, each member
+//! records the outcome of the sequences below them, as far as its log reaches: see
+//! [`LogState::verdict`](crate::log_state::LogState::verdict).
 
 mod answers;
+mod by_id;
 mod encoding;
 mod memory;
 mod older;
 pub mod owner;
-mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub(crate) use encoding::AnswerFormat;
 pub(crate) use older::OlderAnswers;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
-use table::Table;
+use by_id::SessionsById;
 
 /// Limit on the responses that one session remembers.
 pub const ANSWERS_PER_SESSION_MAX: usize = 1_024;
@@ -66,12 +67,12 @@ pub enum Verdict {
 #[derive(Debug, Clone)]
 pub struct Sessions {
     /// At most `limit` sessions. Every member evicts the same session at the same entry, so all give the same verdicts.
-    by_id: Table,
+    by_id: SessionsById,
     /// The same sessions by the log index of their last use. An entry uses at most one session, so that index is unique, and it is at
     /// most the index of the last entry that was applied.
     by_use: BTreeMap<LogIndex, Arc<str>>,
     limit: usize,
-    /// The sum over all sessions, so 0 exactly if there is none.
+    /// The approximate memory of all sessions, so 0 exactly if there is none.
     bytes: usize,
     bytes_max: usize,
     /// The sessions last used up to here have few answers left, see [`Sessions::forget_answers`].
@@ -102,7 +103,7 @@ pub struct Undo {
     evicted: Option<(Arc<str>, Session)>,
 }
 
-/// The rest concerns memory only.
+/// The fields that only account for memory are not compared.
 impl PartialEq for Sessions {
     fn eq(&self, other: &Self) -> bool {
         (self.limit, &self.by_use, &self.by_id) == (other.limit, &other.by_use, &other.by_id)
@@ -122,7 +123,7 @@ impl Sessions {
     pub fn with_limit(limit: usize) -> Self {
         assert!(limit > 0, "at least one session is kept");
         Self {
-            by_id: Table::default(),
+            by_id: SessionsById::default(),
             by_use: BTreeMap::new(),
             limit,
             bytes: 0,

@@ -1,4 +1,4 @@
-//! The state of sequences that sessions have forgotten.
+//! A member's own records of the sequences that sessions have forgotten.
 //!
 //! Many requests of a session may be in progress at the same time, through several nodes. So a sequence may arrive after
 //! more than [`ANSWERS_PER_SESSION_MAX`](super::ANSWERS_PER_SESSION_MAX) higher sequences were appended. These records

@@ -153,7 +153,7 @@ fn table_survives_a_snapshot_in_pieces() {
     assert_eq!(decoder.finish().as_ref(), Ok(state));
 }
 
-/// That version reads level 4 as level 3 with a number before the sessions, and then refuses the level. It refuses a higher level at once.
+/// Version 0.2.0 reads level 4 as level 3 with a number before the sessions, and then refuses the level. It refuses a higher level at once.
 #[test]
 fn version_0_2_does_not_take_a_snapshot_of_level_4_for_corrupt() {
     let at_level = |level, groups| encoded(log_with(level, groups).replicated_state());
