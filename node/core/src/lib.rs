@@ -1,5 +1,7 @@
 //! The pure core of a node: it connects consensus, log, formation and the feed of the replicator. It has no I/O, clock or threads. The
 //! runtime drives it in production, the simulator in tests.
+//! In this crate, *consensus* is the node's [`Replica`]. The *replicator* is the process next to the node that executes committed
+//! operations, and the *feed* is the stream of operations to it.
 //!
 //! [`Node::handle`] takes an event, [`Node::outputs`] returns the actions for the caller, and [`Node::deadline`] is when the
 //! next [`Input::Tick`] is due.
@@ -48,12 +50,12 @@ pub use notice::Notice;
 pub use result_comparison::ResultComparison;
 pub use saved_snapshot::{SavedSnapshot, SavedSnapshotError};
 
-use cluster_member::ClusterMember;
+use cluster_member::{ClusterMember, NOT_REMOVED};
 use joining::Joining;
 use log_budget::LogBudget;
 use store::{Store, StoreEvent};
 
-/// The ID of the operation that writes the identity file. Those of the log count from 1.
+/// The ID of the operation that writes the identity file. The IDs of the log's operations count from 1.
 const STORE_IDENTITY: OpId = OpId(u64::MAX);
 
 /// One node.
@@ -69,7 +71,7 @@ pub struct Node {
     /// Inputs of clients that wait for the feature level, or for the first responses to a new leader, in order. The runtime bounds the
     /// requests in progress.
     deferred: Vec<Input>,
-    /// They wait no longer than this, unless the level is being committed.
+    /// The time at which the deferred inputs stop waiting; [`Time::NEVER`] if they wait for an event, such as the commit of the level.
     deferred_until: Time,
     stopped: bool,
 }
@@ -94,7 +96,7 @@ impl Node {
         }
     }
 
-    /// The consensus core; `None` while the node belongs to no cluster.
+    /// The node's consensus; `None` while the node belongs to no cluster.
     pub fn raft(&self) -> Option<&Replica> {
         match &self.state {
             State::Joining(_) => None,
@@ -245,6 +247,7 @@ impl Node {
         std::mem::take(&mut self.outputs)
     }
 
+    /// Handles the deferred inputs, unless they still have to wait.
     fn release_deferred(&mut self, now: Time) {
         let raft = self.raft().filter(|_| !self.deferred.is_empty());
         let until = raft.and_then(|raft| raft.proposals_wait_until(now));
@@ -261,7 +264,7 @@ impl Node {
         if let State::Member(member) = &mut self.state
             && let Some(removed_by) = member.removal_to_store(now)
         {
-            self.identity.removed_by = Some(removed_by).filter(|version| *version > LogIndex(0));
+            self.identity.removed_by = Some(removed_by).filter(|&version| version != NOT_REMOVED);
             self.store_identity();
         }
     }
@@ -278,7 +281,8 @@ impl Node {
             Err(error) => return self.stop(error),
         };
         match (&mut self.state, full) {
-            (State::Member(member), full) => member.removal_stored(now, full.is_none()),
+            (State::Member(member), None) => member.removal_stored(),
+            (State::Member(member), Some(_)) => member.removal_not_stored(now),
             (State::Joining(_), None) => self.joined(now),
             (State::Joining(_), Some(error)) => self.identity_refused(now, &error.to_string()),
         }

@@ -19,7 +19,7 @@ const LOG_BYTES_PER_SNAPSHOT: u64 = 3;
 /// Entries in flight to one follower, and uncommitted entries, take at most this fraction of the bytes between two snapshots. The log
 /// can exceed its limit by that much before all members know that it is full.
 const IN_FLIGHT_PER_SNAPSHOT: u64 = 2;
-/// Marks of the log's size between two snapshots.
+/// [`LogSize`] notes its running total this many times between two snapshots. Each note is called a mark.
 const MARKS_PER_SNAPSHOT: u64 = 16;
 /// Maximum bytes between two marks if the log is compared with the size of a snapshot, which may be far below the limit in bytes.
 const FINE_STRIDE: u64 = 256 << 10;
@@ -64,7 +64,7 @@ impl LogBudget {
         }
     }
 
-    /// For the volume that this disk is on.
+    /// The budget for the volume that this disk is on.
     pub(super) fn of_disk(policy: SnapshotPolicy, disk: &mut dyn Disk) -> Result<Self, OpenError> {
         match disk.execute(&Op::Volume)? {
             Outcome::Volume(bytes) => Ok(Self::new(policy, bytes)),
@@ -76,7 +76,12 @@ impl LogBudget {
         self.snapshot_interval
     }
 
-    /// Maximum size of the log on disk; `u64::MAX` if snapshots are off, so that the node keeps its whole log.
+    /// Whether the log has no limit, because snapshots are off.
+    pub(super) fn is_unlimited(&self) -> bool {
+        self.log_bytes_max() == u64::MAX
+    }
+
+    /// Maximum size of the log on disk; `u64::MAX` if it is [unlimited](Self::is_unlimited).
     pub(super) fn log_bytes_max(&self) -> u64 {
         self.snapshot_interval
             .bytes

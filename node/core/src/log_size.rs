@@ -1,5 +1,6 @@
 //! The approximate size on disk of the log between two of its entries. It decides when a snapshot is due and when the log has reached
-//! its limit. Sums at marks are accurate enough for both.
+//! its limit. It is accurate enough for both to note the running total only every so many bytes. Such a note is a *mark*, and the distance
+//! between two marks is the *stride*.
 //!
 //! The size is the weight of the entries plus the overhead of the batches that they are written in. When small operations are written
 //! one by one, the overhead is the larger part.

@@ -42,7 +42,7 @@ pub enum Notice {
         /// The last of the old operations.
         through: OperationIndex,
     },
-    /// An event of the consensus core.
+    /// An event of consensus.
     Consensus(Consensus),
     /// Any other event.
     Plain {

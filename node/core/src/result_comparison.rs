@@ -18,8 +18,10 @@ pub struct ResultComparison {
     outvoted: Option<Outvoted>,
 }
 
+/// How far the results of one member's state machine have been compared.
 #[derive(Debug, Default, Clone, Copy)]
 struct Seen {
+    /// Identifies the state. It changes when the state is restored or rebuilt, and the comparison then begins again.
     state_id: u64,
     /// The last operation that both this state and the own state include.
     applied: u64,
@@ -105,17 +107,19 @@ impl ResultComparison {
         }
     }
 
+    /// Compares the own results with those of the others, and records the first against which a majority agrees.
     fn vote(&mut self, own: &StateResults, others: &BTreeMap<MemberId, StateResults>, members: usize) {
         let results = own
             .results
             .iter()
             .flat_map(|run| (run.first_index..=u64::MAX).zip(&run.hashes));
+        let majority = members / 2 + 1;
         let mut votes = Vec::new();
         for (index, &hash) in results {
             votes.clear();
             votes.push(hash);
             votes.extend(others.values().filter_map(|state| hash_at(state, index)));
-            let has_majority = |hash: &&u64| votes.iter().filter(|vote| vote == hash).count() * 2 > members;
+            let has_majority = |hash: &&u64| votes.iter().filter(|vote| vote == hash).count() >= majority;
             let Some(&winner) = votes.iter().find(has_majority) else {
                 continue;
             };

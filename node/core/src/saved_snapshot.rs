@@ -1,9 +1,9 @@
 //! A snapshot in a separate file, and how a data directory is restored from it. The restored node is the only voter of a new cluster that
 //! keeps the operations up to the snapshot.
 //!
-//! The directory is in the same state as after [`super::OfflineMember::force_new_cluster`]: its identity file records the old cluster and its
-//! last entry, and the next start appends the first entry of the new cluster. The log is empty and begins after the snapshot. The identity
-//! file is written last: until then the directory belongs to no node, and a node that finds a log in it refuses it.
+//! The directory is in the same state as after [`super::OfflineMember::force_new_cluster`]: its identity file records the old cluster and
+//! its last entry, and the next start appends the first entry of the new cluster. The log is empty and begins after the snapshot. The
+//! identity file is written last: until then the directory belongs to no node, and a node that finds a log in it refuses it.
 
 use std::path::Path;
 
@@ -37,7 +37,7 @@ pub enum SavedSnapshotError {
     Content {
         /// The file.
         file: String,
-        /// What is wrong with its content.
+        /// The problem with its content.
         why: String,
     },
     /// The data directory cannot be written. The file may be fine.

@@ -7,12 +7,12 @@ use raftlog_application::consensus::Log;
 use raftlog_application::entry::Entry;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::log::Base;
-use raftlog_storage::snapshots::{SnapshotEvent, Snapshots};
+use raftlog_storage::snapshots::{Manifest, SnapshotEvent, Snapshots};
 use raftlog_storage::{Disk, DiskError, Fatal, Op, OpId, OpenError, Outcome, Wal, WalEvent};
 
-use crate::snapshot::contents;
+use crate::snapshot::contents::{self, Contents};
 
-/// Between two attempts to write to a full disk.
+/// The time between two attempts to write to a full disk.
 pub(super) const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The log and the snapshots.
@@ -22,11 +22,15 @@ pub(super) struct Store {
     pub(super) snapshots: Snapshots,
 }
 
-/// An event of either, after an operation completed.
+/// An event of the log or of the snapshots, after an operation completed.
 #[derive(Debug)]
 pub(super) enum StoreEvent {
     Wal(WalEvent<Entry>),
     Snapshot(SnapshotEvent),
+}
+
+fn contents_of(manifest: &Manifest) -> Option<(LogIndex, Contents)> {
+    Some((manifest.index, Contents::of(manifest).ok()?))
 }
 
 impl Store {
@@ -65,6 +69,16 @@ impl Store {
         Ok(())
     }
 
+    /// The newest snapshot: the last entry that it covers, and its contents.
+    pub(super) fn newest_contents(&self) -> Option<(LogIndex, Contents)> {
+        self.snapshots.newest().and_then(contents_of)
+    }
+
+    /// The snapshot after which a whole log begins: the last entry that it covers, and its contents.
+    pub(super) fn first_contents(&self) -> Option<(LogIndex, Contents)> {
+        self.snapshots.first().and_then(contents_of)
+    }
+
     /// For a node that keeps its whole log: if the log begins after a snapshot, that snapshot stays, because new members and empty
     /// replicators start from it.
     pub(super) fn keep_first_snapshot(&mut self) {
@@ -74,7 +88,7 @@ impl Store {
         }
     }
 
-    /// The entry after which such a node can pass on all entries.
+    /// The entry after which a node that keeps its whole log can pass on all entries.
     pub(super) fn history_start(&self, log: &Log) -> Base {
         if self.wal.compacted_through() == LogIndex(0) {
             return Base::default();
@@ -86,7 +100,7 @@ impl Store {
         first.unwrap_or(*log.base())
     }
 
-    /// For people: what such a node loses with the corrupt snapshot at this index, if its history began there.
+    /// A log line that says which operations a node loses with the corrupt snapshot at this index; `None` unless its history began there.
     pub(super) fn lost_history(&self, corrupt: LogIndex, log: &Log) -> Option<String> {
         self.snapshots.would_be_first(corrupt).then(|| {
             let index = self.history_start(log).operation_index;
@@ -97,7 +111,7 @@ impl Store {
         })
     }
 
-    /// Whether the last write of either failed because the disk was full.
+    /// Whether the last write of the log or of a snapshot failed because the disk was full.
     pub(super) fn is_full_disk(&self) -> bool {
         self.wal.is_full_disk() || self.snapshots.is_full_disk()
     }

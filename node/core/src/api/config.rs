@@ -58,7 +58,8 @@ pub struct SnapshotPolicy {
 
 impl SnapshotPolicy {
     /// The default of `every_operations`. Unlike other values, it counts only once the entries take a few times the size of the last
-    /// snapshot. That goes by the value, because the CRD writes its default into every `RaftCluster`, and the operator passes it on.
+    /// snapshot. The default is recognized by its value, and not by a missing flag, because the CRD writes its default into every
+    /// `RaftCluster`, and the operator passes it on.
     pub const OPERATIONS: u64 = 100_000;
 }
 
@@ -75,7 +76,7 @@ impl Default for SnapshotPolicy {
 /// Binaries use the default; lower limits make tests reach them sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// Settled entries that stay in memory. Older entries are read back from disk.
+    /// Committed entries that stay in memory. Older entries are read back from disk.
     pub recent_bytes_max: usize,
     /// Entries in one message to a follower. A single larger entry is sent alone.
     pub append_bytes_max: usize,

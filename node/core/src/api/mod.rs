@@ -227,7 +227,7 @@ pub enum ReplicatorEvent {
     RestoreTaken,
     /// The stream has taken a [`replicate_log::ConsumersControl::Load`], and has space for the next.
     LoadTaken,
-    /// Whether clients watch the replicator. A new stream begins without.
+    /// Whether clients watch the replicator. On a new stream, none do.
     Watched(bool),
     /// The runtime has compared the state machine with those of the other members.
     Compared(Compared),

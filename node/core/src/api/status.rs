@@ -20,13 +20,13 @@ pub enum Role {
     /// Belongs to no cluster yet.
     #[default]
     Unformed,
-    /// Raft 5.2.
+    /// Follows a leader, or waits for one (Raft 5.2).
     Follower,
     /// Asks whether it would be elected (thesis 9.6).
     PreCandidate,
-    /// Raft 5.2.
+    /// Asks for votes (Raft 5.2).
     Candidate,
-    /// Raft 5.2.
+    /// Has won the election of its term (Raft 5.2).
     Leader,
     /// Is no voter of the configuration, or not listed in it.
     Learner,
@@ -85,7 +85,7 @@ pub struct Outline {
 /// Whether a member's state machine should answer clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Soundness {
-    /// The executor is another, or is not known yet.
+    /// The executor is no state machine, or is not known yet.
     #[default]
     NoStateMachine,
     /// It works, and nothing is known against its state.
@@ -153,7 +153,7 @@ pub struct Status {
     pub attributes_hash: u64,
     /// The idempotency keys.
     pub keys: KeyUse,
-    /// What this leader keeps to decide conditions.
+    /// The subjects and lookups that this leader keeps to decide conditions.
     pub conditions: ConditionUse,
     /// The table of consumers, and its checkpoints.
     pub consumers: ConsumerUse,
@@ -231,7 +231,7 @@ pub struct KeyUse {
     pub oldest_time: Option<raftlog_time::UnixMicros>,
 }
 
-/// What a leader keeps to decide conditions; nothing on other nodes.
+/// The subjects and lookups that a leader keeps to decide conditions. Both numbers are 0 on other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ConditionUse {
     /// Approximate number of subjects in its table.
@@ -247,7 +247,7 @@ pub struct ConsumerUse {
     pub count: u64,
     /// Their size in a snapshot, approximately.
     pub bytes: u64,
-    /// Since the process started.
+    /// The checkpoints that this node has appended since the process started.
     pub checkpoints: CheckpointCounts,
     /// This leader appends no checkpoints, because a log or disk is nearly full.
     pub is_full: bool,

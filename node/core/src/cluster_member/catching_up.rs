@@ -2,8 +2,8 @@
 //! meanwhile, and then they would start from one snapshot after another. So the leader keeps its log back to the snapshot that a member is
 //! receiving, and after that back to the last entry that the member holds, until it has caught up.
 //!
-//! The log's budget is the limit: once the log is nearly full, it is compacted, and the member gets a newer snapshot. Nor is the log kept for
-//! a member that does not answer or makes no progress.
+//! The log's budget is the limit: once the log is nearly full, it is compacted, and the member gets a newer snapshot. Nor is the log kept
+//! for a member that does not answer or makes no progress.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +17,8 @@ use crate::snapshot::sender::{Sending, SnapshotSender};
 
 /// The log is not kept for a member that has not answered for this long.
 const ABSENT_MAX: Duration = Duration::from_secs(30);
+/// With long election timeouts, members answer rarely. They may then be silent for this many timeouts, if that is longer.
+const ABSENT_TIMEOUTS_MAX: u32 = 3;
 /// The log is not kept for a member that answers, but has received nothing for this long.
 const STANDSTILL_MAX: Duration = Duration::from_mins(10);
 /// The members' progress is checked this often, and before the log is compacted.
@@ -34,7 +36,7 @@ pub(super) struct CatchingUp {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Need {
     reached: Reached,
-    /// When it reached that.
+    /// The time since which the member has come no further.
     since: Time,
     /// Whether the log is kept for it.
     is_kept: bool,
@@ -45,8 +47,15 @@ struct Need {
 struct Reached {
     /// It needs the entries after this entry.
     after: LogIndex,
-    /// Bytes of the snapshot that it is receiving; `u64::MAX` if it receives entries.
-    received: u64,
+    receives: Receives,
+}
+
+/// The data that a member receives, in the order in which it gets them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Receives {
+    /// A snapshot, of which it has this many bytes.
+    Snapshot(u64),
+    Entries,
 }
 
 /// The observed state of a member.
@@ -86,7 +95,7 @@ impl CatchingUp {
             };
             let answers = now < progress.acknowledged.at + absent_max(raft);
             let is_kept = answers && now < need.since + STANDSTILL_MAX;
-            // Otherwise it needs a snapshot.
+            // A member that needs entries before the base gets a snapshot instead.
             if need.reached.after >= base {
                 members.insert(id, Need { is_kept, ..need });
             }
@@ -129,9 +138,9 @@ impl CatchingUp {
     }
 }
 
-/// With long election timeouts, members answer rarely.
+/// The time after which a silent member no longer holds back the log.
 fn absent_max(raft: &Replica) -> Duration {
-    ABSENT_MAX.max(raft.config().election_timeout_max * 3)
+    ABSENT_MAX.max(raft.config().election_timeout_max * ABSENT_TIMEOUTS_MAX)
 }
 
 fn seen(now: Time, raft: &Replica, id: MemberId, progress: &Progress, sending: Option<Sending>) -> Seen {
@@ -140,19 +149,19 @@ fn seen(now: Time, raft: &Replica, id: MemberId, progress: &Progress, sending: O
         Some(Sending::Refused) => Seen::Nothing,
         Some(Sending::To { last, received }) => Seen::At(Reached {
             after: last.max(progress.match_index),
-            received,
+            receives: Receives::Snapshot(received),
         }),
         None if raft.is_caught_up(now, id) || raft.has_full_log(id) => Seen::Nothing,
         // The member has just installed a snapshot, or is about to be offered a snapshot.
         None if progress.needs_snapshot() => Seen::Unknown,
         None if progress.match_index > LogIndex(0) => Seen::At(Reached {
             after: progress.match_index,
-            received: u64::MAX,
+            receives: Receives::Entries,
         }),
-        // This leader is new, or the member.
+        // Either this leader or the member is new, so the member may need the whole log.
         None if !progress.has_answered() => Seen::At(Reached {
             after: raft.log().base().position.index,
-            received: 0,
+            receives: Receives::Snapshot(0),
         }),
         None => Seen::Unknown,
     }

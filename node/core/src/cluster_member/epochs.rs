@@ -1,5 +1,6 @@
 //! The node's half of the [exchange about consumers](replicate_log::ConsumersControl). The leader loads the committed table into its
-//! replicator, begins an epoch, and appends the replicator's checkpoints.
+//! replicator, begins an epoch, and appends the replicator's checkpoints. An *epoch* is the time during which this replicator serves the
+//! consumers. A *checkpoint* is a set of changes that it has made to the table.
 //!
 //! Invariant: during an epoch, the table at the end of the log is the loaded table with all appended checkpoints of that epoch. So no
 //! checkpoint is dropped unless its epoch ends.
@@ -20,7 +21,7 @@ pub(super) struct Epochs {
     /// The number of the last epoch that has begun.
     number: u64,
     state: State,
-    /// The stream has not taken the last part of a table. The next waits, so that the queue holds one part and not a whole table.
+    /// The stream has not taken the last part of a table. The next part waits, so that the queue holds one part and not a whole table.
     is_part_queued: bool,
     counts: CheckpointCounts,
 }
@@ -120,7 +121,7 @@ impl Epochs {
         Ok(())
     }
 
-    /// Asks for the last checkpoint, if that may have acknowledgements and could be appended. Returns whether it did.
+    /// Asks the replicator for its last checkpoint, if there are consumers and the log has space for it. Returns whether it did.
     pub(super) fn hand_over(&mut self, raft: &Replica, outputs: &mut Vec<Output>) -> bool {
         let State::Begun(epoch) = &mut self.state else {
             return false;
@@ -183,7 +184,8 @@ impl Epochs {
             return false;
         };
         let is_full = !(has_space && raft.has_spare_space(now));
-        if std::mem::replace(&mut epoch.is_full, is_full) != is_full {
+        if epoch.is_full != is_full {
+            epoch.is_full = is_full;
             send(ConsumersControl::Full(is_full), outputs);
         }
         match &epoch.unconfirmed {

@@ -1,5 +1,5 @@
-//! Whether this node's replicator executes operations. Members report it to their leader, and a leader hands over if its own replicator does
-//! not execute and that of another member does.
+//! Whether this node's replicator executes operations. Members report it to their leader, and a leader hands over if its own replicator
+//! does not execute and that of another member does.
 
 use std::time::Duration;
 
@@ -23,12 +23,21 @@ pub(super) struct ExecutionHealth {
     /// The executor has worked since the node started.
     has_worked: bool,
     fails_since: Option<Time>,
-    /// The last executed operation and the number of completed operations while others wait, and since when.
-    standstill: Option<((OperationIndex, u64), Time)>,
-    /// If only the leader's replicator executes: the execution mark at which this replicator failed as it last executed for all. Next to a
-    /// follower it executes nothing that could show whether it works again. So it counts as failing until any leader's replicator gets
-    /// further. Otherwise leadership would go round in circles when all replicators fail at the same operation.
+    /// Set while operations wait for the executor.
+    standstill: Option<Standstill>,
+    /// The execution mark at which this replicator failed when its node last led. It is set only if just the leader's replicator executes.
+    /// Next to a follower, the replicator executes nothing that could show whether it works again. So it counts as failing until any
+    /// leader's replicator gets further. Otherwise leadership would go round in circles when all replicators fail at the same operation.
     failed_at: Option<OperationIndex>,
+}
+
+/// How far the executor has come, and since when it has come no further.
+#[derive(Debug, Clone, Copy)]
+struct Standstill {
+    executed: OperationIndex,
+    /// The number of completed operations. Other subjects may go on while one holds the executed index back.
+    completed: u64,
+    since: Time,
 }
 
 /// The replicator as the node knows it.
@@ -42,6 +51,7 @@ struct Reports<'a> {
     for_all: Option<ForAll>,
 }
 
+/// The state of a cluster in which the leader's replicator executes for all members.
 #[derive(Debug, Clone, Copy)]
 struct ForAll {
     /// This replicator executes for all now.
@@ -84,17 +94,19 @@ impl ExecutionHealth {
     fn stands_still(&mut self, now: Time, reports: Reports<'_>) -> bool {
         let executed = reports.progress.executed_index;
         let waits = reports.connected && executed < reports.progress.commit_index;
-        // Other subjects may go on while one holds the executed index back.
-        let reached = (
+        let completed = reports
+            .executor
+            .map_or(0, |executor| executor.completed_operations);
+        let unchanged = self
+            .standstill
+            .filter(|last| last.executed == executed && last.completed == completed);
+        let since = unchanged.map_or(now, |last| last.since);
+        self.standstill = waits.then_some(Standstill {
             executed,
-            reports
-                .executor
-                .map_or(0, |executor| executor.completed_operations),
-        );
-        let before = self.standstill.filter(|(last, _)| *last == reached);
-        self.standstill = waits.then(|| before.unwrap_or((reached, now)));
-        self.standstill
-            .is_some_and(|(_, since)| now >= since + STANDSTILL_MAX)
+            completed,
+            since,
+        });
+        waits && now >= since + STANDSTILL_MAX
     }
 
     /// Since when the replicator cannot execute; `None` while it can.

@@ -10,7 +10,7 @@ use raftlog_time::Time;
 use super::replicator::ReplicatorLink;
 use super::view;
 
-/// Between two marks. Each is one entry that covers everything executed since the last.
+/// The minimum time between two marks. Each is one entry that covers everything executed since the last.
 const MARK_INTERVAL: Duration = Duration::from_millis(100);
 /// On full disks, a mark that only records progress waits this much longer, because it takes space that elections need.
 const FULL_DISK_MARK_DELAY: Duration = Duration::from_secs(10);
@@ -38,11 +38,12 @@ impl ReplicatorLink {
         }
     }
 
-    /// Appends a mark if the interval has passed; whether it did.
+    /// Appends a mark if the interval has passed. Returns whether it did.
     pub(super) fn poll_mark(&mut self, now: Time, raft: &mut Replica) -> bool {
         now >= self.mark_due(raft) && self.mark_execution(now, raft)
     }
 
+    /// Appends a mark now, if there is anything to record. Returns whether it did.
     pub(super) fn mark_execution(&mut self, now: Time, raft: &mut Replica) -> bool {
         let Some(through) = self.unmarked(raft) else {
             return false;

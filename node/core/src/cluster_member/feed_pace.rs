@@ -8,6 +8,8 @@ use raftlog_time::Time;
 
 /// Minimum time between reports, unless clients wait for them.
 const INTERVAL: Duration = Duration::from_millis(10);
+/// A delay counts as idle if nothing was committed for this long at its end, which is its second half.
+const IDLE_AFTER: Duration = INTERVAL.checked_div(2).expect("the divisor is not 0");
 /// After a client has waited for an execution, reports are not delayed for this time.
 const AWAITED_FOR: Duration = Duration::from_secs(1);
 /// After this many delays in a row during which commits ceased, clients are taken to wait for executions.
@@ -20,9 +22,12 @@ pub(super) struct FeedPace {
     next: Time,
     /// Whether a report waits for that time.
     is_delaying: bool,
+    /// Until this time, a client is taken to wait for executions, and no report is delayed.
     awaited_until: Time,
-    /// The last commit index, and when it was reached.
-    committed: (OperationIndex, Time),
+    /// The last commit index.
+    committed: OperationIndex,
+    /// When that was reached.
+    committed_at: Time,
     /// Number of delays in a row whose second half had no commit.
     idle_delays: u32,
 }
@@ -33,6 +38,7 @@ impl FeedPace {
         self.awaited_until = now + AWAITED_FOR;
     }
 
+    /// Whether a report may be delayed now.
     pub(super) fn may_wait(&self, now: Time) -> bool {
         (self.awaited_until..self.next).contains(&now)
     }
@@ -48,12 +54,13 @@ impl FeedPace {
 
     /// Takes the commit index, and whether its report is delayed.
     pub(super) fn observe(&mut self, now: Time, commit: OperationIndex, is_delayed: bool) {
-        if commit > self.committed.0 {
-            self.committed = (commit, now);
+        if commit > self.committed {
+            self.committed = commit;
+            self.committed_at = now;
         }
         if self.is_delaying && !is_delayed {
             // A client that watches, or that the executor calls, may submit nothing until it has seen its last operation.
-            let was_idle = now >= self.committed.1 + INTERVAL / 2;
+            let was_idle = now >= self.committed_at + IDLE_AFTER;
             self.idle_delays = if was_idle { self.idle_delays + 1 } else { 0 };
             if self.idle_delays == IDLE_DELAYS_MAX {
                 self.idle_delays = 0;

@@ -20,9 +20,11 @@ impl FirstOutputs {
         self.history = self.history.max(commit);
     }
 
+    /// Takes the replicator's latest progress, and returns the warning if that is due.
     pub(super) fn warning(&mut self, feed: &Feed, raft: &Replica) -> Option<Notice> {
         let progress = feed.reported_progress();
-        let had_emitted = std::mem::replace(&mut self.has_emitted, progress.last_output > 0);
+        let had_emitted = self.has_emitted;
+        self.has_emitted = progress.last_output > 0;
         if !self.has_emitted {
             self.history = self.history.max(progress.executed_index);
             let is_away = feed.executor_status().is_some_and(|executor| !executor.connected);

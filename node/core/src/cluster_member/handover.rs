@@ -39,7 +39,7 @@ impl ClusterMember {
         }
     }
 
-    /// Begins the transfer that has waited, if it is due; whether it did.
+    /// Begins the transfer that has waited, if it is due. Returns whether it did.
     pub(super) fn poll_handover(&mut self, now: Time) -> bool {
         let awaits = self.replicator.epochs.awaits_last_checkpoint();
         let Some(Handover { id, target, .. }) = self.handover.take_if(|it| !awaits || now >= it.until) else {

@@ -7,7 +7,7 @@ use super::ClusterMember;
 use crate::store::Store;
 
 impl ClusterMember {
-    /// Lets the next start skip the entries that it does not need, and has those checked that this start has skipped.
+    /// Has the log verify the entries that this start of the node has skipped, and lets the next start skip those that a snapshot covers.
     pub(super) fn retain_history(&mut self, store: &mut Store) {
         store.wal.verify_in_background();
         if !self.raft.config().retain_all {
@@ -26,7 +26,7 @@ impl ClusterMember {
             .checkpoint(older.min(self.raft.commit()).saturating_sub(1));
     }
 
-    /// Tells the core whether the disk is full. That of a replicator counts if the replicator can drop nothing to free space.
+    /// Tells consensus whether the disk is full. The replicator's disk counts too, if the replicator can drop nothing to free space.
     pub(super) fn report_disk_space(&mut self, now: Time, store: &Store) {
         let is_full = store.wal.is_full_disk() || self.replicator.feed.has_no_space_for_history();
         if is_full != self.raft.disk_full() {

@@ -1,4 +1,4 @@
-//! Appends to the log on disk and reads from it, for the core and for the parts of a member that need old entries.
+//! Appends to the log on disk and reads from it, for consensus and for the parts of a member that need old entries.
 
 use std::collections::VecDeque;
 
@@ -12,13 +12,13 @@ use raftlog_storage::{Append, Wal};
 
 #[derive(Debug)]
 pub(super) struct LogIo {
-    /// Appends that the log took before the first append of the core. Tickets of the log are higher than the core's by this
-    /// number.
+    /// The number of appends that the log took before the first append of consensus. The log's ticket for an append is higher by this
+    /// number than the ticket that consensus has for it.
     earlier_appends: u64,
     /// Pending reads, oldest first.
     reads: VecDeque<(u64, ReadPurpose)>,
     last_read: u64,
-    /// The end of the log was corrupt, and the log was not informed yet that it is repaired.
+    /// The end of the log was corrupt, and the log has not been told yet that it is repaired.
     needs_repair: bool,
 }
 
@@ -81,12 +81,12 @@ impl LogIo {
         assert_eq!(
             ticket,
             persist.ticket + self.earlier_appends,
-            "the core and the log number appends in the same order"
+            "consensus and the log number appends in the same order"
         );
     }
 
-    /// The core's ticket for a ticket of the log; `None` for an append that the core did not make.
-    pub(super) fn core_ticket(&self, ticket: u64) -> Option<Ticket> {
+    /// Converts a ticket of the log to a ticket of consensus; `None` for an append that consensus did not make.
+    pub(super) fn consensus_ticket(&self, ticket: u64) -> Option<Ticket> {
         let ticket = ticket.checked_sub(self.earlier_appends);
         ticket.filter(|&ticket| ticket > 0)
     }
@@ -115,7 +115,7 @@ impl LogIo {
         Some(purpose)
     }
 
-    /// The core has received everything that the corrupt end of the log may have lost.
+    /// Consensus has received everything that the corrupt end of the log may have lost.
     pub(super) fn repair(&mut self, wal: &mut Wal<Entry>) {
         if std::mem::take(&mut self.needs_repair) {
             wal.repaired();

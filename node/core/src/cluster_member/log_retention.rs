@@ -7,7 +7,9 @@ use std::time::Duration;
 use raftlog_application::consensus::Log;
 use raftlog_planted::plant;
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
+use raftlog_raft::message::{ANY_SNAPSHOT, NO_SNAPSHOT_HELPS};
 use raftlog_storage::snapshots::{Manifest, Snapshots};
+use raftlog_time::Time;
 
 use super::ClusterMember;
 use super::log_io::{ReadPurpose, ReadRange};
@@ -17,13 +19,16 @@ use crate::log_budget::LogBudget;
 use crate::log_size::LogSize;
 use crate::snapshot::contents;
 use crate::store::Store;
-use raftlog_time::Time;
 
 /// How long a node that starts with operations waits for its replicator to say whether it may skip them.
 const REPLICATOR_GRACE: Duration = Duration::from_secs(30);
-/// Checkpoints leave this fraction of the volume to operations, but at most these bytes. That is at least one segment of the log.
+/// Checkpoints of consumers stop when less than one part in this many of the volume is free, which leaves that space to operations. It is
+/// at least one segment of the log.
 const SPARE_PER_VOLUME: u64 = 16;
+/// On a large volume, checkpoints stop only when fewer than this many bytes are free.
 const SPARE_BYTES_MAX: u64 = 128 << 20;
+/// The log is nearly full when no more than one part in this many of its budget is left. That is half of the bytes between two snapshots.
+const NEARLY_FULL_PARTS: u64 = 6;
 
 #[derive(Debug)]
 pub(super) struct LogRetention {
@@ -46,9 +51,9 @@ impl LogRetention {
         }
     }
 
-    /// Whether less than a sixth of the budget is left: not enough for the entries between two snapshots.
+    /// Whether too little of the budget is left for the entries between two snapshots.
     pub(super) fn is_nearly_full(&self) -> bool {
-        self.size.total() >= self.budget.log_bytes_max() / 6 * 5
+        self.size.total() >= self.budget.log_bytes_max() / NEARLY_FULL_PARTS * (NEARLY_FULL_PARTS - 1)
     }
 
     /// Checkpoints of consumers can wait, so they leave the rest of log and volume to operations.
@@ -56,7 +61,8 @@ impl LogRetention {
         !self.is_nearly_full() && !self.is_volume_nearly_full
     }
 
-    /// The last checkpoint does not count: with a small budget, it may take more than is left of a log that is not nearly full.
+    /// Whether the log has reached its limit. The last checkpoint does not count: with a small budget, it may take more than is left of a
+    /// log that is not nearly full.
     fn is_full(&self) -> bool {
         self.size
             .total()
@@ -67,7 +73,7 @@ impl LogRetention {
     /// The snapshot to compact the log up to: the older of two, so that the log still follows a snapshot if the newer snapshot turns out
     /// to be corrupt. When the log is nearly full, the newest.
     fn compaction_target<'a>(&self, snapshots: &'a Snapshots) -> Option<&'a Manifest> {
-        if self.budget.log_bytes_max() == u64::MAX {
+        if self.budget.is_unlimited() {
             // The node keeps its whole log, even if snapshots were requested.
             return None;
         }
@@ -217,7 +223,8 @@ impl ClusterMember {
         } else {
             Duration::ZERO
         };
-        let is_in_grace = now < *self.log_retention.grace_ends.get_or_insert(now + grace);
+        let grace_ends = *self.log_retention.grace_ends.get_or_insert(now + grace);
+        let is_in_grace = now < grace_ends;
         let executes_all = self.replicator.feed.executes_all();
         let retains_all = self.raft.config().retain_all;
         self.raft
@@ -226,10 +233,10 @@ impl ClusterMember {
         let is_nearly_full = self.log_retention.is_nearly_full();
         let is_needed = is_nearly_full && takes_snapshot || self.replicator.feed.waits_for_snapshot();
         // Without a request, the leader still has to learn that it should stop appending checkpoints.
-        let report = is_nearly_full.then_some(LogIndex::MAX);
+        let report = is_nearly_full.then_some(NO_SNAPSHOT_HELPS);
         self.raft.request_snapshot(is_needed.then_some(newest).or(report));
         if self.replicator.feed.awaits_leaders_snapshot() && self.asks_for_newest_snapshot(now, store) {
-            self.raft.request_snapshot(Some(LogIndex(0)));
+            self.raft.request_snapshot(Some(ANY_SNAPSHOT));
         }
     }
 
@@ -241,7 +248,7 @@ impl ClusterMember {
         }
         self.raft.set_log_full(now, is_full);
         let bytes = self.log_retention.size.total();
-        let line = if let (true, Some(failure)) = (is_full, self.snapshot_failure()) {
+        let line = if is_full && let Some(failure) = self.snapshot_failure() {
             format!(
                 "has {bytes} bytes of log, as much as it keeps, and no snapshot can take their place, as all attempts fail: {}: it \
                  hands leadership over, or refuses submissions until one succeeds",

@@ -19,7 +19,7 @@ pub(super) struct Membership {
     /// Some configuration has listed this member. If the committed configuration does not, the member was
     /// removed.
     was_listed: bool,
-    removal: Removal,
+    pub(super) removal: Removal,
 }
 
 impl Membership {
@@ -53,13 +53,7 @@ impl Membership {
         self.configuration.member(id).map_or(0, |member| member.node)
     }
 
-    /// A voter reports that its committed configuration does not list this member. The member keeps running: it may have been added again
-    /// since, and then a leader will send it the configuration that lists it.
-    pub(super) fn removal_reported(&mut self, version: LogIndex) {
-        self.removal.report(version);
-    }
-
-    /// The version to record in the identity file, if it has to change; 0 for none.
+    /// The version to record in the identity file, if it has to change. [`NOT_REMOVED`](super::NOT_REMOVED) clears it.
     pub(super) fn removal_to_store(&mut self, now: Time, raft: &Replica) -> Option<LogIndex> {
         if self.removal.is_empty() {
             return None;
@@ -78,10 +72,6 @@ impl Membership {
         self.removal.next(now, logged)
     }
 
-    pub(super) fn removal_stored(&mut self, now: Time, is_on_disk: bool) {
-        self.removal.write_done(now, is_on_disk);
-    }
-
     /// The version of the configuration that removed this member, if any. While the end of the log is in doubt there is no answer: the
     /// member may have been added again, and count in a majority.
     pub(super) fn removed_by(&self, raft: &Replica) -> Option<LogIndex> {
@@ -92,7 +82,7 @@ impl Membership {
         removed_by.filter(|_| !raft.is_suspect())
     }
 
-    /// The same, by the member's own log alone.
+    /// The version of the configuration that removed this member, if its own log has that as the latest and committed configuration.
     fn removed_by_log(&self, raft: &Replica) -> Option<LogIndex> {
         let configuration = raft.configuration();
         let committed = raft.committed_configuration();

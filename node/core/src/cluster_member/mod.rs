@@ -1,4 +1,4 @@
-//! A member of a cluster: connects the consensus core with the log and the snapshots on disk, with the replicator, and with clients.
+//! A member of a cluster: connects consensus with the log and the snapshots on disk, with the replicator, and with clients.
 
 mod catching_up;
 mod epochs;
@@ -49,7 +49,7 @@ use log_io::{LogIo, ReadPurpose, ReadRange};
 use log_retention::LogRetention;
 use membership::Membership;
 use queries::Queries;
-pub(super) use removal::Removal;
+pub(super) use removal::{NOT_REMOVED, Removal};
 use replicator::ReplicatorLink;
 use snapshot_reads::SnapshotReads;
 use transfer::Transfers;
@@ -80,7 +80,7 @@ pub(super) struct Parts {
     /// Some configuration in the log has listed this member.
     pub(super) was_listed: bool,
     pub(super) removal: Removal,
-    /// Appends that the log took before the first append of the core.
+    /// Appends that the log took before the first append of consensus.
     pub(super) earlier_appends: u64,
     pub(super) log_budget: LogBudget,
     pub(super) log_size: LogSize,
@@ -136,17 +136,24 @@ impl ClusterMember {
         &self.membership.bootstrap
     }
 
+    /// A voter reports that its committed configuration does not list this member. The member keeps running: it may have been added again
+    /// since, and then a leader will send it the configuration that lists it.
     pub(super) fn removal_reported(&mut self, version: LogIndex) {
-        self.membership.removal_reported(version);
+        self.membership.removal.report(version);
     }
 
-    /// The removal to record in the identity file, if that has to change; 0 for none.
+    /// The removal to record in the identity file, if that has to change. [`NOT_REMOVED`] clears it.
     pub(super) fn removal_to_store(&mut self, now: Time) -> Option<LogIndex> {
         self.membership.removal_to_store(now, &self.raft)
     }
 
-    pub(super) fn removal_stored(&mut self, now: Time, is_on_disk: bool) {
-        self.membership.removal_stored(now, is_on_disk);
+    pub(super) fn removal_stored(&mut self) {
+        self.membership.removal.written();
+    }
+
+    /// The disk had no space for the identity file.
+    pub(super) fn removal_not_stored(&mut self, now: Time) {
+        self.membership.removal.write_failed(now);
     }
 
     /// The version of the configuration that removed this member, if any.
@@ -204,7 +211,7 @@ impl ClusterMember {
     pub(super) fn wal_event(&mut self, now: Time, event: WalEvent<Entry>, store: &Store) {
         match event {
             WalEvent::Persisted(ticket) => {
-                if let Some(ticket) = self.log_io.core_ticket(ticket) {
+                if let Some(ticket) = self.log_io.consensus_ticket(ticket) {
                     self.raft.persisted(now, ticket);
                 }
             }
@@ -225,7 +232,7 @@ impl ClusterMember {
         };
     }
 
-    /// Reads entries of the log; whether they were in memory, so that there may be more to do at once.
+    /// Reads entries of the log. Returns whether they were in memory, so that there may be more to do at once.
     fn read(&mut self, now: Time, purpose: ReadPurpose, range: ReadRange, store: &mut Store) -> bool {
         let (id, entries) = self.log_io.read(purpose, range, &mut store.wal);
         let Some(entries) = entries else {
@@ -278,7 +285,7 @@ impl ClusterMember {
         self.raft.set_unfit_to_lead(now, is_unfit);
         self.retain_log(now, store, outputs);
         self.retain_history(store);
-        // After the compaction, which may have freed space for a checkpoint.
+        // Consumers come after the compaction, which may have freed space for a checkpoint.
         while self.poll_consumers(now, outputs) {
             while self.flush_once(now, store, outputs)? {}
         }
@@ -286,7 +293,7 @@ impl ClusterMember {
         Ok(())
     }
 
-    /// Polls every part once; whether one of them may have more to do.
+    /// Polls every part once. Returns whether one of them may have more to do.
     fn flush_once(
         &mut self,
         now: Time,
@@ -309,7 +316,7 @@ impl ClusterMember {
         has_more |= self.poll_transfers(now, store, outputs)?;
         has_more |= self.poll_feed(now, store, outputs);
         has_more |= self.replicator.poll_mark(now, &mut self.raft);
-        // Before the tick, which an output makes unnecessary.
+        // Outputs come before the tick, because an output also tells the state machine the time.
         let link = &mut self.replicator;
         let soundness = link.soundness();
         has_more |= link
@@ -321,7 +328,7 @@ impl ClusterMember {
         Ok(has_more)
     }
 
-    /// Carries out an effect of the core; whether entries were read from memory, so that the core may have more to do.
+    /// Carries out an effect of consensus. Returns whether entries were read from memory, so that consensus may have more to do.
     fn carry_out(&mut self, now: Time, effect: Effect, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
         match effect {
             Effect::Persist(persist) => self.persist(persist, store),
@@ -385,7 +392,7 @@ impl ClusterMember {
         self.log_io.append(persist, &mut store.wal);
     }
 
-    /// The core has the read index of a query, or of a read by a client of the replicator.
+    /// Consensus has the read index of a query, or of a read by a client of the replicator.
     fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>, outputs: &mut Vec<Output>) {
         if let Some(output) = self.replicator.read_ready(id, index) {
             outputs.push(output);

@@ -1,5 +1,5 @@
-//! A new member that keeps its whole log gets entries instead of a snapshot. It requests the leader's newest snapshot as well, for its state
-//! machine. The leader offers that once the member has caught up, or says that it has none.
+//! A new member that keeps its whole log gets entries instead of a snapshot. It requests the leader's newest snapshot as well, for its
+//! state machine. The leader offers that once the member has caught up, or says that it has none.
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use raftlog_storage::snapshots::{Manifest, Whole};
 use raftlog_time::Time;
 
 use super::ClusterMember;
-use super::replicator::newest_contents;
 use crate::store::Store;
 
 /// A leader of version 0.2.0 says nothing unless it has compacted its log. A member waits this long while it may have such a leader.
@@ -35,11 +34,11 @@ pub(super) fn no_snapshot() -> Manifest {
 }
 
 impl ClusterMember {
-    /// Continues the request while a state machine waits for it; whether to ask the leader now.
+    /// Continues the request while a state machine waits for it. Returns whether to ask the leader now.
     pub(super) fn asks_for_newest_snapshot(&mut self, now: Time, store: &Store) -> bool {
         let raft = &self.raft;
         if raft.configuration().member(raft.id()).is_none() {
-            // It is still copying the log.
+            // This member is still copying the log, and has not reached the configuration that lists it.
             return false;
         }
         let gives_up_at = now + SILENCE_MAX;
@@ -55,7 +54,8 @@ impl ClusterMember {
         {
             request.gives_up_at = gives_up_at;
         }
-        let (last, index) = newest_contents(store)
+        let (last, index) = store
+            .newest_contents()
             .map_or((LogIndex(0), OperationIndex(0)), |(last, contents)| {
                 (last, contents.position.index)
             });

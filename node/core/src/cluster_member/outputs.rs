@@ -27,16 +27,16 @@ pub(super) struct OutputRequests {
     inherited: Option<(Term, OperationIndex)>,
     /// The last answer, until it is appended or outdated.
     answer: Option<Outputs>,
-    /// When that request is repeated.
+    /// When the last request is repeated, because its answer had no output.
     retry: Option<Time>,
-    /// The last missing output that has a log line.
+    /// The number of the last output that a log line has reported as missing.
     missing: u64,
     /// The number of outputs in the log at the last log line about a state machine that has lost count of them.
     miscounted: u64,
 }
 
 impl OutputRequests {
-    /// A new stream has no request.
+    /// Forgets the last request, because a new stream to the replicator does not know it.
     pub(super) fn stream_opened(&mut self, raft: &Replica) {
         self.inherited = None;
         plant!(raft.config().planted, OutputsAskedOnce, return);
@@ -65,7 +65,8 @@ impl OutputRequests {
         raft: &mut Replica,
         outputs: &mut Vec<Output>,
     ) -> bool {
-        // A wrong output would stay in the log for good.
+        // A wrong output would stay in the log for good. So a state machine that differs leaves outputs to the next leader, if there is
+        // one.
         let awaits_successor = soundness == Soundness::Differs && has_successor(now, raft);
         let Some(after) = raft.appends_outputs_after().filter(|_| !awaits_successor) else {
             self.asked = None;
@@ -85,8 +86,10 @@ impl OutputRequests {
                 if raft.append_outputs(now, after, &operations) {
                     return true;
                 }
-                let operations = Some(operations);
-                self.answer = Some(Outputs { after, operations });
+                self.answer = Some(Outputs {
+                    after,
+                    operations: Some(operations),
+                });
             }
             Some(_) => self.note_missing(now, after + 1, raft, outputs),
             None => {}
@@ -102,16 +105,19 @@ impl OutputRequests {
                 self.note_miscount(progress.last_output, after, raft, outputs);
             }
             let request = (raft.term(), after);
-            if self.asked.replace(request) != Some(request) {
+            if self.asked != Some(request) {
+                self.asked = Some(request);
                 outputs.push(Output::Replicator(ToReplicator::OutputsWanted { after }));
             }
         }
         false
     }
 
-    /// Each output in the log uses up a number, so a state that includes the whole log cannot have a lower one.
+    /// Logs that the state machine has lost count. Each output in the log uses up a number, so a state that includes the whole log cannot
+    /// be at a lower number.
     fn note_miscount(&mut self, last: u64, appended: u64, raft: &Replica, outputs: &mut Vec<Output>) {
-        if std::mem::replace(&mut self.miscounted, appended) != appended {
+        if self.miscounted != appended {
+            self.miscounted = appended;
             outputs.push(Output::Notice(Notice::Plain {
                 node: raft.config().node,
                 what: format!(
@@ -125,7 +131,8 @@ impl OutputRequests {
 
     fn note_missing(&mut self, now: Time, number: u64, raft: &Replica, outputs: &mut Vec<Output>) {
         self.retry = Some(now + RETRY);
-        if std::mem::replace(&mut self.missing, number) != number {
+        if self.missing != number {
+            self.missing = number;
             outputs.push(Output::Notice(Notice::Plain {
                 node: raft.config().node,
                 what: format!(

@@ -179,8 +179,7 @@ impl Queries {
 }
 
 fn refused(id: RequestId, why: QueryRefusal) -> Output {
-    let result = Err(why);
-    Output::QueryAnswered { id, result }
+    Output::QueryAnswered { id, result: Err(why) }
 }
 
 #[cfg(test)]

@@ -8,10 +8,13 @@ use raftlog_time::Time;
 
 use crate::store::FULL_DISK_RETRY_INTERVAL;
 
-/// Versions of committed configurations that do not list this member; 0 for none.
+/// The version that stands for no removal. It is that of the first configuration, which cannot have removed anyone.
+pub(crate) const NOT_REMOVED: LogIndex = LogIndex(0);
+
+/// Versions of committed configurations that do not list this member, or [`NOT_REMOVED`].
 #[derive(Debug, Default)]
 pub(crate) struct Removal {
-    /// The latest that a voter has reported.
+    /// The latest version that a voter has reported.
     reported: LogIndex,
     /// The version on disk.
     stored: LogIndex,
@@ -40,7 +43,7 @@ impl Removal {
 
     /// Whether there is nothing to store or to clear.
     pub(super) fn is_empty(&self) -> bool {
-        self.reported == LogIndex(0) && self.stored == LogIndex(0)
+        self.reported == NOT_REMOVED && self.stored == NOT_REMOVED
     }
 
     /// A voter has reported a removal.
@@ -58,7 +61,7 @@ impl Removal {
 
     /// The version to write to disk now, if it has to change.
     pub(super) fn next(&mut self, now: Time, logged: LoggedVersions) -> Option<LogIndex> {
-        let if_later = |version: LogIndex, than| if version > than { version } else { LogIndex(0) };
+        let if_later = |version: LogIndex, than| if version > than { version } else { NOT_REMOVED };
         let wanted = if_later(self.reported, logged.latest).max(if_later(self.stored, logged.member_since));
         if wanted == self.stored || self.storing.is_some() || now < self.retry_at {
             return None;
@@ -67,14 +70,17 @@ impl Removal {
         self.storing
     }
 
-    /// The write completed, or failed because the disk is full.
-    pub(super) fn write_done(&mut self, now: Time, is_on_disk: bool) {
-        let stored = self.storing.take();
-        if is_on_disk {
-            self.stored = stored.unwrap_or(self.stored);
-        } else {
-            self.retry_at = now + FULL_DISK_RETRY_INTERVAL;
+    /// The write has completed.
+    pub(super) fn written(&mut self) {
+        if let Some(version) = self.storing.take() {
+            self.stored = version;
         }
+    }
+
+    /// The write has failed, because the disk is full.
+    pub(super) fn write_failed(&mut self, now: Time) {
+        self.storing = None;
+        self.retry_at = now + FULL_DISK_RETRY_INTERVAL;
     }
 }
 
@@ -109,7 +115,7 @@ mod tests {
             None,
             "the write has not completed"
         );
-        removal.write_done(NOW, true);
+        removal.written();
         assert_eq!(removal.version(LogIndex(3)), Some(LogIndex(7)));
         assert_eq!(removal.next(NOW, logged(LogIndex(3), LogIndex(3))), None);
     }
@@ -119,7 +125,7 @@ mod tests {
         let mut removal = Removal::new(None);
         removal.report(LogIndex(7));
         assert!(removal.next(NOW, logged(LogIndex(3), LogIndex(3))).is_some());
-        removal.write_done(NOW, false);
+        removal.write_failed(NOW);
         assert_eq!(removal.version(LogIndex(3)), None);
         assert_eq!(removal.next(NOW, logged(LogIndex(3), LogIndex(3))), None);
         assert_eq!(
@@ -150,7 +156,7 @@ mod tests {
             removal.next(NOW, logged(LogIndex(9), LogIndex(9))),
             Some(LogIndex(0))
         );
-        removal.write_done(NOW, true);
+        removal.written();
         assert_eq!(removal.version(LogIndex(3)), None);
         removal.report(LogIndex(7));
         assert_eq!(

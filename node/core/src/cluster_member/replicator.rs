@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_application::Replica;
-use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, RequestId};
-use raftlog_storage::snapshots::Manifest;
+use raftlog_raft::ids::{ClusterId, OperationIndex, RequestId};
+
 use raftlog_time::Time;
 
 use super::epochs::Epochs;
@@ -14,12 +14,11 @@ use super::feed_pace::FeedPace;
 use super::first_outputs::FirstOutputs;
 use super::log_io::{ReadPurpose, ReadRange};
 use super::outputs::OutputRequests;
-use super::snapshots::builder_progress;
 use super::soundness::MachineWatch;
 use super::{ClusterMember, view};
 use crate::api::{FromReplicator, Output, ReplicatorEvent, Soundness, StreamEnd, ToReplicator};
 use crate::feed::{Feed, Step, View};
-use crate::snapshot::contents::Contents;
+use crate::snapshot::builder::Situation;
 use crate::store::Store;
 
 /// ReadIndex requests of the replicator that can be pending at the same time. Further requests are refused.
@@ -73,7 +72,7 @@ impl ReplicatorLink {
             .min(self.output_requests.deadline())
     }
 
-    /// Takes the core's answer to a read. Returns its output, unless the read is that of a query.
+    /// Takes the answer of consensus to a read. Returns its output, unless the read is that of a query.
     pub(super) fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>) -> Option<Output> {
         self.reads.read_ready(id, index)
     }
@@ -88,10 +87,10 @@ impl ReplicatorLink {
 /// Reads of the replicator's clients that wait for the leader's ReadIndex.
 #[derive(Debug)]
 struct ReplicatorReads {
-    /// By the ID in the core, the replicator's own.
+    /// The replicator's ID of each read, by the ID that the read has in consensus.
     pending: BTreeMap<RequestId, u64>,
     last_id: RequestId,
-    /// The requests for the commit index that have no answer yet. The core bounds their number.
+    /// The runtime's requests for the commit index that have no answer yet. Consensus bounds their number.
     of_runtime: BTreeSet<RequestId>,
     /// The highest index that a client of this replicator has to see. The replicator must learn at once that it is committed.
     read_index: OperationIndex,
@@ -109,7 +108,7 @@ impl Default for ReplicatorReads {
 }
 
 impl ReplicatorReads {
-    /// The ID in the core for a new read; `None` if too many are pending.
+    /// The ID in consensus for a new read; `None` if too many are pending.
     fn begin(&mut self, id: u64) -> Option<RequestId> {
         if self.pending.len() >= READS_MAX {
             return None;
@@ -203,10 +202,14 @@ impl ClusterMember {
                 Err(why) => self.close_stream(why.to_string(), store, outputs),
             },
             FromReplicator::Snapshot(chunk) => {
-                let progress = builder_progress(&self.raft, &self.log_retention.size, &self.replicator.feed);
+                let situation = Situation::of(
+                    &self.raft,
+                    &self.log_retention.size,
+                    self.replicator.feed.executed(),
+                );
                 let received = self
                     .snapshot_builder
-                    .chunk(chunk, progress, &mut store.snapshots, now);
+                    .chunk(chunk, situation, &mut store.snapshots, now);
                 if let Err(why) = received {
                     self.close_stream(why.to_string(), store, outputs);
                 }
@@ -229,11 +232,11 @@ impl ClusterMember {
         outputs.push(Output::EndReplicatorStream(StreamEnd::Close { why }));
     }
 
-    /// Feeds the replicator; whether entries were read from memory, so that there may be more to do.
+    /// Feeds the replicator. Returns whether entries were read from memory, so that there may be more to do.
     pub(super) fn poll_feed(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
         let view = View {
-            snapshot: newest_contents(store),
-            first_snapshot: store.snapshots.first().and_then(contents),
+            snapshot: store.newest_contents(),
+            first_snapshot: store.first_contents(),
             may_wait: self.replicator.pace.may_wait(now)
                 && !self.is_read_waiting()
                 && !self.is_commit_urgent(),
@@ -253,12 +256,16 @@ impl ClusterMember {
                     }
                 }
                 Step::End(end) => outputs.push(Output::EndReplicatorStream(end)),
-                Step::ReadState(at, offset) => {
-                    if !self.snapshot_reads.restore(at, offset, &mut store.snapshots) {
+                Step::ReadState { last, offset } => {
+                    if !self.snapshot_reads.restore(last, offset, &mut store.snapshots) {
                         self.replicator.feed.state_read(None);
                     }
                 }
-                Step::Read(first, last, bytes_max) => {
+                Step::Read {
+                    first,
+                    last,
+                    bytes_max,
+                } => {
                     let range = ReadRange {
                         first,
                         last,
@@ -274,7 +281,7 @@ impl ClusterMember {
         has_read
     }
 
-    /// Continues the exchange about consumers, and a handover that waits for it; whether there may be more to do.
+    /// Continues the exchange about consumers, and a handover that waits for it. Returns whether there may be more to do.
     pub(super) fn poll_consumers(&mut self, now: Time, outputs: &mut Vec<Output>) -> bool {
         let epochs = &mut self.replicator.epochs;
         if !self.replicator.feed.is_fed() {
@@ -322,13 +329,4 @@ impl ClusterMember {
     fn is_read_waiting(&self) -> bool {
         !self.queries.is_empty() || self.replicator.is_read_awaited()
     }
-}
-
-/// The newest snapshot: the last entry that it covers, and its contents.
-pub(super) fn newest_contents(store: &Store) -> Option<(LogIndex, Contents)> {
-    contents(store.snapshots.newest()?)
-}
-
-fn contents(manifest: &Manifest) -> Option<(LogIndex, Contents)> {
-    Some((manifest.index, Contents::of(manifest).ok()?))
 }

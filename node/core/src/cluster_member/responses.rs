@@ -1,4 +1,4 @@
-//! Translates the core's answer to a transfer of leadership into the node's output.
+//! Translates the result of a transfer of leadership from the terms of consensus into the node's output.
 
 use raftlog_raft::effect;
 use raftlog_raft::ids::{MemberId, RequestId};
@@ -13,7 +13,7 @@ impl ClusterMember {
         result: Result<MemberId, effect::TransferRefusal>,
     ) -> Output {
         use effect::TransferRefusal as Core;
-        // A leader that stops also logs these texts: they stay as they are.
+        // These texts also appear in the log of a leader that hands over because it stops.
         let failed = |why: &str| Err(TransferRefusal::Failed(why.to_owned()));
         let result = match result {
             Ok(member) => match self.raft.configuration().leader(member) {

@@ -22,7 +22,7 @@ pub(super) enum Reader {
 }
 
 impl SnapshotReads {
-    /// Starts a read for the replicator; whether it could be started.
+    /// Starts a read for the replicator. Returns whether it could be started.
     pub(super) fn restore(&mut self, at: LogIndex, offset: u64, snapshots: &mut Snapshots) -> bool {
         self.last_read += 1;
         // An error means that the snapshot was removed, or rarely that too many reads are pending. Either way the restore starts over.
@@ -31,7 +31,7 @@ impl SnapshotReads {
         is_reading
     }
 
-    /// Starts a read for a client; whether it could be started.
+    /// Starts a read for a client. Returns whether it could be started.
     pub(super) fn download(
         &mut self,
         id: RequestId,

@@ -2,21 +2,19 @@
 
 use std::time::Duration;
 
-use raftlog_application::Replica;
-use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
+use raftlog_raft::ids::{OperationIndex, RequestId};
+use raftlog_raft::message::NO_SNAPSHOT_HELPS;
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
 use raftlog_time::{Time, UnixMicros};
 use replicate_log::STATE_HEADER_BYTES;
 
 use super::log_io::{ReadPurpose, ReadRange};
-use super::replicator::newest_contents;
 use super::snapshot_reads::Reader;
 use super::{ClusterMember, view};
 use crate::api::{Output, SnapshotId, Soundness};
-use crate::feed::Feed;
-use crate::log_size::LogSize;
+
 use crate::notice::Notice;
-use crate::snapshot::builder::{Progress, Step};
+use crate::snapshot::builder::{Situation, Step, whole_submissions};
 use crate::store::Store;
 
 const STATE_DIFFERS: &str = "this node's state machine has dropped values or differs while another member is sound (see raftctl health)";
@@ -30,9 +28,9 @@ impl ClusterMember {
         if executed == feed.commit_sent() && self.replicator.pace.is_delaying() {
             executed = executed.map(|_| view(&self.raft).committed());
         }
-        let executed = executed.map(|executed| whole_submissions(&self.raft, executed));
-        let progress = builder_progress(&self.raft, &self.log_retention.size, feed);
-        let checkpoint = executed.map(|executed| progress.last_checkpoint_with(executed));
+        let executed = executed.map(|executed| whole_submissions(self.raft.log(), executed));
+        let situation = Situation::of(&self.raft, &self.log_retention.size, feed.executed());
+        let checkpoint = executed.map(|executed| situation.last_checkpoint_with(executed));
         self.snapshot_builder
             .request(now, id, within, executed.zip(checkpoint));
     }
@@ -117,7 +115,7 @@ impl ClusterMember {
             follower
                 .reported
                 .wants_snapshot
-                .is_some_and(|after| after < LogIndex::MAX)
+                .is_some_and(|after| after != NO_SNAPSHOT_HELPS)
                 && now < follower.acknowledged.at + silence_max
         })
     }
@@ -127,12 +125,13 @@ impl ClusterMember {
         self.replicator.soundness().answers()
             && !self.replicator.has_saved_state
             && !self.raft.config().retain_all
-            && newest_contents(store)
+            && store
+                .newest_contents()
                 .is_some_and(|(_, contents)| contents.state_bytes == STATE_HEADER_BYTES as u64)
     }
 
-    /// Continues the snapshot that is being built, or begins a snapshot; whether entries were read from memory, so that there may be more
-    /// to do.
+    /// Continues the snapshot that is being built, or begins a snapshot. Returns whether entries were read from memory, so that there may
+    /// be more to do.
     pub(super) fn poll_builder(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
         let would_spoil = self.replicator.machine.spoils_snapshots(&self.replicator.feed);
         if would_spoil {
@@ -150,18 +149,26 @@ impl ClusterMember {
         let is_nearly_full = self.log_retention.is_nearly_full();
         let is_needed = is_nearly_full || self.is_snapshot_wanted(now);
         let can_wait = !is_needed && self.log_retention.has_space_for_checkpoints();
-        let progress = Progress {
+        let situation = Situation {
             only_requested: self.would_displace_sent_snapshot(store) && !is_nearly_full
                 || would_spoil && can_wait,
             is_needed,
             lacks_state: self.lacks_state(store),
-            ..builder_progress(&self.raft, &self.log_retention.size, &self.replicator.feed)
+            ..Situation::of(
+                &self.raft,
+                &self.log_retention.size,
+                self.replicator.feed.executed(),
+            )
         };
         let mut has_read = false;
-        for step in self.snapshot_builder.poll(progress, &mut store.snapshots, now) {
+        for step in self.snapshot_builder.poll(situation, &mut store.snapshots, now) {
             match step {
                 Step::Send(message) => outputs.push(Output::Replicator(message)),
-                Step::Read(first, last, bytes_max) => {
+                Step::Read {
+                    first,
+                    last,
+                    bytes_max,
+                } => {
                     let range = ReadRange {
                         first,
                         last,
@@ -173,26 +180,5 @@ impl ClusterMember {
             }
         }
         has_read
-    }
-}
-
-/// The last end of a submission at or before `executed`. An executor may stay inside a submission for any time, and no snapshot ends there.
-fn whole_submissions(raft: &Replica, executed: OperationIndex) -> OperationIndex {
-    let log = raft.log();
-    match log.log_index_of(executed) {
-        Some(at) if log.operation_index_at(at) != executed => log.operation_index_at(at - 1),
-        _ => executed,
-    }
-}
-
-pub(super) fn builder_progress<'a>(raft: &'a Replica, log_size: &'a LogSize, feed: &Feed) -> Progress<'a> {
-    Progress {
-        log: raft.log(),
-        log_size,
-        committed: raft.commit().min(raft.persisted_index()),
-        executed: feed.executed().map(|executed| whole_submissions(raft, executed)),
-        only_requested: false,
-        is_needed: false,
-        lacks_state: false,
     }
 }

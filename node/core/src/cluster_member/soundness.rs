@@ -12,6 +12,7 @@ use crate::feed::Feed;
 /// A state machine that does not listen for this long is not merely restarting.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
 
+/// The facts about the state machine that its replicator's latest status does not contain.
 #[derive(Debug, Default)]
 pub(super) struct MachineWatch {
     pub(super) compared: Compared,
@@ -23,6 +24,7 @@ fn state_machine(feed: &Feed) -> Option<&ExecutorStatus> {
         .filter(|executor| executor.kind == "state-machine")
 }
 
+/// Whether the state machine itself reports that it has dropped values, or has emitted other outputs than the log has.
 fn has_flaw(machine: &ExecutorStatus) -> bool {
     !machine.dropped_fields.is_empty() || machine.differing_output_index > 0
 }

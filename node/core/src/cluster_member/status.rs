@@ -7,7 +7,6 @@ use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_time::Time;
 
 use super::ClusterMember;
-use super::replicator::newest_contents;
 use crate::api::{
     ConditionUse, ConsumerUse, Disks, KeyUse, MemberProgress, Outline, RetainedLog, Role, SessionUse,
     SnapshotFailure, Standing, Status,
@@ -55,7 +54,7 @@ impl ClusterMember {
         }
     }
 
-    /// Adds what the outline lacks.
+    /// Sets the fields of the status that the outline does not have.
     pub(crate) fn fill_status(&self, now: Time, store: &Store, status: &mut Status) {
         let raft = &self.raft;
         let log = self.raft.log();
@@ -122,7 +121,8 @@ impl ClusterMember {
         RetainedLog {
             retain_all: self.raft.config().retain_all,
             first_index: self.raft.history_start().operation_index + 1,
-            snapshot_index: newest_contents(store)
+            snapshot_index: store
+                .newest_contents()
                 .map_or(OperationIndex(0), |(_, contents)| contents.position.index),
             snapshot_bytes: snapshots.map(|manifest| manifest.whole.bytes).sum(),
             log_bytes: self.log_retention.size.total(),

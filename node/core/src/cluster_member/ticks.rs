@@ -1,4 +1,4 @@
-//! Passes the deadline of the own state machine to the consensus core, which appends a tick when it is due.
+//! Passes the deadline of the own state machine to consensus, which appends a tick when it is due.
 
 use raftlog_application::Replica;
 use raftlog_application::Wake;
@@ -7,7 +7,7 @@ use raftlog_time::Time;
 use super::replicator::ReplicatorLink;
 
 impl ReplicatorLink {
-    /// Appends a tick if one is due; whether it did.
+    /// Appends a tick if one is due. Returns whether it did.
     ///
     /// The last report counts even while the replicator is away: it is a fact about the state after its executed index, and the state
     /// machines of the other members wait for the tick too.

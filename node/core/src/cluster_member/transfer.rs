@@ -26,7 +26,7 @@ pub(super) struct Transfers {
 }
 
 impl ClusterMember {
-    /// The core reports that a follower needs entries that this log no longer holds.
+    /// Consensus reports that a follower needs entries that this log no longer holds.
     pub(super) fn send_snapshot(
         &mut self,
         now: Time,
@@ -48,7 +48,7 @@ impl ClusterMember {
         let Some((part, is_first)) = sender.request(now, member, base, first, &store.snapshots) else {
             return;
         };
-        if let (SnapshotPart::Offer(manifest), true) = (&part, is_first) {
+        if is_first && let SnapshotPart::Offer(manifest) = &part {
             self.catching_up
                 .check_now(now, &self.raft, &self.transfers.sender);
             let node = self.membership.node_of(member);
@@ -132,12 +132,13 @@ impl ClusterMember {
         store: &mut Store,
         outputs: &mut Vec<Output>,
     ) -> anyhow::Result<()> {
-        let (read, data) = match event {
-            SnapshotEvent::Read { id, data } => (*id, Some(data.clone())),
-            SnapshotEvent::Gone { id } | SnapshotEvent::Corrupt { id, .. } => (*id, None),
-            _ => (0, None),
+        let sender = &mut self.transfers.sender;
+        let to_send = match event {
+            SnapshotEvent::Read { id, data } => sender.read_done(*id, Some(data.clone())),
+            SnapshotEvent::Gone { id } | SnapshotEvent::Corrupt { id, .. } => sender.read_done(*id, None),
+            _ => None,
         };
-        if let Some((member, part)) = self.transfers.sender.read_done(read, data) {
+        if let Some((member, part)) = to_send {
             outputs.push(self.install_snapshot(member, part));
         }
         match self.transfers.receiver.snapshot_event(event, &store.snapshots) {
@@ -146,7 +147,7 @@ impl ClusterMember {
         }
     }
 
-    /// Continues transfers that waited for the disk; whether there may be more to do. An error stops the node.
+    /// Continues transfers that waited for the disk. Returns whether there may be more to do. An error stops the node.
     pub(super) fn poll_transfers(
         &mut self,
         now: Time,
@@ -186,7 +187,7 @@ impl ClusterMember {
         Ok(())
     }
 
-    /// The leader's snapshot is on disk: the core starts from it, unless the log has caught up meanwhile.
+    /// The leader's snapshot is on disk: consensus starts from it, unless the log has caught up meanwhile.
     fn install(
         &mut self,
         now: Time,
@@ -234,7 +235,7 @@ impl ClusterMember {
                 "keeps all operations from index {first} on: no member could send earlier operations"
             )));
         }
-        // The core no longer reports that it wanted the snapshot, so the size of the log decides.
+        // Consensus no longer reports that it wanted the snapshot, so the size of the log decides.
         if installed == Installed::Unchanged && self.log_retention.is_nearly_full() {
             outputs.push(self.notice(format!(
                 "keeps a snapshot {} of Leader {node} in the place of its log, as its replicator does not execute",

@@ -17,7 +17,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 pub(super) struct Feeding {
     /// The next operation to send.
     next: OperationIndex,
-    /// No entry before this one has that operation. Before its base, the log does not know where operations are.
+    /// The entry from which to search for `next`; no earlier entry has it. The search is needed only before the base of the log, where the
+    /// log does not know which entry has an operation.
     from: LogIndex,
     commit_sent: OperationIndex,
     /// The last operation and the size of each message that the replicator has not reported as received.
@@ -60,7 +61,7 @@ impl Feeding {
         }
     }
 
-    /// Feeds one message; whether there may be another.
+    /// Feeds one message. Returns whether there may be another.
     pub(super) fn feed_next(
         &mut self,
         view: View<'_>,

@@ -51,15 +51,15 @@ pub(super) struct Feed {
     /// The highest feature level that the replicator supported on the last stream.
     level: Option<FeatureLevel>,
     retain_all: bool,
-    /// The last replicator must not skip operations; `None` until one has connected.
+    /// Whether the replicator that connected last must not skip operations; `None` until one has connected.
     executes_all: Option<bool>,
     /// The executor needs a snapshot, which the replicator gets once its log has reached this operation.
     restores_at: Option<OperationIndex>,
     /// False on a member that has joined, until the leader has sent its newest snapshot or has none.
     has_newest_snapshot: bool,
-    /// The last replicator executes nothing until then.
+    /// The replicator that connected last executes nothing until `has_newest_snapshot` is set.
     awaits_leaders_snapshot: bool,
-    /// Why the last replicator, which keeps all operations, cannot be fed.
+    /// Why the replicator that connected last, which keeps all operations, cannot be fed.
     gap: Option<String>,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
     leading: Option<Leading>,
@@ -91,10 +91,14 @@ pub(super) enum Step {
     Send(ToReplicator),
     /// End the stream.
     End(StreamEnd),
-    /// Read entries from the first index through the second, then call [`Feed::entries_read`]. The third is the limit in bytes.
-    Read(LogIndex, LogIndex, usize),
-    /// Read the snapshot that ends with this entry, from this offset on, then call [`Feed::state_read`].
-    ReadState(LogIndex, u64),
+    /// Read these entries, as many as fit into `bytes_max`, then call [`Feed::entries_read`].
+    Read {
+        first: LogIndex,
+        last: LogIndex,
+        bytes_max: usize,
+    },
+    /// Read the snapshot that ends with the entry `last`, from `offset` on, then call [`Feed::state_read`].
+    ReadState { last: LogIndex, offset: u64 },
 }
 
 /// The part of the node that the feed may show to the replicator.
@@ -331,7 +335,11 @@ impl Feed {
 
     pub(super) fn entries_read(&mut self, entries: Vec<Entry>) {
         let is_comparing = matches!(self.state, State::Comparing { .. });
-        self.read_back.finish(entries, is_comparing);
+        // Two positions may have to be compared. If the second read displaced the first, both would be read again and again.
+        if !is_comparing {
+            self.read_back.clear();
+        }
+        self.read_back.finish(entries);
     }
 
     /// Returns everything that can be sent or has to be read now.
@@ -400,7 +408,7 @@ impl Feed {
         steps.extend(restoring.next_step());
     }
 
-    /// Feeds one message; whether there may be another.
+    /// Feeds one message. Returns whether there may be another.
     fn feed_next(&mut self, view: View<'_>, steps: &mut Vec<Step>) -> bool {
         let State::Feeding(feeding) = &mut self.state else {
             return false;

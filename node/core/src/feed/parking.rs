@@ -1,5 +1,6 @@
-//! The parked set between the log and a replicator that executes only while its node leads. The replicator gets the committed set. While
-//! the node leads, the replicator reports the set that it has arrived at, and the next progress mark records the difference.
+//! The exchange of the parked set between the log and a replicator that executes only while its node leads. The replicator gets the
+//! committed set. While the node leads, the replicator reports the set that it has arrived at, and the next progress mark records the
+//! difference.
 //!
 //! The replicator starts each **epoch** from the committed set, so an epoch begins only when no mark is uncommitted, and reports of earlier
 //! epochs do not count.
@@ -22,7 +23,7 @@ pub(super) struct ParkingFeed {
     recorded: u64,
     /// The version of the last report of this epoch that is committed.
     confirmed: u64,
-    /// The replicator assumes the default until it gets a message.
+    /// The last message to the replicator. Before the first, the replicator assumes the default.
     sent: Sent,
 }
 
@@ -62,7 +63,7 @@ impl ParkingFeed {
         }
     }
 
-    /// Whether the report has arrived that a progress with this version depends on.
+    /// Whether the latest report has that version. The replicator's progress names the version of the report that it depends on.
     pub(super) fn has_version(&self, version: u64) -> bool {
         self.report.as_ref().map_or(0, |report| report.version) == version
     }

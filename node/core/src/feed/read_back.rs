@@ -19,16 +19,16 @@ impl ReadBack {
             return None;
         }
         self.is_reading = true;
-        Some(Step::Read(first, last, BATCH_BYTES_MAX))
+        Some(Step::Read {
+            first,
+            last,
+            bytes_max: BATCH_BYTES_MAX,
+        })
     }
 
-    /// Ends the pending read. With `keeps_earlier`, the entries of earlier reads stay: two positions may have to be compared, and if the second
-    /// displaced the first, both would be read again and again.
-    pub(super) fn finish(&mut self, entries: Vec<Entry>, keeps_earlier: bool) {
+    /// Ends the pending read, and adds its entries to those of earlier reads.
+    pub(super) fn finish(&mut self, entries: Vec<Entry>) {
         self.is_reading = false;
-        if !keeps_earlier {
-            self.entries.clear();
-        }
         self.entries.extend(entries);
     }
 
@@ -94,7 +94,7 @@ mod tests {
         let payload = Payload::Submission(Submission::new(operations, submitter, UnixMicros(1)));
         let entry = |at| ReplicatedState::default().next_entry(LogIndex(at), Term(1), payload.clone());
         let mut read_back = ReadBack::default();
-        read_back.finish((1..=5).map(entry).collect(), false);
+        read_back.finish((1..=5).map(entry).collect());
         let counts =
             [1, 3, 5, 6].map(|first| read_back.take_from(LogIndex(first)).map(|entries| entries.len()));
         assert_eq!(counts, [Some(2), Some(2), Some(1), None]);

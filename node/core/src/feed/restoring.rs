@@ -54,7 +54,10 @@ impl Restoring {
         let data = match std::mem::replace(&mut self.chunk, Chunk::Sent) {
             Chunk::Unread if self.contents.state_bytes > 0 => {
                 self.chunk = Chunk::Reading;
-                return Some(Step::ReadState(self.last, self.offset));
+                return Some(Step::ReadState {
+                    last: self.last,
+                    offset: self.offset,
+                });
             }
             // An empty state is sent as one empty chunk.
             Chunk::Unread => Bytes::new(),

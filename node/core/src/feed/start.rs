@@ -162,9 +162,9 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
     let Position { last, commit, .. } = *position;
     if position.needs_state {
         return match view.snapshot {
-            // A new member next to an old replicator: the leader will send it a snapshot first.
+            // This member is new, and its replicator has kept its data. The leader will send it a snapshot first.
             None if commit.index > view.held() => Ok(StartAction::WaitUntil(commit.index)),
-            // The same, but the member has a snapshot that ends before the replicator's log begins: the leader has to send a newer
+            // This member's snapshot ends before the replicator's log begins. The leader has to send a newer
             // snapshot.
             Some((_, contents)) if contents.position.index < position.log_begins_after() => {
                 Ok(StartAction::WaitUntil(commit.index))
@@ -234,7 +234,7 @@ fn compare_position(position: OperationPosition, view: View<'_>, read_back: &Rea
     }
 }
 
-/// The base or the start of the log, if that is the last operation before it.
+/// The base or the start of the log, if `operation` is the last operation that it covers.
 fn known_end(operation: OperationIndex, view: View<'_>) -> Option<Base> {
     let ends = [*view.log.base(), view.start];
     ends.into_iter().find(|end| end.operation_index == operation)
@@ -258,7 +258,7 @@ fn entry_with<'a>(
     entry.map(Some).ok_or(index)
 }
 
-/// An entry at or before that with the operation after `agreed`, which was compared.
+/// The entry from which the feed searches for the operation after `agreed`. Both logs were found to be equal up to `agreed`.
 fn entry_to_feed(agreed: OperationIndex, view: View<'_>, read_back: &ReadBack) -> LogIndex {
     let base = view.log.base();
     if agreed >= base.operation_index {

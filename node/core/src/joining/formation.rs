@@ -13,7 +13,7 @@ use raftlog_time::{Backoff, Time};
 
 use crate::api::PeerReport;
 
-/// Between two rounds of requests to all peers: the interval doubles from the first of these to the second.
+/// The interval between two rounds of requests to all peers begins at this minimum, and doubles up to the maximum.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(2);
 

@@ -86,7 +86,7 @@ pub(super) struct Settings {
     pub(super) supports: Supports,
     /// Whether the node keeps its whole log. `None` for tools, which do not know, and read and keep everything that is there.
     pub(super) retain_all: Option<bool>,
-    /// A bug, in tests.
+    /// A planted bug, in tests of the simulator.
     pub(super) planted: Planted,
 }
 

@@ -37,7 +37,7 @@ pub(super) fn begin(
         Some(member) => Some(Configuration::new(from.after + 1, vec![member.clone()])),
         None => single_voter(identity, recovered.log.replicated_state(), from.after + 1),
     };
-    let (true, Some(configuration)) = (last.index == from.after, configuration) else {
+    let Some(configuration) = configuration.filter(|_| last.index == from.after) else {
         return Err(OpenError::Identity(format!(
             "the log in {directory} ends with entry {}, but the cluster was recovered after entry {}: restore the directory from a copy, \
              or, if you can lose the operations that no other member has, start with an empty directory as a new member",

@@ -1,5 +1,5 @@
 //! Receives a snapshot from the leader and installs it. The data go to disk, the log is truncated where it contradicts them, the snapshot
-//! is saved, its replicated state is read back, and the core starts from it. Each step is on disk before the next begins, so the process
+//! is saved, its replicated state is read back, and consensus starts from it. Each step is on disk before the next begins, so the process
 //! may end at any point: after a restart the transfer resumes, or recovery finds the saved snapshot.
 //!
 //! The leader prints the reason of a refusal in its log.
@@ -58,7 +58,7 @@ enum Stage {
 pub(crate) enum Step {
     /// Send a response to the leader.
     Respond(MemberId, SnapshotId, SnapshotAnswer),
-    /// Start the core from the snapshot, which is on disk.
+    /// Start consensus from the snapshot, which is on disk.
     Install(MemberId, Manifest, Box<ReplicatedState>),
     /// Stop the node: the snapshot on disk cannot be used.
     Stop(String),
@@ -106,7 +106,7 @@ impl SnapshotReceiver {
             SnapshotPart::Offer(manifest) => SnapshotId::of(manifest),
             SnapshotPart::Data { id, .. } => *id,
         };
-        // The core has adopted a later term by now, unless no election can have reached it.
+        // Consensus has adopted a later term by now, unless no election can have reached it.
         let answer = if term == raft.term() {
             match part {
                 SnapshotPart::Offer(manifest) => self.offer(from, manifest, raft, snapshots),
@@ -229,7 +229,7 @@ impl SnapshotReceiver {
         Some(incoming.respond(answer))
     }
 
-    /// Continues once the disk or the core has made progress.
+    /// Continues once the disk or consensus has made progress.
     pub(crate) fn poll(&mut self, now: Time, raft: &Replica, snapshots: &mut Snapshots) -> Option<Step> {
         let incoming = self.incoming.as_ref()?;
         match incoming.stage {

@@ -1,5 +1,5 @@
 //! Sends snapshots to followers that need entries which the leader's log no longer holds. Each follower has one transfer. The sender
-//! reads the data from disk chunk by chunk and limits the bytes in flight. When messages are lost, the core requests the snapshot again,
+//! reads the data from disk chunk by chunk and limits the bytes in flight. When messages are lost, consensus requests the snapshot again,
 //! and the transfer resumes at the offset that the follower names.
 
 use std::collections::BTreeMap;
@@ -14,12 +14,13 @@ use crate::api::{SnapshotAnswer, SnapshotId, SnapshotPart};
 
 /// Data sent to one follower that it has not reported as stored.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// The core requests a snapshot with every heartbeat. After this many requests without a response, the follower is offered the snapshot
+/// Consensus requests a snapshot with every heartbeat. After this many requests without a response, the follower is offered the snapshot
 /// again. A broken connection interrupts the transfer at once; this covers other losses.
 const UNANSWERED_REQUESTS_MAX: u32 = 10;
-/// Each unanswered offer doubles that number, up to this multiple: over a slow link, a chunk takes longer than a few heartbeats, and another
-/// offer would begin it again.
+/// Each unanswered offer multiplies that number by [`PATIENCE_FACTOR`], up to this multiple: over a slow link, a chunk takes longer than a
+/// few heartbeats, and another offer would begin it again.
 const PATIENCE_MAX: u32 = 16;
+const PATIENCE_FACTOR: u32 = 2;
 /// Marks the IDs of the sender's reads.
 const READ_ID_BIT: u64 = 1 << 62;
 
@@ -41,13 +42,13 @@ struct Transfer {
     /// Bytes on the follower's disk.
     received: u64,
     is_reading: bool,
-    /// Requests of the core since the follower's last response.
+    /// Requests of consensus since the follower's last response.
     unanswered: u32,
     /// Multiple of [`UNANSWERED_REQUESTS_MAX`] before the next offer.
     patience: u32,
     /// The reason of the follower's last refusal.
     refused: Option<String>,
-    /// When the core requested it last.
+    /// When consensus requested it last.
     requested_at: Time,
 }
 
@@ -97,7 +98,7 @@ pub(crate) enum Outcome {
 }
 
 impl SnapshotSender {
-    /// The core reports that a follower needs a snapshot. Returns the message to send, and whether it begins a transfer. Snapshots that
+    /// Consensus reports that a follower needs a snapshot. Returns the message to send, and whether it begins a transfer. Snapshots that
     /// end before `base`, where the leader's log begins, are too old, except for `first`: a follower that keeps its whole log gets
     /// that one.
     pub(crate) fn request(
@@ -130,7 +131,7 @@ impl SnapshotSender {
             return None;
         }
         transfer.unanswered = 0;
-        transfer.patience = (transfer.patience * 2).min(PATIENCE_MAX);
+        transfer.patience = (transfer.patience * PATIENCE_FACTOR).min(PATIENCE_MAX);
         transfer.next = None;
         Some((SnapshotPart::Offer(transfer.manifest.clone()), false))
     }
@@ -197,15 +198,16 @@ impl SnapshotSender {
         of.map(|(&member, _)| member)
     }
 
-    /// Messages to a member may be lost. The core's next request offers it the same snapshot again, and it keeps the received chunks.
+    /// Messages to a member may be lost. The next request of consensus offers it the same snapshot again, and it keeps the received chunks.
     pub(crate) fn interrupted(&mut self, member: MemberId) {
         if let Some(transfer) = self.transfers.get_mut(&member) {
             transfer.next = None;
+            // This is as many unanswered requests as any transfer waits for.
             transfer.unanswered = UNANSWERED_REQUESTS_MAX * PATIENCE_MAX;
         }
     }
 
-    /// Ends transfers that the core has not requested for this long: the follower does not respond, or needs no snapshot any more.
+    /// Ends transfers that consensus has not requested for this long: the follower does not respond, or needs no snapshot any more.
     pub(crate) fn end_unrequested(&mut self, now: Time, within: Duration) {
         self.transfers
             .retain(|_, transfer| now < transfer.requested_at + within);
@@ -234,7 +236,7 @@ impl SnapshotSender {
                 Err(_) => removed.push(member),
             }
         }
-        // The core's next request begins a transfer of a newer snapshot.
+        // The next request of consensus begins a transfer of a newer snapshot.
         for member in removed {
             self.transfers.remove(&member);
         }

@@ -10,7 +10,7 @@ use raftlog_raft::ids::OperationIndex;
 use replicate_log::Checkpoint;
 use replicate_log::ConsumersControl::{self, Begin, Committed, End, Full, Handover, Load};
 
-use super::node::{TestNode, config, empty_disk};
+use super::node::{ExecuteOn, TestNode, config, empty_disk};
 use super::pair::{Pair, compact, raft, take_snapshot};
 use super::pod::{Pod, TestReplicator};
 use super::saved_snapshot::{member, random, start_restored};
@@ -29,11 +29,19 @@ fn setting(name: &str, values: u8) -> Arc<Changes> {
     Arc::new(Changes(vec![GroupChange::replacing(&name.into(), &group)]))
 }
 
-fn checkpoint(epoch: u64, changes: Arc<Changes>, is_last: bool) -> FromReplicator {
+fn checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
     FromReplicator::Checkpoint(Checkpoint {
         epoch,
         changes,
-        is_last,
+        is_last: false,
+    })
+}
+
+fn last_checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
+    FromReplicator::Checkpoint(Checkpoint {
+        epoch,
+        changes,
+        is_last: true,
     })
 }
 
@@ -85,7 +93,7 @@ impl Pod {
     }
 
     fn checkpoint(&mut self, epoch: u64, name: &str, values: u8) -> Vec<ConsumersControl> {
-        self.send(checkpoint(epoch, setting(name, values), false));
+        self.send(checkpoint(epoch, setting(name, values)));
         self.told()
     }
 }
@@ -134,16 +142,16 @@ fn large_table_is_loaded_part_by_part() {
 
 #[test]
 fn violation_of_the_protocol_closes_the_stream() {
-    let valid = || checkpoint(1, setting("a", 1), false);
+    let valid = || checkpoint(1, setting("a", 1));
     for (messages, why) in [
         (
             vec![valid(), valid()],
             "before the previous checkpoint is committed",
         ),
-        (vec![checkpoint(2, setting("a", 1), false)], "has not begun"),
-        (vec![checkpoint(1, setting("a", 1), true)], "without a handover"),
-        (vec![checkpoint(1, Arc::default(), false)], "is empty"),
-        (vec![checkpoint(1, setting("a", 21), false)], "beyond the limits"),
+        (vec![checkpoint(2, setting("a", 1))], "has not begun"),
+        (vec![last_checkpoint(1, setting("a", 1))], "without a handover"),
+        (vec![checkpoint(1, Arc::default())], "is empty"),
+        (vec![checkpoint(1, setting("a", 21))], "beyond the limits"),
     ] {
         let mut pod = Pod::in_epoch(config(1));
         for message in messages {
@@ -307,10 +315,9 @@ impl Pair {
     /// A leader in its first epoch with these groups, and another voter that has started from its snapshot.
     fn with_groups(names: &[&str]) -> Self {
         let mut pair = Self::new(1);
-        pair.leader.connect_replicator(false);
+        pair.leader.connect_replicator(ExecuteOn::EveryNode);
         for name in names {
-            pair.leader
-                .replicator_message(checkpoint(1, setting(name, 1), false));
+            pair.leader.replicator_message(checkpoint(1, setting(name, 1)));
         }
         take_snapshot(&mut pair.leader, 1);
         compact(&mut pair.leader);
@@ -345,10 +352,9 @@ fn transfer_waits_for_the_last_checkpoint() {
         assert_told(&pair.transfer(no_target), &[]);
     }
     assert_told(&pair.transfer(2), &[Handover]);
-    pair.leader
-        .handle(received(checkpoint(1, setting("b", 1), false)));
+    pair.leader.handle(received(checkpoint(1, setting("b", 1))));
     assert_told(&pair.told(HANDOVER_WAIT_MAX / 4), &[Committed]);
-    pair.leader.handle(received(checkpoint(1, setting("c", 1), true)));
+    pair.leader.handle(received(last_checkpoint(1, setting("c", 1))));
     assert_told(&pair.told(HANDOVER_WAIT_MAX / 4), &[Committed, End]);
     assert_eq!(pair.learner.status().role, Role::Leader);
     assert_eq!(groups(&pair.learner), ["a", "b", "c"]);
@@ -376,7 +382,7 @@ fn epoch_begins_again_after_a_failed_transfer() {
     while pair.step(end) {
         pair.network.retain(|(_, input)| !is_lost(input));
     }
-    pair.leader.handle(received(checkpoint(1, setting("b", 1), true)));
+    pair.leader.handle(received(last_checkpoint(1, setting("b", 1))));
     assert_told(&pair.told(SECOND), &[]);
     let mut table = Table::default();
     table.apply(&setting("a", 1));

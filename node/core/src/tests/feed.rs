@@ -5,14 +5,14 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 
 use super::follower::Follower;
-use super::node::{TestNode, empty_disk, proposal};
+use super::node::{ExecuteOn, TestNode, empty_disk, proposal};
 use crate::{Input, Query, ReplicatorEvent, Request};
 
 #[test]
 fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
     let mut follower = Follower::invited();
     follower.configure(follower.all());
-    follower.node.connect_replicator(false);
+    follower.node.connect_replicator(ExecuteOn::EveryNode);
     follower.append_operation();
     assert_eq!(
         follower.reported_commits(),
@@ -46,7 +46,7 @@ fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
 fn watched_replicator_learns_of_each_commit_at_once() {
     let mut follower = Follower::invited();
     follower.configure(follower.all());
-    follower.node.connect_replicator(false);
+    follower.node.connect_replicator(ExecuteOn::EveryNode);
     follower
         .node
         .handle(Input::Replicator(ReplicatorEvent::Watched(true)));
@@ -71,7 +71,7 @@ fn leader_reports_the_commit_index_that_it_is_asked_for_at_once() {
     };
     assert_eq!(ask(&mut node, false), None, "it does not lead yet");
     node.run(Duration::from_secs(10));
-    node.connect_replicator(false);
+    node.connect_replicator(ExecuteOn::EveryNode);
     node.submit(1..=1);
     for (index, is_confirmed) in [(3, false), (5, true)] {
         for id in [index - 1, index] {

@@ -23,16 +23,23 @@ use crate::{
 
 const STEP: Duration = Duration::from_millis(20);
 
-fn replicator(retain_all: bool) -> TestReplicator {
+/// The operations that a node or replicator keeps: all with `--retain-all`, and otherwise those since a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keeps {
+    All,
+    Recent,
+}
+
+fn replicator(keeps: Keeps) -> TestReplicator {
     let mut replicator = TestReplicator::with_state_bytes(100);
-    replicator.retain_all = retain_all;
+    replicator.retain_all = keeps == Keeps::All;
     replicator
 }
 
 /// A node with a snapshot every 10 entries, and with messages of a few entries. Node 1 forms the cluster.
-fn pod(node: NodeNumber, retain_all: bool) -> Pod {
+fn pod(node: NodeNumber, keeps: Keeps) -> Pod {
     let config = NodeConfig {
-        retain_all,
+        retain_all: keeps == Keeps::All,
         snapshots: SnapshotPolicy {
             every_operations: 10,
             every_bytes: None,
@@ -48,10 +55,11 @@ fn pod(node: NodeNumber, retain_all: bool) -> Pod {
             waiting_config(node)
         }
     };
-    Pod::start(config, empty_disk(), replicator(retain_all)).unwrap()
+    Pod::start(config, empty_disk(), replicator(keeps)).unwrap()
 }
 
-fn restart(mut pod: Pod, retain_all: bool) -> Pod {
+fn restart(mut pod: Pod, keeps: Keeps) -> Pod {
+    let retain_all = keeps == Keeps::All;
     pod.config.retain_all = retain_all;
     pod.replicator.retain_all = retain_all;
     pod.restart().unwrap()
@@ -165,17 +173,17 @@ impl Cluster {
 
 #[test]
 fn new_member_gets_every_entry() {
-    let mut cluster = Cluster::of(pod(1, true));
+    let mut cluster = Cluster::of(pod(1, Keeps::All));
     cluster.submit(100, 100);
     let (on_disk, in_memory) = first_indexes(cluster.pod(1));
     assert!(on_disk == 1 && in_memory > 70, "{on_disk}, {in_memory}");
-    cluster.add_voter(pod(2, true));
+    cluster.add_voter(pod(2, Keeps::All));
     cluster.assert_history(2, 1);
     assert!(
         cluster.pod(2).status().kept.snapshot_index.0 > 0,
         "it takes its own snapshots"
     );
-    cluster.add_learner(pod(3, false));
+    cluster.add_learner(pod(3, Keeps::Recent));
     assert!(
         first_indexes(cluster.pod(3)).0 > 70,
         "a member without the setting starts from a snapshot"
@@ -192,11 +200,11 @@ fn new_member_gets_every_entry() {
 fn new_state_machine_starts_from_the_leaders_newest_snapshot_and_gets_every_entry() {
     // The leader has no snapshot, a single one, and a log that is compacted in memory.
     for operations in [3, 15, 55] {
-        let mut cluster = Cluster::of(pod(1, true));
+        let mut cluster = Cluster::of(pod(1, Keeps::All));
         cluster.submit(operations, 100);
         let has_snapshot = cluster.pod(1).status().kept.snapshot_index.0 > 0;
         assert_eq!(has_snapshot, operations > 3);
-        let mut new = pod(2, true);
+        let mut new = pod(2, Keeps::All);
         new.replicator.awaits_snapshot = true;
         cluster.add_learner(new);
         cluster.assert_history(2, 1);
@@ -211,24 +219,24 @@ fn new_state_machine_starts_from_the_leaders_newest_snapshot_and_gets_every_entr
 
 #[test]
 fn member_that_was_away_gets_the_entries_that_it_lacks() {
-    let mut cluster = Cluster::of(pod(1, true));
-    cluster.add_learner(pod(2, true));
+    let mut cluster = Cluster::of(pod(1, Keeps::All));
+    cluster.add_learner(pod(2, Keeps::All));
     cluster.submit(25, 100);
     let away = cluster.0.remove(&2).unwrap();
     cluster.submit(25, 100);
     let leader = cluster.0.remove(&1).unwrap();
-    cluster.0.insert(1, restart(leader, true));
+    cluster.0.insert(1, restart(leader, Keeps::All));
     cluster.submit(50, 100);
     cluster.run(Duration::from_secs(40));
     assert!(first_indexes(cluster.pod(1)).1 > 70);
-    cluster.0.insert(2, restart(away, true));
+    cluster.0.insert(2, restart(away, Keeps::All));
     cluster.run(Duration::from_secs(10));
     cluster.assert_history(2, 1);
 }
 
 #[test]
 fn replicator_continues_anywhere_in_the_history() {
-    let mut pod = pod(1, true);
+    let mut pod = pod(1, Keeps::All);
     let mut positions = vec![pod.replicator.last];
     for _ in 0..60 {
         pod.submit_many(1);
@@ -261,7 +269,7 @@ fn replicator_continues_anywhere_in_the_history() {
 #[test]
 fn member_with_a_stuck_executor_catches_up_and_skips_nothing() {
     let small = |node| {
-        let mut pod = pod(node, true);
+        let mut pod = pod(node, Keeps::All);
         pod.config.snapshots.every_bytes = Some(20_000);
         pod.restart().unwrap()
     };
@@ -275,7 +283,7 @@ fn member_with_a_stuck_executor_catches_up_and_skips_nothing() {
     let (on_disk, in_memory) = first_indexes(cluster.pod(2));
     assert!(on_disk == 1 && in_memory > 100, "{on_disk}, {in_memory}");
     let stuck = cluster.pod(2);
-    stuck.replicator = replicator(true);
+    stuck.replicator = replicator(Keeps::All);
     stuck.connect();
     cluster.run(Duration::from_secs(1));
     cluster.assert_history(2, 1);
@@ -283,12 +291,12 @@ fn member_with_a_stuck_executor_catches_up_and_skips_nothing() {
 
 #[test]
 fn leader_without_the_history_hands_over() {
-    let mut cluster = Cluster::of(pod(1, false));
-    cluster.add_voter(pod(2, true));
-    cluster.add_voter(pod(3, false));
+    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
+    cluster.add_voter(pod(2, Keeps::All));
+    cluster.add_voter(pod(3, Keeps::Recent));
     cluster.submit(50, 100);
     let holder = cluster.0.remove(&2).unwrap();
-    cluster.add_learner(pod(4, true));
+    cluster.add_learner(pod(4, Keeps::All));
     let progress = cluster.pod(1).status().progress;
     let waiting = progress.iter().find(|member| member.node == 4).unwrap();
     assert_eq!(waiting.waits_for_history_of, Some(2));
@@ -301,15 +309,15 @@ fn leader_without_the_history_hands_over() {
 
 #[test]
 fn voter_that_the_quorum_needs_does_not_wait_for_history() {
-    let mut cluster = Cluster::of(pod(1, false));
-    cluster.add_voter(pod(2, true));
-    cluster.add_voter(pod(3, false));
+    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
+    cluster.add_voter(pod(2, Keeps::All));
+    cluster.add_voter(pod(3, Keeps::Recent));
     let away = cluster.0.remove(&3).unwrap();
     cluster.submit(50, 100);
     cluster.run(Duration::from_secs(40));
     cluster.0.remove(&2);
     let id = away.node.id();
-    cluster.0.insert(3, restart(away, true));
+    cluster.0.insert(3, restart(away, Keeps::All));
     cluster.pod(1).node.handle(Input::PeerStreamBroken(id));
     cluster.run(Duration::from_secs(20));
     cluster.submit(1, 100);
@@ -319,12 +327,12 @@ fn voter_that_the_quorum_needs_does_not_wait_for_history() {
 
 #[test]
 fn nobody_waits_for_a_voter_that_is_being_replaced() {
-    let mut cluster = Cluster::of(pod(1, false));
-    cluster.add_voter(pod(2, true));
-    cluster.add_voter(pod(3, false));
+    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
+    cluster.add_voter(pod(2, Keeps::All));
+    cluster.add_voter(pod(3, Keeps::Recent));
     cluster.submit(50, 100);
     let dead = cluster.0.remove(&2).unwrap();
-    cluster.add_learner(pod(4, true));
+    cluster.add_learner(pod(4, Keeps::All));
     assert_eq!(cluster.pod(4).status().last_index, OperationIndex(0));
     cluster.change(Change::AddLearner(Member {
         id: MemberId::new(77).unwrap(),
@@ -337,8 +345,8 @@ fn nobody_waits_for_a_voter_that_is_being_replaced() {
 
 #[test]
 fn member_refuses_a_snapshot_that_would_leave_a_gap() {
-    let mut cluster = Cluster::of(pod(1, false));
-    cluster.add_learner(pod(2, true));
+    let mut cluster = Cluster::of(pod(1, Keeps::Recent));
+    cluster.add_learner(pod(2, Keeps::All));
     cluster.submit(5, 100);
     let away = cluster.0.remove(&2).unwrap();
     cluster.submit(50, 100);
@@ -357,39 +365,39 @@ fn member_refuses_a_snapshot_that_would_leave_a_gap() {
 
 #[test]
 fn history_that_began_later_survives_restarts_recovery_and_replacement() {
-    let mut first = pod(1, false);
+    let mut first = pod(1, Keeps::Recent);
     first.submit_many(50);
-    let mut first = restart(first, true);
+    let mut first = restart(first, Keeps::All);
     let (begins, _) = first_indexes(&first);
     assert!(begins > 20, "{begins}");
     first.submit_many(50);
-    let mut first = restart(first, true);
+    let mut first = restart(first, Keeps::All);
     let member = OfflineMember::open(&mut first.node.disk).unwrap();
     let random = &mut ChaCha8Rng::seed_from_u64(5);
     member.force_new_cluster(&mut first.node.disk, random).unwrap();
-    let mut cluster = Cluster::of(restart(first, true));
+    let mut cluster = Cluster::of(restart(first, Keeps::All));
     assert_eq!(cluster.pod(1).snapshot_files().len(), 3);
     for node in [2, 3] {
-        cluster.add_voter(pod(node, true));
+        cluster.add_voter(pod(node, Keeps::All));
         cluster.submit(40, 100);
         let old = cluster.pod(node - 1).node.id();
         cluster.change(Change::Remove(old));
         cluster.0.remove(&(node - 1));
         cluster.assert_history(node, begins);
     }
-    let last = restart(cluster.0.remove(&3).unwrap(), false);
+    let last = restart(cluster.0.remove(&3).unwrap(), Keeps::Recent);
     assert_eq!(last.snapshot_files().len(), 2);
 }
 
 #[test]
 fn node_says_which_history_a_corrupt_first_snapshot_costs() {
-    let mut pod = pod(1, false);
+    let mut pod = pod(1, Keeps::Recent);
     pod.submit_many(50);
-    let mut pod = restart(pod, true);
+    let mut pod = restart(pod, Keeps::All);
     pod.submit_many(50);
     let (begins, _) = first_indexes(&pod);
     pod.corrupt_end(pod.snapshot_files()[0]);
-    let pod = restart(pod, true);
+    let pod = restart(pod, Keeps::All);
     let lost = first_indexes(&pod).0 - 1;
     let expected = format!("no longer passes on the operations up to index {lost},");
     let notices = &pod.node.notices;
@@ -401,7 +409,7 @@ fn node_says_which_history_a_corrupt_first_snapshot_costs() {
 
 #[test]
 fn replicator_gets_no_snapshot_that_would_leave_a_gap() {
-    let mut pod = pod(1, false);
+    let mut pod = pod(1, Keeps::Recent);
     pod.submit_many(5);
     pod.node.run(STEP);
     pod.settle();
@@ -420,7 +428,7 @@ fn replicator_gets_no_snapshot_that_would_leave_a_gap() {
 
 #[test]
 fn lost_state_is_restored_only_after_the_replicator_has_the_operations() {
-    let mut pod = pod(1, true);
+    let mut pod = pod(1, Keeps::All);
     pod.submit_many(5);
     pod.node.run(STEP);
     pod.settle();
@@ -441,23 +449,26 @@ fn lost_state_is_restored_only_after_the_replicator_has_the_operations() {
 
 #[test]
 fn full_disk_of_the_replicator_refuses_submissions() {
-    for retain_all in [true, false] {
-        let mut pod = pod(1, retain_all);
+    for keeps in [Keeps::All, Keeps::Recent] {
+        let mut pod = pod(1, keeps);
         for disk_full in [true, false] {
             pod.send(FromReplicator::Progress(Progress {
                 disk_full,
                 ..executed_through(pod.replicator.executed.index.0, None)
             }));
             let refusal = pod.submit(b"operation".to_vec(), None).err();
-            assert_eq!(refusal, (retain_all && disk_full).then_some(Refusal::DiskFull));
+            assert_eq!(
+                refusal,
+                (keeps == Keeps::All && disk_full).then_some(Refusal::DiskFull)
+            );
         }
     }
 }
 
 #[test]
 fn corrupt_end_of_the_log_does_not_cost_the_history() {
-    let mut cluster = Cluster::of(pod(1, true));
-    cluster.add_voter(pod(2, true));
+    let mut cluster = Cluster::of(pod(1, Keeps::All));
+    cluster.add_voter(pod(2, Keeps::All));
     cluster.submit(25, 100);
     let follower = cluster.pod(2);
     let within = Duration::from_secs(10);
@@ -466,7 +477,7 @@ fn corrupt_end_of_the_log_does_not_cost_the_history() {
     let mut follower = cluster.0.remove(&2).unwrap();
     assert_eq!(follower.status().kept.snapshot_index.0, 25);
     corrupt_end_of_log(&mut follower.node.disk);
-    let follower = restart(follower, true);
+    let follower = restart(follower, Keeps::All);
     assert_eq!(follower.status().last_index.0, 24);
     let id = follower.node.id();
     cluster.0.insert(2, follower);
@@ -478,7 +489,7 @@ fn corrupt_end_of_the_log_does_not_cost_the_history() {
 #[test]
 fn start_skips_the_history_and_checks_it_later() {
     let start = |disk: MemoryDisk, config: &NodeConfig| TestNode::open(config.clone(), disk).unwrap();
-    let mut pod = pod(1, true);
+    let mut pod = pod(1, Keeps::All);
     for _ in 0..120 {
         pod.submit(vec![7; 100_000], None).unwrap();
     }

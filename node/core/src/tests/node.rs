@@ -203,10 +203,18 @@ impl TestNode {
     }
 
     /// An empty replicator connects. With `on_leader` it executes only while this node leads.
-    pub(super) fn connect_replicator(&mut self, on_leader: bool) {
+    pub(super) fn connect_replicator(&mut self, execute_on: ExecuteOn) {
+        let on_leader = execute_on == ExecuteOn::Leader;
         self.replicator_event(ReplicatorEvent::Opened);
         self.replicator_message(FromReplicator::Position(empty_position(on_leader)));
     }
+}
+
+/// The members whose replicators execute operations.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ExecuteOn {
+    EveryNode,
+    Leader,
 }
 
 pub(super) fn proposal(id: RequestId, data: impl Into<Bytes>) -> Proposal {

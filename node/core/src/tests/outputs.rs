@@ -6,7 +6,7 @@ use raftlog_proto::v1::{ExecutorStatus, StateMachineOutput};
 use raftlog_raft::feature::Supports;
 use replicate_log::Outputs;
 
-use super::node::{TestNode, config, empty_disk, executed_through, proposal};
+use super::node::{ExecuteOn, TestNode, config, empty_disk, executed_through, proposal};
 use super::pair::{Pair, raft};
 use crate::{
     Change, FromReplicator, Input, MembershipChange, NodeConfig, Progress, ReplicatorEvent, Request,
@@ -17,7 +17,7 @@ use crate::{
 fn leader(config: NodeConfig) -> TestNode {
     let mut node = TestNode::open(config, empty_disk()).unwrap();
     node.run(Duration::from_secs(10));
-    node.connect_replicator(false);
+    node.connect_replicator(ExecuteOn::EveryNode);
     node.run(Duration::from_secs(1));
     node.submit(1..=1);
     node
@@ -65,7 +65,7 @@ fn only_the_next_outputs_are_appended() {
 fn request_is_repeated_on_a_new_stream_and_for_a_missing_output() {
     let mut node = leader(config(1));
     report(&mut node, 1);
-    node.connect_replicator(false);
+    node.connect_replicator(ExecuteOn::EveryNode);
     report(&mut node, 1);
     assert_eq!(requests(&mut node), [0, 0]);
     for _ in 0..2 {
@@ -131,7 +131,7 @@ fn outputs_wait_until_a_new_state_machine_has_applied_those_of_the_log() {
     let mut node = leader(config(1));
     report(&mut node, 2);
     answer(&mut node, 0, 2);
-    node.connect_replicator(false);
+    node.connect_replicator(ExecuteOn::EveryNode);
     requests(&mut node);
     for (executed, expected) in [(2, &[][..]), (3, &[2])] {
         node.replicator_message(FromReplicator::Progress(Progress {
@@ -165,10 +165,10 @@ fn leader_that_differs_appends_outputs_only_without_a_successor() {
         dry_run: false,
     }));
     // A member that has joined ends its first stream once it knows that the leader has no snapshot.
-    pair.learner.connect_replicator(false);
+    pair.learner.connect_replicator(ExecuteOn::EveryNode);
     pair.run(Duration::from_secs(5));
     for node in [&mut pair.leader, &mut pair.learner] {
-        node.connect_replicator(false);
+        node.connect_replicator(ExecuteOn::EveryNode);
         report_machine(node, 0);
         node.replicator_message(FromReplicator::Progress(Progress {
             last_output: 1,

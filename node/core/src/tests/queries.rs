@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::node::{TestNode, empty_disk, executed_through};
+use super::node::{ExecuteOn, TestNode, empty_disk, executed_through};
 use crate::{
     FromReplicator, Input, Progress, Query, QueryRefusal, ReplicatorEvent, RequestId, StreamEnd, ToReplicator,
 };
@@ -13,7 +13,7 @@ fn node_with_replicator() -> TestNode {
     let mut node = TestNode::single_voter(empty_disk());
     node.run(Duration::from_secs(10));
     node.submit(1..=5);
-    node.connect_replicator(false);
+    node.connect_replicator(ExecuteOn::EveryNode);
     node
 }
 
@@ -25,13 +25,30 @@ fn execute(node: &mut TestNode, index: u64) {
     node.replicator_message(FromReplicator::Progress(progress));
 }
 
-fn query(node: &mut TestNode, id: RequestId, allow_stale: bool) {
-    let query = Query {
+fn query(node: &mut TestNode, id: RequestId) {
+    ask(node, linearizable(node, id));
+}
+
+fn stale_query(node: &mut TestNode, id: RequestId) {
+    ask(
+        node,
+        Query {
+            allow_stale: true,
+            ..linearizable(node, id)
+        },
+    );
+}
+
+fn linearizable(node: &TestNode, id: RequestId) -> Query {
+    Query {
         id,
         query: "last".into(),
-        allow_stale,
+        allow_stale: false,
         until: node.now + Duration::from_secs(1),
-    };
+    }
+}
+
+fn ask(node: &mut TestNode, query: Query) {
     node.handle(Input::Query(query));
     node.run(Duration::from_millis(10));
 }
@@ -58,8 +75,8 @@ fn respond(node: &mut TestNode, id: u64, index: u64) {
 fn query_waits_for_operations_committed_before_it_unless_it_may_be_stale() {
     let mut node = node_with_replicator();
     execute(&mut node, 3);
-    query(&mut node, 11, false);
-    query(&mut node, 12, true);
+    query(&mut node, 11);
+    stale_query(&mut node, 12);
     assert_eq!(sent(&node), [12], "3 of 5 operations are executed");
     respond(&mut node, 12, 3);
     execute(&mut node, 5);
@@ -76,8 +93,8 @@ fn query_waits_for_operations_committed_before_it_unless_it_may_be_stale() {
 fn queries_time_out_while_the_replicator_is_stuck() {
     let mut node = node_with_replicator();
     execute(&mut node, 3);
-    query(&mut node, 11, false);
-    query(&mut node, 12, true);
+    query(&mut node, 11);
+    stale_query(&mut node, 12);
     node.run(Duration::from_secs(2));
     assert_eq!(
         node.query_results[&11],
@@ -89,7 +106,7 @@ fn queries_time_out_while_the_replicator_is_stuck() {
     assert_eq!(node.query_results[&12], Err(QueryRefusal::NotAnsweredInTime));
     respond(&mut node, 12, 3);
     execute(&mut node, 5);
-    query(&mut node, 13, false);
+    query(&mut node, 13);
     respond(&mut node, 13, 5);
     assert!(node.query_results[&13].is_ok(), "the replicator has recovered");
 }
@@ -97,10 +114,10 @@ fn queries_time_out_while_the_replicator_is_stuck() {
 #[test]
 fn queries_are_refused_without_a_replicator() {
     let mut node = TestNode::single_voter(empty_disk());
-    query(&mut node, 10, true);
+    stale_query(&mut node, 10);
     node.run(Duration::from_secs(10));
-    query(&mut node, 11, true);
-    query(&mut node, 12, false);
+    stale_query(&mut node, 11);
+    query(&mut node, 12);
     assert_eq!(
         node.query_results[&10],
         Err(QueryRefusal::NoLeader { leader: None })
@@ -111,7 +128,7 @@ fn queries_are_refused_without_a_replicator() {
 
     let mut node = node_with_replicator();
     execute(&mut node, 5);
-    query(&mut node, 11, false);
+    query(&mut node, 11);
     node.replicator_event(ReplicatorEvent::Closed);
     assert_eq!(node.query_results[&11], Err(QueryRefusal::NoReplicator));
 }
@@ -120,13 +137,13 @@ fn queries_are_refused_without_a_replicator() {
 fn response_of_a_restarted_executor_is_refused_and_an_unknown_response_closes_the_stream() {
     let mut node = node_with_replicator();
     execute(&mut node, 5);
-    query(&mut node, 11, false);
+    query(&mut node, 11);
     respond(&mut node, 11, 4);
     let Err(QueryRefusal::Executor(refused)) = &node.query_results[&11] else {
         panic!("{:?}", node.query_results)
     };
     assert!(refused.message.contains("but 5 before"), "{}", refused.message);
-    query(&mut node, 12, false);
+    query(&mut node, 12);
     respond(&mut node, 99, 5);
     assert_eq!(node.query_results[&12], Err(QueryRefusal::NoReplicator));
     let last = node.stream_ends.last();

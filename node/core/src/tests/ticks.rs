@@ -7,7 +7,7 @@ use raftlog_application::entry::Payload;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_time::UnixMicros;
 
-use super::node::{TestNode, config, empty_disk, executed_through};
+use super::node::{ExecuteOn, TestNode, config, empty_disk, executed_through};
 use crate::{FromReplicator, Input, NodeConfig, Progress, ReplicatorEvent, Request};
 
 const SECOND: u64 = 1_000_000;
@@ -18,7 +18,7 @@ const START: u64 = 1 << 50;
 fn leader(config: NodeConfig) -> TestNode {
     let mut node = TestNode::open(config, empty_disk()).unwrap();
     node.run(Duration::from_secs(10));
-    node.connect_replicator(false);
+    node.connect_replicator(ExecuteOn::EveryNode);
     node.run(Duration::from_secs(1));
     node.handle(Input::WallClock(UnixMicros(START - SECOND - 10_000)));
     node.submit(1..=1);

@@ -9,7 +9,7 @@ use raftlog_storage::snapshots::{Manifest, Whole};
 use raftlog_storage::{Disk as _, Op};
 use rand::RngExt as _;
 
-use super::node::{TestNode, empty_disk, executed_through, proposal};
+use super::node::{ExecuteOn, TestNode, empty_disk, executed_through, proposal};
 use super::pair::{
     Pair, STATE_BYTES, committed, compact, manifest, open, origin, pair_config, parts, raft, take_snapshot,
 };
@@ -365,7 +365,7 @@ fn follower_takes_its_own_snapshot_if_the_sender_disappears() {
     pair.network.clear();
     let learner = &mut pair.learner;
     learner.run(Duration::from_mins(1));
-    learner.connect_replicator(false);
+    learner.connect_replicator(ExecuteOn::EveryNode);
     let last = raft(learner).log().replicated_state().operation_index;
     learner.replicator_message(FromReplicator::Progress(executed_through(last.0, None)));
     learner.run(Duration::from_millis(100));

@@ -113,7 +113,7 @@ fn connected(position: Position) -> Feed {
     feed
 }
 
-/// The same, and its first steps.
+/// A feed whose replicator has sent its position, and its first steps.
 fn started(position: Position, log: &Log, committed: OperationIndex) -> (Feed, Vec<Step>) {
     let mut feed = connected(position);
     let steps = feed.poll(view(log, committed));

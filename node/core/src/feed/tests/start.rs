@@ -206,7 +206,7 @@ fn entries_read_for_comparison_are_not_fed() {
     let mut fed = Vec::new();
     while let Some(step) = steps.pop() {
         match step {
-            Step::Read(first, last, _) => {
+            Step::Read { first, last, .. } => {
                 assert!(steps.is_empty());
                 feed.entries_read(whole.entries(first, last, 1 << 20).unwrap());
                 steps = feed.poll(view(&evicted, OperationIndex(5)));
@@ -294,7 +294,7 @@ fn last_and_commit_position_are_compared_after_both_have_left_memory() {
         OperationIndex(5),
     );
     for _ in 0..4 {
-        if let [Step::Read(first, last, _)] = steps[..] {
+        if let [Step::Read { first, last, .. }] = steps[..] {
             let read = entries
                 .iter()
                 .filter(|entry| (first..=last).contains(&entry.log_index));

@@ -8,7 +8,7 @@ use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::message::LogPosition;
 
-use super::Progress;
+use super::Situation;
 use crate::log_budget::SnapshotInterval;
 
 /// Number of copies that are made between two snapshots.
@@ -22,23 +22,23 @@ const KEYS_MAX: usize = 8_192;
 
 /// The replicated state after some recent entries, oldest first. The entries may be uncommitted.
 #[derive(Debug, Default)]
-pub(super) struct Checkpoints(VecDeque<(LogPosition, ReplicatedState)>);
+pub(super) struct StateCopies(VecDeque<(LogPosition, ReplicatedState)>);
 
-impl Checkpoints {
+impl StateCopies {
     /// Makes a copy if that is due. The builder's own state is at `applied_through`, and the next snapshot waits for `bytes_min` of log.
     pub(super) fn update(
         &mut self,
-        progress: Progress<'_>,
+        situation: Situation<'_>,
         interval: SnapshotInterval,
         bytes_min: u64,
         applied_through: LogIndex,
     ) {
-        let Progress {
+        let Situation {
             log,
             log_size,
             executed,
             ..
-        } = progress;
+        } = situation;
         // The replicator chooses no operation before those that it has executed.
         while self
             .0
@@ -51,7 +51,7 @@ impl Checkpoints {
         let last = log.last();
         let state = log.replicated_state();
         let entries = last.index.since(previous);
-        // Whether these entries are more than so many parts of the time between two snapshots.
+        // The interval between two snapshots has `PER_SNAPSHOT` parts. This tells whether a range of entries exceeds that many `parts`.
         let exceed = |after: LogIndex, through: LogIndex, parts: u64| {
             let operations =
                 |at: LogIndex| log.operation_index_at(at.clamp(log.base().position.index, last.index));
@@ -94,7 +94,7 @@ mod tests {
     use crate::log_size::LogSize;
 
     /// Appends operations up to that index, with a copy after every tenth.
-    fn append(checkpoints: &mut Checkpoints, log: &mut Log, through: u64, term: Term, executed: u64) {
+    fn append(copies: &mut StateCopies, log: &mut Log, through: u64, term: Term, executed: u64) {
         let interval = SnapshotInterval {
             entries: 9 * PER_SNAPSHOT,
             bytes: u64::MAX,
@@ -106,7 +106,7 @@ mod tests {
                 session: None,
             });
             log.push(log.replicated_state().next_entry(index, term, operation));
-            let progress = Progress {
+            let situation = Situation {
                 log,
                 log_size: &LogSize::new(LogIndex(0), 1),
                 committed: LogIndex(0),
@@ -115,24 +115,18 @@ mod tests {
                 lacks_state: false,
                 is_needed: false,
             };
-            checkpoints.update(progress, interval, 0, LogIndex(0));
+            copies.update(situation, interval, 0, LogIndex(0));
         }
     }
 
     #[test]
     fn copies_stay_near_the_executed_operation() {
-        let mut checkpoints = Checkpoints::default();
+        let mut copies = StateCopies::default();
         let mut log = Log::new(ReplicatedState::default(), 0);
-        append(&mut checkpoints, &mut log, 200, Term(1), 55);
-        assert!(
-            checkpoints
-                .0
-                .iter()
-                .map(|(at, _)| at.index.0)
-                .eq([50, 60, 70, 80])
-        );
-        assert_eq!(checkpoints.take(LogIndex(49), &log), None);
-        let (index, state) = checkpoints.take(LogIndex(69), &log).unwrap();
+        append(&mut copies, &mut log, 200, Term(1), 55);
+        assert!(copies.0.iter().map(|(at, _)| at.index.0).eq([50, 60, 70, 80]));
+        assert_eq!(copies.take(LogIndex(49), &log), None);
+        let (index, state) = copies.take(LogIndex(69), &log).unwrap();
         assert_eq!(
             (index, Some(state.running_hash)),
             (LogIndex(60), log.running_hash_at(LogIndex(60)))
@@ -141,7 +135,7 @@ mod tests {
 
     #[test]
     fn many_sessions_are_copied_once_before_a_snapshot_is_due() {
-        let mut checkpoints = Checkpoints::default();
+        let mut copies = StateCopies::default();
         let mut log = Log::new(ReplicatedState::default(), 0);
         for index in (1..=200).map(LogIndex) {
             log.push(
@@ -150,18 +144,18 @@ mod tests {
             );
         }
         // A copy that stands for the last of those while the sessions were few.
-        checkpoints.0.push_back((log.last(), ReplicatedState::default()));
-        append(&mut checkpoints, &mut log, 390, Term(1), 0);
-        assert!(checkpoints.0.iter().map(|(at, _)| at.index.0).eq([200, 280]));
+        copies.0.push_back((log.last(), ReplicatedState::default()));
+        append(&mut copies, &mut log, 390, Term(1), 0);
+        assert!(copies.0.iter().map(|(at, _)| at.index.0).eq([200, 280]));
     }
 
     #[test]
     fn copy_of_a_truncated_entry_is_not_used() {
-        let mut checkpoints = Checkpoints::default();
+        let mut copies = StateCopies::default();
         let mut log = Log::new(ReplicatedState::default(), 0);
-        append(&mut checkpoints, &mut log, 25, Term(1), 0);
+        append(&mut copies, &mut log, 25, Term(1), 0);
         log.truncate(LogIndex(15));
-        append(&mut checkpoints, &mut log, 25, Term(2), 0);
-        assert_eq!(checkpoints.take(LogIndex(25), &log).unwrap().0, LogIndex(10));
+        append(&mut copies, &mut log, 25, Term(2), 0);
+        assert_eq!(copies.take(LogIndex(25), &log).unwrap().0, LogIndex(10));
     }
 }

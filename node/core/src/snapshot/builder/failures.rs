@@ -24,9 +24,10 @@ impl Failures {
     /// The attempt ended for a reason that does not show that another would fail, such as a restart of the replicator. It counts only if
     /// that happens again before a snapshot succeeds.
     pub(super) fn interrupted(&mut self, why: &str) {
-        if std::mem::replace(&mut self.was_interrupted, true) {
+        if self.was_interrupted {
             self.failed(why);
         }
+        self.was_interrupted = true;
     }
 }
 

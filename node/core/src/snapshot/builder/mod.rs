@@ -1,15 +1,15 @@
 //! Builds snapshots. The node requests the state of the executor from its replicator, which chooses the operation. Meanwhile the builder
-//! brings a replicated state to the same operation, entry by entry from disk, from the last checkpoint on. Both are stored.
+//! brings a replicated state to the same operation, entry by entry from disk, from the last of its `copies` on. Both are stored.
 //!
 //! The builder keeps its own replicated state at the newest snapshot, so that it need not read that snapshot back to build the next
 //! snapshot. Each call does a bounded amount of work: a batch of entries, or as much of the replicated state as the disk's queue has
 //! space for.
 
-mod checkpoints;
+mod copies;
 mod failures;
-mod progress;
 mod recent;
 mod requests;
+mod situation;
 mod writer;
 
 use std::time::Duration;
@@ -32,11 +32,11 @@ use crate::api::{
 };
 use crate::log_budget::SnapshotInterval;
 
-use checkpoints::Checkpoints;
+use copies::StateCopies;
 use failures::Failures;
-pub(crate) use progress::Progress;
 use recent::Recent;
 use requests::SnapshotRequests;
+pub(crate) use situation::{Situation, whole_submissions};
 use writer::SnapshotWriter;
 
 /// Bytes of entries that are applied to the replicated state at once.
@@ -61,8 +61,9 @@ pub(crate) struct SnapshotBuilder {
     applied_through: LogIndex,
     /// Entries from this index on are being read back from disk.
     reading_from: Option<LogIndex>,
-    checkpoints: Checkpoints,
+    copies: StateCopies,
     state: State,
+    /// The ID of the last *order*, which is the builder's request to the replicator for its state.
     last_order: u64,
     /// After a failed attempt, the next attempt starts at this time at the earliest.
     not_before: Option<Time>,
@@ -85,8 +86,12 @@ enum State {
 pub(crate) enum Step {
     /// Send this to the replicator.
     Send(ToReplicator),
-    /// Read entries from the first index through the second, then call [`SnapshotBuilder::entries_read`]. The third is the limit in bytes.
-    Read(LogIndex, LogIndex, usize),
+    /// Read these entries, as many as fit into `bytes_max`, then call [`SnapshotBuilder::entries_read`].
+    Read {
+        first: LogIndex,
+        last: LogIndex,
+        bytes_max: usize,
+    },
     /// End the stream to the replicator: its state contradicts the log, for this reason.
     Refuse(String),
 }
@@ -108,7 +113,7 @@ impl SnapshotBuilder {
             replicated_state,
             applied_through,
             reading_from: None,
-            checkpoints: Checkpoints::default(),
+            copies: StateCopies::default(),
             state: State::Idle,
             last_order: 0,
             not_before: None,
@@ -185,7 +190,12 @@ impl SnapshotBuilder {
     }
 
     /// Continues a snapshot, or begins a snapshot that is due.
-    pub(crate) fn poll(&mut self, progress: Progress<'_>, snapshots: &mut Snapshots, now: Time) -> Vec<Step> {
+    pub(crate) fn poll(
+        &mut self,
+        situation: Situation<'_>,
+        snapshots: &mut Snapshots,
+        now: Time,
+    ) -> Vec<Step> {
         // The disk may be full because of the unfinished snapshot. Also, while a chunk is held, no other message of the replicator is
         // read.
         if matches!(self.state, State::Writing(_)) && snapshots.is_full_disk() {
@@ -194,12 +204,12 @@ impl SnapshotBuilder {
         }
         self.write_held(snapshots, now);
         let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
-        let delaying = snapshots.newest().filter(|_| !progress.is_needed);
+        let delaying = snapshots.newest().filter(|_| !situation.is_needed);
         let bytes_min = delaying.map_or(0, |manifest| self.interval.bytes_min(manifest.whole.bytes));
         let mut steps = Vec::new();
         if matches!(self.state, State::Idle)
             && self.not_before.is_none()
-            && self.is_due(progress, newest, bytes_min)
+            && self.is_due(situation, newest, bytes_min)
         {
             self.last_order += 1;
             self.state = State::Ordered(self.last_order);
@@ -208,23 +218,27 @@ impl SnapshotBuilder {
         let target = match &self.state {
             State::Writing(writer) => writer.last_index(),
             // A snapshot from the leader may end beyond the known commit index until the log begins after it.
-            _ => newest.min(progress.committed),
+            _ => newest.min(situation.committed),
         };
         if self.reading_from.is_none()
-            && let Some((index, state)) = self.checkpoints.take(target, progress.log)
+            && let Some((index, state)) = self.copies.take(target, situation.log)
             && index > self.applied_through
         {
             self.reset(state, index);
         }
-        // The replicator has chosen the operation of a requested snapshot, perhaps long ago: the checkpoint before it has to stay.
+        // The replicator has chosen the operation of a requested snapshot, perhaps long ago: the copy before it has to stay.
         if !matches!(self.state, State::Ordered(_)) {
-            self.checkpoints
-                .update(progress, self.interval, bytes_min, self.applied_through);
+            self.copies
+                .update(situation, self.interval, bytes_min, self.applied_through);
         }
         if self.applied_through < target {
             if self.reading_from.is_none() {
                 self.reading_from = Some(self.applied_through + 1);
-                steps.push(Step::Read(self.applied_through + 1, target, APPLY_BYTES));
+                steps.push(Step::Read {
+                    first: self.applied_through + 1,
+                    last: target,
+                    bytes_max: APPLY_BYTES,
+                });
             }
         } else if let Err(why) = self.write_replicated_state(snapshots, now) {
             steps.push(Step::Refuse(why.to_string()));
@@ -232,17 +246,19 @@ impl SnapshotBuilder {
         steps
     }
 
-    /// The limit on entries counts only once the log after `newest` has `bytes_min`.
-    fn is_due(&self, progress: Progress<'_>, newest: LogIndex, bytes_min: u64) -> bool {
-        let Progress { log, log_size, .. } = progress;
-        let executed = progress.executed.filter(|&executed| executed > OperationIndex(0));
-        let Some(executed) = executed.filter(|&executed| progress.has_committed(executed)) else {
+    /// Whether a snapshot is due. The limit on entries counts only once the log after `newest` has `bytes_min`.
+    fn is_due(&self, situation: Situation<'_>, newest: LogIndex, bytes_min: u64) -> bool {
+        let Situation { log, log_size, .. } = situation;
+        let executed = situation
+            .executed
+            .filter(|&executed| executed > OperationIndex(0));
+        let Some(executed) = executed.filter(|&executed| situation.has_committed(executed)) else {
             return false;
         };
         if executed < log.base().operation_index {
             return false;
         }
-        let last = progress.last_covered(executed);
+        let last = situation.last_covered(executed);
         let entries = last.since(newest);
         // Operations that were executed when a request arrived may not be durable yet.
         let is_requested = self.requests.wants(executed);
@@ -251,7 +267,7 @@ impl SnapshotBuilder {
         let count = entries.max(executed.since(log.operation_index_at(since)));
         let bytes = log_size.between(newest, last);
         let is_due = count >= self.interval.entries && bytes >= bytes_min || bytes >= self.interval.bytes;
-        entries > 0 && (is_requested || (is_due || progress.lacks_state) && !progress.only_requested)
+        entries > 0 && (is_requested || (is_due || situation.lacks_state) && !situation.only_requested)
     }
 
     /// Takes the entries of a [`Step::Read`] from `log`.
@@ -285,11 +301,11 @@ impl SnapshotBuilder {
     pub(crate) fn chunk(
         &mut self,
         chunk: SnapshotChunk,
-        progress: Progress<'_>,
+        situation: Situation<'_>,
         snapshots: &mut Snapshots,
         now: Time,
     ) -> anyhow::Result<()> {
-        let taken = self.take_chunk(chunk, progress, snapshots, now);
+        let taken = self.take_chunk(chunk, situation, snapshots, now);
         if let Err(why) = &taken {
             self.give_up(snapshots);
             self.failures.failed(&why.to_string());
@@ -300,7 +316,7 @@ impl SnapshotBuilder {
     fn take_chunk(
         &mut self,
         chunk: SnapshotChunk,
-        progress: Progress<'_>,
+        situation: Situation<'_>,
         snapshots: &mut Snapshots,
         now: Time,
     ) -> anyhow::Result<()> {
@@ -320,7 +336,7 @@ impl SnapshotBuilder {
             data,
         } = chunk;
         match (&self.state, snapshot) {
-            (State::Ordered(_), Some(state)) => self.begin(id, state, progress, snapshots, now)?,
+            (State::Ordered(_), Some(state)) => self.begin(id, state, situation, snapshots, now)?,
             (State::Writing(_), None) => {}
             (_, None) => {
                 bail!("the first chunk of its snapshot does not describe the snapshot");
@@ -360,11 +376,11 @@ impl SnapshotBuilder {
         &mut self,
         order: u64,
         state: StateSnapshot,
-        progress: Progress<'_>,
+        situation: Situation<'_>,
         snapshots: &mut Snapshots,
         now: Time,
     ) -> anyhow::Result<()> {
-        let log = progress.log;
+        let log = situation.log;
         let position = state.position;
         let held = log.replicated_state().operation_index;
         if position.index > held {
@@ -374,10 +390,10 @@ impl SnapshotBuilder {
             );
         }
         let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
-        let last = progress.last_covered(position.index);
+        let last = situation.last_covered(position.index);
         let is_useful =
-            progress.has_committed(position.index) && last > newest && last >= self.applied_through;
-        let Some(term) = progress.term_of(position).filter(|_| is_useful) else {
+            situation.has_committed(position.index) && last > newest && last >= self.applied_through;
+        let Some(term) = situation.term_of(position).filter(|_| is_useful) else {
             // The replicator went back, the leader's newer snapshot arrived meanwhile, or this node has restarted and does not know yet
             // that all of it is committed.
             self.failures.interrupted(NOT_COMMITTED);
@@ -451,7 +467,7 @@ impl SnapshotBuilder {
         Ok(())
     }
 
-    /// A snapshot is on disk. If this builder wrote it: its last operation, and how long it took.
+    /// A snapshot is on disk. If this builder wrote it, returns its last operation and how long it took.
     pub(crate) fn saved(&mut self, index: LogIndex, now: Time) -> Option<(OperationIndex, Duration)> {
         let State::Writing(writer) = &self.state else {
             return None;
@@ -481,7 +497,7 @@ impl SnapshotBuilder {
         self.state = State::Idle;
     }
 
-    /// Continues with the replicated state of a checkpoint, or of a snapshot from the leader after which the log now begins.
+    /// Continues with the replicated state from one of the copies, or from a snapshot from the leader after which the log now begins.
     pub(crate) fn reset(&mut self, replicated_state: ReplicatedState, applied_through: LogIndex) {
         self.replicated_state = replicated_state;
         self.applied_through = applied_through;

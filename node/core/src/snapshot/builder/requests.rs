@@ -27,7 +27,7 @@ struct PendingRequest {
 }
 
 impl SnapshotRequests {
-    /// Accepts or refuses a request; whether it was accepted. `executed` is `None` while no replicator is fed.
+    /// Accepts or refuses a request, and returns whether it was accepted. `executed` is `None` while no replicator is fed.
     pub(super) fn add(
         &mut self,
         now: Time,

@@ -1,5 +1,6 @@
-//! The progress of the log and the replicator, which decides about snapshots.
+//! The state of the log and of the replicator, from which the builder decides when a snapshot is due and where it ends.
 
+use raftlog_application::Replica;
 use raftlog_application::consensus::Log;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
@@ -7,10 +8,10 @@ use crate::api::OperationPosition;
 use crate::log_size::LogSize;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Progress<'a> {
+pub(crate) struct Situation<'a> {
     pub(crate) log: &'a Log,
     pub(crate) log_size: &'a LogSize,
-    /// min(commit index, own persisted index).
+    /// The last entry that is both committed and on this node's disk.
     pub(crate) committed: LogIndex,
     /// The last operation that the replicator has durably executed; `None` while it is not fed.
     pub(crate) executed: Option<OperationIndex>,
@@ -22,7 +23,28 @@ pub(crate) struct Progress<'a> {
     pub(crate) lacks_state: bool,
 }
 
-impl Progress<'_> {
+/// The last end of a submission at or before `executed`. An executor may stay inside a submission for any time, and no snapshot ends there.
+pub(crate) fn whole_submissions(log: &Log, executed: OperationIndex) -> OperationIndex {
+    match log.log_index_of(executed) {
+        Some(at) if log.operation_index_at(at) != executed => log.operation_index_at(at - 1),
+        _ => executed,
+    }
+}
+
+impl<'a> Situation<'a> {
+    /// The situation of a member whose replicator has durably executed that far. Nothing hastens or delays the next snapshot.
+    pub(crate) fn of(raft: &'a Replica, log_size: &'a LogSize, executed: Option<OperationIndex>) -> Self {
+        Self {
+            log: raft.log(),
+            log_size,
+            committed: raft.commit().min(raft.persisted_index()),
+            executed: executed.map(|executed| whole_submissions(raft.log(), executed)),
+            only_requested: false,
+            is_needed: false,
+            lacks_state: false,
+        }
+    }
+
     pub(super) fn has_committed(&self, operation: OperationIndex) -> bool {
         operation <= self.log.operation_index_at(self.committed)
     }
@@ -34,7 +56,7 @@ impl Progress<'_> {
         next.map_or(self.committed, |next| (next - 1).min(self.committed))
     }
 
-    /// A snapshot at this operation has the consumers as far as it can, if it covers the entries up to the result.
+    /// The entry that a snapshot at this operation has to cover, in order to have the latest checkpoint of consumers that it can have.
     pub(crate) fn last_checkpoint_with(&self, operation: OperationIndex) -> LogIndex {
         if operation < self.log.base().operation_index {
             return LogIndex(0);

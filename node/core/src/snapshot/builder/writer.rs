@@ -68,7 +68,7 @@ impl SnapshotWriter {
         self.state_received >= self.contents.state_bytes
     }
 
-    /// Takes a chunk of the replicator's state; whether the replicator had waited for the previous chunk. An error ends the
+    /// Takes a chunk of the replicator's state. Returns whether the replicator had waited for the previous chunk. An error ends the
     /// stream.
     pub(super) fn receive(&mut self, offset: u64, data: Bytes) -> anyhow::Result<bool> {
         let whole = self.contents.state_bytes;
@@ -81,7 +81,9 @@ impl SnapshotWriter {
             );
         }
         self.state_received = end;
-        Ok(self.held.replace((offset, data)).is_none())
+        let has_waited = self.held.is_none();
+        self.held = Some((offset, data));
+        Ok(has_waited)
     }
 
     /// Hands the held chunk to the disk, if its queue has space.
@@ -154,7 +156,7 @@ impl SnapshotWriter {
         snapshots.finish()
     }
 
-    /// If this is the snapshot that was saved: its last operation, and how long it took.
+    /// If this is the snapshot that was saved, returns its last operation and how long it took.
     pub(super) fn saved(&self, index: LogIndex, now: Time) -> Option<(OperationIndex, Duration)> {
         let is_own = self.is_finished && self.last.index == index;
         is_own.then(|| (self.contents.position.index, now - self.started))
