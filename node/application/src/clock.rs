@@ -214,7 +214,7 @@ impl Clocks {
         let Some(trusted) = heard.trusted else { return };
         match message.body {
             Body::AppendEntries(_) => self.trusted = Some(self.read(now, trusted)),
-            // A copy is behind by the delay of its message, so the latest is the best.
+            // A voter's copy of the trusted clock is behind by the delay of its messages, so the copy that is furthest ahead is the best.
             Body::Vote { .. } => {
                 let trusted = self.read(now, trusted);
                 self.trusted = self.trusted.max(Some(trusted));

@@ -32,7 +32,7 @@ impl FeatureLevel {
     pub const CONSUMERS: Self = Self(NonZeroU8::MIN.saturating_add(3));
     /// The leader appends the outputs of its state machine, and snapshots have their number.
     pub const OUTPUTS: Self = Self::CONSUMERS;
-    /// The owner of a consumer is as fine as the access rules that tell clients apart.
+    /// The owner of a consumer tells clients apart as finely as the access rules do.
     pub const FINE_OWNERS: Self = Self(NonZeroU8::MIN.saturating_add(4));
     /// An operation may have more headers.
     pub const MORE_HEADERS: Self = Self::FINE_OWNERS;
@@ -166,12 +166,12 @@ impl Supports {
         max: FeatureLevel::REHEARSED,
     };
 
-    /// The lowest.
+    /// The lowest level of the range.
     pub const fn min(self) -> FeatureLevel {
         self.min
     }
 
-    /// The highest.
+    /// The highest level of the range.
     pub const fn max(self) -> FeatureLevel {
         self.max
     }
