@@ -81,7 +81,7 @@ impl LogIo {
         assert_eq!(
             ticket,
             persist.ticket + self.earlier_appends,
-            "consensus and the log number appends in the same order"
+            "the core and the log number appends in the same order"
         );
     }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use raftlog_application::Replica;
 use raftlog_raft::ids::{ClusterId, OperationIndex, RequestId};
-
 use raftlog_time::Time;
 
 use super::epochs::Epochs;

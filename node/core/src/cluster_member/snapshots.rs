@@ -12,7 +12,6 @@ use super::log_io::{ReadPurpose, ReadRange};
 use super::snapshot_reads::Reader;
 use super::{ClusterMember, view};
 use crate::api::{Output, SnapshotId, Soundness};
-
 use crate::notice::Notice;
 use crate::snapshot::builder::{Situation, Step, whole_submissions};
 use crate::store::Store;

@@ -130,6 +130,7 @@ pub(super) struct Cluster {
     /// Members whose disks complete no writes, with their pending writes.
     pub(super) stalled: BTreeMap<u64, Vec<Persist>>,
     /// The application's effects that wait for the test.
+    #[allow(dead_code, reason = "the toy application has none")]
     pub(super) asked: Asked,
     pub(super) answers: BTreeMap<RequestId, Result<Committed, Refusal>>,
     pub(super) transferred: BTreeMap<RequestId, Result<MemberId, TransferRefusal>>,
@@ -350,7 +351,12 @@ impl Cluster {
     pub(super) fn run(&mut self, span: Duration) {
         let end = self.now + span;
         loop {
-            let due = self.members.values().map(|raft| raft.deadline()).min().unwrap();
+            let due = self
+                .members
+                .keys()
+                .map(|n| self.members[n].deadline())
+                .min()
+                .unwrap();
             if due > end {
                 break;
             }
@@ -480,10 +486,8 @@ impl Cluster {
     }
 
     pub(super) fn levels(&self) -> Vec<FeatureLevel> {
-        self.members
-            .values()
-            .map(|raft| raft.committed_feature_level())
-            .collect()
+        let level = |n: &u64| self.members[n].committed_feature_level();
+        self.members.keys().map(level).collect()
     }
 
     /// Log index at which the level is raised in a member's log.

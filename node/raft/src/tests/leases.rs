@@ -230,7 +230,7 @@ fn t6_4_1_member_with_a_shorter_timeout_does_not_campaign_early() {
     let heard_last = cluster
         .members
         .values()
-        .filter_map(|raft| raft.leader_heard_at())
+        .filter_map(Raft::leader_heard_at)
         .max()
         .unwrap();
     cluster.cut_off.insert(leader);

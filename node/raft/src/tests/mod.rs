@@ -32,7 +32,6 @@ use crate::effect::{ElectedBy, Notice, TransferRefusal};
 use crate::feature::{FeatureLevel, Supports};
 use crate::ids::{LogIndex, MemberId, NodeNumber, RequestId, Term};
 use crate::log::Entry as _;
-
 use crate::membership::change::{Change, ChangeRefusal, MembershipChange};
 use crate::message::{
     AppendEntriesResponse, Conflict, Full, LogPosition, READS_MAX, RequestVote, VoteAnswer,
