@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_client::{Client, Endpoint, Error, Options};
-use raftlog_health::{Consumers, Observation, ObservedConsumer, Problem, Situation};
+use raftlog_health::{ConsumersView, Observation, ObservedConsumer, Problem, Situation};
 use raftlog_http_api::{ConsumerJson, QueueJson};
 use raftlog_proto::v1::{Consumer, ListQueuesRequest, Queue, QueueState};
 use serde::{Serialize, Serializer};
@@ -18,16 +18,16 @@ use crate::{
 const PARKED_SHOWN_MAX: u32 = 3;
 
 /// The consumers of the cluster with these nodes.
-pub(crate) async fn check(common: &Common, nodes: &[Observation], timeout: Duration) -> Consumers {
-    match Consumers::without_asking(&Situation::new(nodes)) {
+pub(crate) async fn check(common: &Common, nodes: &[Observation], timeout: Duration) -> ConsumersView {
+    match ConsumersView::without_asking(&Situation::new(nodes)) {
         Some(known) => known,
         // A refused call would be a line in the audit log.
-        None if common.lacks_read => Consumers::Unchecked(
+        None if common.lacks_read => ConsumersView::Unchecked(
             "that needs the permission read; `raftctl consumer list` shows them".to_owned(),
         ),
         None => ask(common, nodes, timeout)
             .await
-            .unwrap_or_else(|error| Consumers::Unchecked(error.to_string())),
+            .unwrap_or_else(|error| ConsumersView::Unchecked(error.to_string())),
     }
 }
 
@@ -36,7 +36,7 @@ pub(crate) async fn ask(
     common: &Common,
     nodes: &[Observation],
     timeout: Duration,
-) -> Result<Consumers, Error> {
+) -> Result<ConsumersView, Error> {
     let situation = Situation::new(nodes);
     let is_member = |node: &&Observation| {
         node.status
@@ -59,7 +59,7 @@ pub(crate) async fn ask(
     }
     let mut consumers = calls.join_all().await;
     consumers.sort_by(|a, b| a.consumer.name.cmp(&b.consumer.name));
-    Ok(Consumers::Checked(consumers))
+    Ok(ConsumersView::Checked(consumers))
 }
 
 /// A consumer that the leader has just described.
@@ -87,7 +87,7 @@ pub(crate) async fn with_parked(client: Client, consumer: Consumer) -> ObservedC
 }
 
 /// A line for each consumer, followed by indented lines for its parked queues.
-pub(crate) fn lines(consumers: &Consumers) -> Vec<String> {
+pub(crate) fn lines(consumers: &ConsumersView) -> Vec<String> {
     let mut lines = Vec::new();
     for observed in consumers.checked().unwrap_or_default() {
         lines.push(format!(
@@ -149,7 +149,7 @@ impl<'a> Report<'a> {
 }
 
 /// Writes a list, or null if the consumers were not checked.
-pub(crate) fn serialize<S: Serializer>(consumers: &Consumers, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<S: Serializer>(consumers: &ConsumersView, serializer: S) -> Result<S::Ok, S::Error> {
     match consumers.checked() {
         Some(all) => serializer.collect_seq(all.iter().map(Report::of)),
         None => serializer.serialize_none(),

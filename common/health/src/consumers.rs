@@ -11,16 +11,16 @@ pub const CONSUMERS_LEVEL: u32 = 4;
 /// A consumer without a pull for this long has no workers. A single pull waits for up to a minute.
 const QUIET_MAX_MILLISECONDS: u64 = 120_000;
 
-/// The consumers of a cluster.
+/// The consumers of a cluster, as far as a caller could observe them.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Consumers {
-    /// Those that the caller may view, by name.
+pub enum ConsumersView {
+    /// The consumers that the caller may view, sorted by name.
     Checked(Vec<ObservedConsumer>),
     /// Nothing is known about them, for this reason.
     Unchecked(String),
 }
 
-impl Consumers {
+impl ConsumersView {
     /// The consumers, as far as they follow from the statuses of the members; `None` if the leader has to be asked.
     pub fn without_asking(situation: &Situation<'_>) -> Option<Self> {
         let lacks_replicator = |leader| member::replicator(leader).is_none();

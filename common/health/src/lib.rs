@@ -3,8 +3,8 @@
 //! A caller gathers an [`Observation`] of each node. [`member`] has the rules that need a single status, and [`Situation`] those that need
 //! all: the leader, the majority, and what becomes of [`Writes`]. [`findings()`] says in sentences what these rules find, with the next
 //! step for a user of `raftctl`. The operator maps each [`Problem`] to a condition, with sentences about pods.
-//! [`Raft`] has the stricter facts that it needs before it restarts a pod or changes the members. [`Consumers`] have findings of their own,
-//! which the operator does not use. It reads the [`DeliverStatus`] of their workers instead.
+//! [`RaftStatusView`] has the stricter facts that the operator needs before it restarts a pod or changes the members.
+//! [`ConsumersView`] has findings about consumers. The operator does not use them: it reads the [`DeliverStatus`] of their workers.
 //!
 //! Nothing here knows Kubernetes, reads a clock, or remembers an earlier status.
 
@@ -13,7 +13,7 @@ mod deliver;
 mod findings;
 pub mod member;
 mod observation;
-mod raft;
+mod raft_status_view;
 mod released;
 mod situation;
 #[cfg(test)]
@@ -24,9 +24,9 @@ pub mod words;
 #[cfg(test)]
 extern crate self as raftlog_health;
 
-pub use consumers::{CONSUMERS_LEVEL, Consumers, ObservedConsumer};
+pub use consumers::{CONSUMERS_LEVEL, ConsumersView, ObservedConsumer};
 pub use deliver::{ConsumerFigures, DeliverProblem, DeliverReason, DeliverStatus, EndpointState};
 pub use findings::{Advice, Finding, Impact, Problem, feature_findings, findings, notes};
 pub use observation::{Hidden, NoStatus, Observation, Silence};
-pub use raft::{Raft, newest_configuration};
+pub use raft_status_view::{RaftStatusView, newest_configuration};
 pub use situation::{Holdback, Situation, Writes};

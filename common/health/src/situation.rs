@@ -9,7 +9,7 @@ use raftlog_proto::v1::{FeatureLevelWait, Member, NodeStatus, ParkingStatus};
 use crate::{
     member::{self, Lack},
     observation::{Hidden, Observation},
-    raft::{newest_configuration, progress},
+    raft_status_view::{newest_configuration, progress},
     words,
 };
 

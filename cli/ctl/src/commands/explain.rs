@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use raftlog_client::{Endpoint, OperationLog, Options};
-use raftlog_health::{Consumers, Finding, Observation, Situation, findings, member, notes};
+use raftlog_health::{ConsumersView, Finding, Observation, Situation, findings, member, notes};
 use raftlog_proto::v1::GetLogStatusResponse;
 use serde::Serialize;
 use tokio::task::JoinSet;
@@ -47,7 +47,7 @@ struct Explanation {
     /// What holds the feature level back, and where history begins.
     notes: Vec<String>,
     #[serde(serialize_with = "consumers::serialize")]
-    consumers: Consumers,
+    consumers: ConsumersView,
 }
 
 /// Follows the state of an operation, which readers could take for its delivery.

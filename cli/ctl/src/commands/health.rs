@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use raftlog_health::{Consumers, Finding, Impact, Observation, Problem, Situation, member, words};
+use raftlog_health::{ConsumersView, Finding, Impact, Observation, Problem, Situation, member, words};
 use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
@@ -73,12 +73,12 @@ struct Health {
     /// The problems and remarks, as `explain` reports them.
     findings: Vec<Finding>,
     #[serde(serialize_with = "consumers::serialize")]
-    consumers: Consumers,
+    consumers: ConsumersView,
 }
 
 impl Health {
     /// Consumers belong to the teams that run their workers, so they never change the verdict.
-    fn add_consumers(&mut self, consumers: Consumers) {
+    fn add_consumers(&mut self, consumers: ConsumersView) {
         let findings = consumers.findings();
         self.remarks
             .extend(findings.iter().map(|finding| words::continued(&finding.cause)));
@@ -246,7 +246,7 @@ fn judge(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -> Health
             .collect(),
         unreachable_members: ready.flat_map(member::failed_connections).collect(),
         findings,
-        consumers: Consumers::Unchecked("the verdict comes first".to_owned()),
+        consumers: ConsumersView::Unchecked("the verdict comes first".to_owned()),
     }
 }
 

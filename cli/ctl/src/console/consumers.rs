@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use raftlog_client::Error;
 use raftlog_console::{Consumer, ParkedQueue};
-use raftlog_health::{Consumers, Observation, ObservedConsumer, Situation};
+use raftlog_health::{ConsumersView, Observation, ObservedConsumer, Situation};
 use raftlog_proto::reason;
 use tokio::sync::Mutex;
 
@@ -20,12 +20,12 @@ const INTERVAL_IF_DENIED: Duration = Duration::from_secs(30);
 
 /// The result of the latest check, and when the next is due.
 #[derive(Default)]
-pub(super) struct Checks(Mutex<Option<(Consumers, Instant)>>);
+pub(super) struct Checks(Mutex<Option<(ConsumersView, Instant)>>);
 
 impl Checks {
-    pub(super) async fn latest(&self, common: &Common, nodes: &[Observation]) -> Consumers {
-        let known = Consumers::without_asking(&Situation::new(nodes));
-        if let Some(known) = known.or_else(|| operations::refusal().map(Consumers::Unchecked)) {
+    pub(super) async fn latest(&self, common: &Common, nodes: &[Observation]) -> ConsumersView {
+        let known = ConsumersView::without_asking(&Situation::new(nodes));
+        if let Some(known) = known.or_else(|| operations::refusal().map(ConsumersView::Unchecked)) {
             return known;
         }
         let mut latest = self.0.lock().await;
@@ -41,7 +41,7 @@ impl Checks {
             }
             _ => INTERVAL,
         };
-        let consumers = answer.unwrap_or_else(|error| Consumers::Unchecked(error.to_string()));
+        let consumers = answer.unwrap_or_else(|error| ConsumersView::Unchecked(error.to_string()));
         *latest = Some((consumers.clone(), Instant::now() + interval));
         consumers
     }

@@ -7,7 +7,7 @@ use raftlog_proto::v1::ConsumerStall;
 
 use super::{Finding, Impact, Problem};
 use crate::{
-    consumers::{Consumers, ObservedConsumer},
+    consumers::{ConsumersView, ObservedConsumer},
     words,
 };
 
@@ -16,7 +16,7 @@ const AGE_MAX_MILLISECONDS: u64 = 300_000;
 /// From this share of the retention on, a consumer is near its end, as for the alert `RaftConsumerNearRetention`.
 const RETENTION_NEARLY_USED: f64 = 0.8;
 
-impl Consumers {
+impl ConsumersView {
     /// The findings about all consumers.
     pub fn findings(&self) -> Vec<Finding> {
         let all = self.checked().unwrap_or_default().iter();

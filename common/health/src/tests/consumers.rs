@@ -3,7 +3,7 @@
 use raftlog_proto::v1::{Consumer, ConsumerStall, ConsumerStatus, Queue};
 
 use super::fixture::{changed, leaderless, unreachable, with};
-use crate::{Consumers, Impact, Observation, ObservedConsumer, Situation};
+use crate::{ConsumersView, Impact, Observation, ObservedConsumer, Situation};
 
 const NOW_MICROS: u64 = 1_800_000_000_000_000;
 
@@ -180,7 +180,7 @@ fn each_problem_of_a_consumer_is_a_notice_with_a_next_step() {
             "10000 that fail",
         ),
     ] {
-        let findings = Consumers::Checked(vec![consumer]).findings();
+        let findings = ConsumersView::Checked(vec![consumer]).findings();
         let names: Vec<String> = findings.iter().map(|it| it.problem.to_string()).collect();
         let expected: Vec<String> = problems
             .split_whitespace()
@@ -230,11 +230,11 @@ fn an_old_cluster_has_no_consumers_and_only_a_leader_knows_those_of_a_new_one() 
         for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
             status.feature_level = level;
         }
-        Consumers::without_asking(&Situation::new(&nodes))
+        ConsumersView::without_asking(&Situation::new(&nodes))
     };
     let without_leader = || with((1..=5).map(leaderless));
     let without_replicator = |node| with([changed(node, |view| view.replicator = None)]);
-    let none = Some(Consumers::Checked(Vec::new()));
+    let none = Some(ConsumersView::Checked(Vec::new()));
     for level in [0, 3] {
         assert_eq!(
             (&at(level, with([])), &at(level, without_leader())),

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::{Raft, Situation, Writes, member::Lack};
+use crate::{RaftStatusView, Situation, Writes, member::Lack};
 
 #[test]
 fn a_full_log_stops_an_old_leader_whose_other_followers_do_not_keep_up() {
@@ -45,5 +45,9 @@ fn a_disputed_leader_serves_clients_and_is_asked_for_no_change() {
     let nodes = with([leaderless_with(5, |status| status.term = 9)]);
     assert!(Situation::new(&nodes).is_available());
     let statuses: Vec<_> = (1..).zip(nodes.iter().flat_map(|node| &node.status)).collect();
-    assert!(Raft::new(&statuses, Duration::from_secs(3)).leader.is_none());
+    assert!(
+        RaftStatusView::new(&statuses, Duration::from_secs(3))
+            .leader
+            .is_none()
+    );
 }

@@ -2,7 +2,7 @@
 //! the new StatefulSet adopts them.
 
 use kube::ResourceExt as _;
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 
 use super::step::Step;
 use super::{Desired, Verdict};
@@ -16,7 +16,7 @@ pub(super) fn replace(
     revision: Option<&str>,
     desired: &Desired<'_>,
     observed: &Observed,
-    raft: &Raft<'_>,
+    raft: &RaftStatusView<'_>,
     successor: impl FnOnce(&ClaimTemplate) -> Resource,
 ) -> Verdict {
     let wanted = ClaimTemplate::of(desired.cluster);

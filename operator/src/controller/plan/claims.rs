@@ -2,7 +2,7 @@
 //! scaling it by hand would otherwise delete the data of voters. PVCs inherit no labels of the RaftCluster: deployment tools may delete an
 //! object with their label that has no owner and that their source does not have.
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 
 use super::Desired;
 use super::step::Step;
@@ -13,7 +13,7 @@ use crate::crd::spec::Retention;
 use crate::quantity::bytes;
 use crate::resources::meta::shared_owner;
 
-pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Vec<Step> {
+pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Vec<Step> {
     let mut steps = Vec::new();
     let wanted = &desired.cluster.spec.storage.size;
     for (node, claim) in observed.claims.iter().filter(|(_, claim)| !claim.deleting) {
@@ -64,7 +64,7 @@ fn after_removal(
     claim: &ClaimView,
     desired: &Desired<'_>,
     observed: &Observed,
-    raft: &Raft<'_>,
+    raft: &RaftStatusView<'_>,
 ) -> Option<Step> {
     let name = claim.name.clone();
     let uid = claim.uid.clone();
@@ -91,7 +91,7 @@ fn is_unused(
     claim: &ClaimView,
     desired: &Desired<'_>,
     observed: &Observed,
-    raft: &Raft<'_>,
+    raft: &RaftStatusView<'_>,
 ) -> bool {
     let Some((_, leader)) = raft.leader.filter(|_| !raft.is_changing()) else {
         return false;

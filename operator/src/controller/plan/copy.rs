@@ -3,7 +3,7 @@
 //!
 //! The PVCs remember whose data they hold, until `deploy/recover` has made a new cluster of them.
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 use raftlog_net::home::Home;
 use serde_json::Value;
 
@@ -18,7 +18,7 @@ use crate::resources::{Kind, home};
 const COPY: &str = "CopyOfAnotherCluster";
 
 /// The plan for a copy; none for other clusters.
-pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Option<Plan> {
+pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Plan> {
     let here = home::of(desired.cluster);
     let original = original(&here, observed)?;
     let mut plan = converge(desired, observed, *raft);

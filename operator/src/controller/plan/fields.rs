@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use anyhow::ensure;
 use kube::ResourceExt as _;
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 use serde_json::{Value, json};
 
 use super::{Desired, Plan, Trouble, labels};
@@ -218,7 +218,7 @@ pub fn complete(cluster: &mut RaftCluster, record: &FieldRecord) {
 }
 
 /// The whole plan while fields are lost. The leader's Service still follows the leader.
-pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Option<Plan> {
+pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Plan> {
     let record = observed.lost_fields()?;
     let fields: Vec<String> = record.lost.iter().map(|field| format!("spec.{field}")).collect();
     let message = format!(

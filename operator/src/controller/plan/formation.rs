@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 use raftlog_proto::v1::{BootstrapRequest, Member, NodeStatus};
 
 use super::step::Step;
@@ -17,7 +17,7 @@ use kube::ResourceExt as _;
 pub(super) fn form(
     desired: &Desired<'_>,
     observed: &Observed,
-    raft: &Raft<'_>,
+    raft: &RaftStatusView<'_>,
     replicas: u32,
 ) -> (Option<Formation>, Verdict) {
     let recorded = observed.record.formation.clone();
@@ -92,7 +92,7 @@ fn unformed(observed: &Observed, replicas: u32) -> BTreeMap<u32, String> {
 }
 
 /// Reports that pods hold data of different clusters. Users have to decide which data to keep.
-pub(super) fn mixed_data(observed: &Observed, raft: &Raft<'_>) -> Option<Trouble> {
+pub(super) fn mixed_data(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Trouble> {
     let mut by_id: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     let formed = observed
         .pods
@@ -133,7 +133,12 @@ pub(super) fn mixed_data(observed: &Observed, raft: &Raft<'_>) -> Option<Trouble
 }
 
 /// Bootstraps the next recorded member that is still unformed.
-fn bootstrap(desired: &Desired<'_>, formation: &Formation, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+fn bootstrap(
+    desired: &Desired<'_>,
+    formation: &Formation,
+    observed: &Observed,
+    raft: &RaftStatusView<'_>,
+) -> Verdict {
     let listed = formation.members.iter().find_map(|(node, id)| {
         let status = observed.pods.get(node)?.node.as_ref()?;
         (status.cluster_id == 0 && hex(status.member_id) == *id).then_some((*node, status))

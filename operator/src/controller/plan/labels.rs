@@ -1,6 +1,6 @@
 //! Labels the leader's pod, which the leader's Service selects, and restores labels by which Services and the StatefulSet select pods.
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 
 use super::Desired;
 use super::step::Step;
@@ -8,7 +8,7 @@ use crate::controller::view::Observed;
 use crate::resources::meta::{Component, FOLLOWER, LEADER, selector};
 
 /// The new leader is labelled first, so that the Service always has a pod. Without a leader, roles stay: any pod forwards requests.
-pub(super) fn labels(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Vec<Step> {
+pub(super) fn labels(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Vec<Step> {
     let leader = raft.leader.map(|(leader, _)| leader);
     let role = |node: u32| if Some(node) == leader { LEADER } else { FOLLOWER };
     let mut wrong: Vec<_> = observed

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 
 use super::step::Step;
 use super::{Desired, Verdict};
@@ -67,7 +67,7 @@ impl Losses {
     pub fn update(
         &mut self,
         observed: &Observed,
-        raft: &Raft<'_>,
+        raft: &RaftStatusView<'_>,
         is_current: bool,
         now: Instant,
     ) -> BTreeMap<u32, u64> {
@@ -90,7 +90,7 @@ impl Losses {
     }
 }
 
-fn has_quorum(raft: &Raft<'_>) -> bool {
+fn has_quorum(raft: &RaftStatusView<'_>) -> bool {
     raft.leader.is_some_and(|(_, status)| status.ready)
 }
 
@@ -104,7 +104,7 @@ pub fn has_free_machine(observed: &Observed) -> bool {
 }
 
 /// Replaces the first volume that has been lost for long enough.
-pub(super) fn replace(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+pub(super) fn replace(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Verdict {
     let after = desired.cluster.spec.storage.replace_lost_after.as_ref();
     let Some(after) = after.and_then(|after| after.parse().ok()) else {
         return Verdict::Pass;

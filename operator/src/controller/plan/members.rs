@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 use raftlog_proto::v1::{
     ChangeMembershipRequest, Member, MembershipChange, NodeStatus, membership_change::Change,
 };
@@ -22,7 +22,11 @@ const LEARNS_OF_REMOVAL: Duration = Duration::from_secs(15);
 const STRAYS_DELETED_MAX: u32 = 2;
 
 /// Reports a removed member that does not restart as a new member by itself.
-pub(super) fn stray_trouble(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Option<Trouble> {
+pub(super) fn stray_trouble(
+    desired: &Desired<'_>,
+    observed: &Observed,
+    raft: &RaftStatusView<'_>,
+) -> Option<Trouble> {
     let (_, leader) = raft.leader?;
     let membership = Membership {
         replicas: desired.replicas(),
@@ -46,7 +50,7 @@ pub(super) fn stray_trouble(desired: &Desired<'_>, observed: &Observed, raft: &R
     })
 }
 
-pub(super) fn change(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+pub(super) fn change(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> Verdict {
     let Some((_, leader)) = raft.leader else {
         return Verdict::Wait("waits until a leader is elected".into());
     };
@@ -71,7 +75,11 @@ pub(super) fn change(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>
 
 /// Surplus members stay while the PVC of a remaining member is in Terminating, or while only they have a part of the history. Other rules
 /// go on meanwhile: a restart may be what is missing.
-pub(super) fn wait_for_data(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+pub(super) fn wait_for_data(
+    desired: &Desired<'_>,
+    observed: &Observed,
+    raft: &RaftStatusView<'_>,
+) -> Verdict {
     let has_surplus = raft
         .members()
         .iter()
@@ -97,7 +105,7 @@ struct Membership<'a> {
     /// The longest election timeout.
     patience: Duration,
     observed: &'a Observed,
-    raft: &'a Raft<'a>,
+    raft: &'a RaftStatusView<'a>,
     leader: &'a NodeStatus,
 }
 

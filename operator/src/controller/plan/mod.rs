@@ -24,7 +24,7 @@ pub mod tls;
 
 use std::time::Duration;
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 use serde_json::{Value, json};
 
 use self::step::Step;
@@ -104,7 +104,7 @@ impl Desired<'_> {
     pub fn history_lost_with(
         &self,
         observed: &Observed,
-        raft: &Raft<'_>,
+        raft: &RaftStatusView<'_>,
         nodes: impl Fn(u32) -> bool,
     ) -> Option<u64> {
         observed
@@ -188,7 +188,7 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
 }
 
 /// The next actions towards a spec that is complete.
-fn converge(desired: &Desired<'_>, observed: &Observed, raft: Raft<'_>) -> Plan {
+fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>) -> Plan {
     let images = desired.images(observed);
     let wanted = template::wanted(desired, &images, observed);
     let feature_levels = observed.feature_levels();

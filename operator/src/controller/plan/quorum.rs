@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_health::{Raft, newest_configuration};
+use raftlog_health::{RaftStatusView, newest_configuration};
 
 use super::Trouble;
 use crate::controller::view::Observed;
@@ -13,7 +13,7 @@ use crate::controller::view::raft::hex;
 const ELECTION_SECONDS: u64 = 30;
 
 /// The cause, if no leader has been known for a while.
-pub(super) fn lost(observed: &Observed, raft: &Raft<'_>) -> Option<Trouble> {
+pub(super) fn lost(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Trouble> {
     let voters = voters(observed);
     if raft.leader.is_some() || observed.leaderless_seconds < ELECTION_SECONDS || voters.is_empty() {
         return None;

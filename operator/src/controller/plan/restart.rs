@@ -2,7 +2,7 @@
 //! that do not vote at once, then unready voters by deletion, then ready voters by eviction, and the leader last. A pod
 //! whose restart would delete a volume that the cluster needs is held back. A state machine that works restarts only while all others work.
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 
 use super::step::Step;
 use super::{Desired, Verdict, terminating};
@@ -21,7 +21,7 @@ pub(super) fn held(
     revision: Option<&str>,
     desired: &Desired<'_>,
     observed: &Observed,
-    raft: &Raft<'_>,
+    raft: &RaftStatusView<'_>,
 ) -> Vec<u32> {
     let nodes = outdated(revision, &[], observed).map(|(node, _)| node);
     nodes
@@ -34,7 +34,7 @@ pub(super) fn without_vote(
     revision: Option<&str>,
     held: &[u32],
     observed: &Observed,
-    raft: &Raft<'_>,
+    raft: &RaftStatusView<'_>,
 ) -> Verdict {
     if raft.is_changing() {
         // Voters of the previous configuration still count.
@@ -73,7 +73,7 @@ pub(super) fn next(
     held: &[u32],
     desired: &Desired<'_>,
     observed: &Observed,
-    raft: &Raft<'_>,
+    raft: &RaftStatusView<'_>,
 ) -> Verdict {
     let outdated = || outdated(revision, held, observed);
     // The highest ordinal comes first, as in rolling updates of a StatefulSet.
@@ -162,14 +162,14 @@ fn cause(pod: &PodView, observed: &Observed) -> &'static str {
 }
 
 /// The node number of a voter whose pod is deleted or being deleted. The leader may still consider it live for a moment.
-fn deleted_voter(observed: &Observed, raft: &Raft<'_>) -> Option<u32> {
+fn deleted_voter(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<u32> {
     let deleted = |node: u32| observed.pods.get(&node).is_none_or(|pod| pod.deleting);
     raft.voters().map(|voter| voter.node).find(|node| deleted(*node))
 }
 
 /// Whether a restart of the pod may cost a vote. A node that the operator cannot reach may still respond to others: it counts as down
 /// only if the kubelet reports so as well.
-fn votes(node: u32, pod: &PodView, raft: &Raft<'_>) -> bool {
+fn votes(node: u32, pod: &PodView, raft: &RaftStatusView<'_>) -> bool {
     let responds = match &pod.node {
         Some(status) => status.cluster_id != 0,
         None => pod.started || pod.ready,
@@ -182,7 +182,7 @@ fn votes(node: u32, pod: &PodView, raft: &Raft<'_>) -> bool {
 }
 
 /// The condition that all voters have to meet before the next restart, if they do not.
-fn missing_condition(observed: &Observed, raft: &Raft<'_>) -> Option<String> {
+fn missing_condition(observed: &Observed, raft: &RaftStatusView<'_>) -> Option<String> {
     let single = is_single(raft);
     raft.voters().filter(|_| !single).find_map(|voter| {
         let pod = observed.pods.get(&voter.node);
@@ -198,13 +198,18 @@ fn missing_condition(observed: &Observed, raft: &Raft<'_>) -> Option<String> {
     })
 }
 
-fn is_single(raft: &Raft<'_>) -> bool {
+fn is_single(raft: &RaftStatusView<'_>) -> bool {
     raft.voters().count() == 1
 }
 
 /// Transfers leadership first. The successor is up to date already, unless the leader restarts early because its state machine fails.
 /// A member whose state differs would hand leadership back.
-fn restart_leader(pod: &PodView, desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+fn restart_leader(
+    pod: &PodView,
+    desired: &Desired<'_>,
+    observed: &Observed,
+    raft: &RaftStatusView<'_>,
+) -> Verdict {
     let Some((leader, status)) = raft.leader else {
         return Verdict::Pass;
     };

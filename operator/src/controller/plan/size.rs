@@ -1,12 +1,12 @@
 //! The number of pods: that of the spec, but never fewer than the cluster's members need.
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 
 use super::Desired;
 use crate::controller::view::Observed;
 use crate::resources::names::PODS_MAX;
 
-pub(super) fn pods(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> u32 {
+pub(super) fn pods(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> u32 {
     let wanted = desired.replicas();
     if raft.leader.is_some() {
         let members = raft

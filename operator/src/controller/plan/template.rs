@@ -1,7 +1,7 @@
 //! Chooses the template of pods: that of the spec, unless its rollout failed or has to wait for the rollout lock. An earlier
 //! template is used only if its images support the cluster's feature level.
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 use raftlog_proto::v1::NodeStatus;
 use serde_json::{Value, json};
 
@@ -48,7 +48,7 @@ pub(super) fn choose(
     wanted: Value,
     desired: &Desired<'_>,
     observed: &Observed,
-    raft: &Raft<'_>,
+    raft: &RaftStatusView<'_>,
     levels: &FeatureLevels,
 ) -> Chosen {
     let recorded = &observed.record;
@@ -156,7 +156,7 @@ fn spec_digest(spec: &RaftClusterSpec) -> String {
 fn failed(
     wanted: &Value,
     observed: &Observed,
-    raft: &Raft<'_>,
+    raft: &RaftStatusView<'_>,
     levels: &FeatureLevels,
 ) -> Option<FailedRollout> {
     let revision = revision(wanted)?;
@@ -188,7 +188,11 @@ fn failed(
 }
 
 /// A pod with that template that did not start in time. An unschedulable pod does not count: a Kubernetes node may return.
-fn stuck<'a>(template: &Value, observed: &'a Observed, raft: &Raft<'_>) -> Option<(&'a PodView, String)> {
+fn stuck<'a>(
+    template: &Value,
+    observed: &'a Observed,
+    raft: &RaftStatusView<'_>,
+) -> Option<(&'a PodView, String)> {
     observed
         .pods
         .values()
@@ -214,7 +218,7 @@ fn stuck<'a>(template: &Value, observed: &'a Observed, raft: &Raft<'_>) -> Optio
 }
 
 /// Whether a new member is receiving the log. It is not ready meanwhile, and a complete history may take hours.
-fn copies_log(status: &NodeStatus, raft: &Raft<'_>) -> bool {
+fn copies_log(status: &NodeStatus, raft: &RaftStatusView<'_>) -> bool {
     let id = status.member_id;
     let has_replicator = status
         .replicator
@@ -227,7 +231,7 @@ fn copies_log(status: &NodeStatus, raft: &Raft<'_>) -> bool {
 }
 
 /// Whether all wanted pods have that template, are ready and vote, and their state machines work.
-fn all_run(template: &Value, desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> bool {
+fn all_run(template: &Value, desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> bool {
     (1..=desired.replicas()).all(|node| {
         observed.pods.get(&node).is_some_and(|pod| {
             let member = pod.node.as_ref().and_then(|status| raft.member(status.member_id));

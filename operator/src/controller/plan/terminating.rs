@@ -1,6 +1,6 @@
 //! Protects volumes whose PVC is in Terminating. Kubernetes deletes such a volume as soon as its pod is gone, and that cannot be undone.
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 
 use super::{Desired, Trouble, Verdict};
 use crate::controller::view::Observed;
@@ -19,7 +19,7 @@ pub fn held_by_pod(node: u32, observed: &Observed) -> Option<(&ClaimView, &PodVi
 }
 
 /// Whether a restart of the node's pod would delete a volume that the cluster needs. Other terminating volumes count as gone.
-pub fn is_needed(node: u32, desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> bool {
+pub fn is_needed(node: u32, desired: &Desired<'_>, observed: &Observed, raft: &RaftStatusView<'_>) -> bool {
     if held_by_pod(node, observed).is_none() {
         return false;
     }
@@ -43,7 +43,7 @@ pub(super) fn wait(held: &[u32], observed: &Observed) -> Verdict {
 }
 
 /// Reports that these outdated pods cannot restart even when all members have caught up.
-pub(super) fn trouble(held: &[u32], observed: &Observed, raft: &Raft<'_>) -> Option<Trouble> {
+pub(super) fn trouble(held: &[u32], observed: &Observed, raft: &RaftStatusView<'_>) -> Option<Trouble> {
     if raft.leader.is_none() || raft.is_majority(|voter| !observed.is_terminating(voter.node)) {
         return None;
     }
@@ -55,7 +55,7 @@ pub(super) fn trouble(held: &[u32], observed: &Observed, raft: &Raft<'_>) -> Opt
 }
 
 /// The danger to a volume that the cluster needs, and the way out.
-pub fn warning(claim: &ClaimView, pod: &PodView, raft: &Raft<'_>) -> String {
+pub fn warning(claim: &ClaimView, pod: &PodView, raft: &RaftStatusView<'_>) -> String {
     let way_out = if raft.voters().count() == 1 {
         "set spec.replicas to 3, so that other members get the data, or "
     } else {

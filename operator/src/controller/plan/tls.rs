@@ -1,6 +1,6 @@
 //! Which clusters have certificates, and the next TLS mode between their nodes.
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 use raftlog_tls::Mode;
 
 use super::{Desired, restore};
@@ -89,7 +89,11 @@ pub fn uses_secrets(desired: &Desired<'_>, observed: &Observed) -> bool {
 }
 
 /// The next mode; `None` while the mode in force is unknown.
-pub(super) fn next_mode(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Option<Mode> {
+pub(super) fn next_mode(
+    desired: &Desired<'_>,
+    observed: &Observed,
+    raft: &RaftStatusView<'_>,
+) -> Option<Mode> {
     if !has_tls(desired, observed) || !is_ready(desired, observed) {
         return observed.record.peer_tls;
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 
 use super::conditions::degraded::NODE_MISSING;
 use crate::controller::plan::Desired;
@@ -37,7 +37,7 @@ impl Absence {
         &mut self,
         desired: &Desired<'_>,
         observed: &Observed,
-        raft: &Raft<'_>,
+        raft: &RaftStatusView<'_>,
         last_status: &RaftClusterStatus,
         now: Instant,
     ) -> Option<u32> {
@@ -80,7 +80,7 @@ impl Absence {
 
 /// Whether the node does its part. A new member may take long to receive the log, and no node is ready without a leader, which is reported
 /// by itself. The operator may be unable to connect to a node that the kubelet and the leader reach.
-fn runs(node: u32, pod: &PodView, raft: &Raft<'_>) -> bool {
+fn runs(node: u32, pod: &PodView, raft: &RaftStatusView<'_>) -> bool {
     if let Some(status) = &pod.node {
         let votes = raft.member(status.member_id).is_some_and(|member| member.voter);
         return status.ready || !votes;

@@ -1,6 +1,6 @@
 //! Where the history of members begins, and whose volume has operations that no other has.
 
-use raftlog_health::{Raft, member::history_from};
+use raftlog_health::{RaftStatusView, member::history_from};
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::Observed;
@@ -36,7 +36,7 @@ impl Observed {
     }
 
     /// The first such operation that the cluster would lose with the volumes of these nodes: no other voter that is up to date has it.
-    pub fn history_only_on(&self, raft: &Raft<'_>, leaves: impl Fn(u32) -> bool) -> Option<u64> {
+    pub fn history_only_on(&self, raft: &RaftStatusView<'_>, leaves: impl Fn(u32) -> bool) -> Option<u64> {
         let members = raft.members().iter();
         let members = members.filter(|member| !self.has_lost_volume(member));
         let leaving = members.clone().filter(|member| leaves(member.node));

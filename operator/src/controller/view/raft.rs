@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftlog_health::{Hidden, Observation, Raft};
+use raftlog_health::{Hidden, Observation, RaftStatusView};
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::pod::PodView;
@@ -14,16 +14,16 @@ pub fn hex(id: u64) -> String {
 }
 
 /// The leader's view of the cluster. A member is live if it responded to the leader within `patience`.
-pub fn raft_of(pods: &BTreeMap<u32, PodView>, patience: Duration) -> Raft<'_> {
+pub fn raft_of(pods: &BTreeMap<u32, PodView>, patience: Duration) -> RaftStatusView<'_> {
     let statuses = pods
         .iter()
         .filter_map(|(node, pod)| Some((*node, pod.node.as_ref()?)));
-    Raft::new(&statuses.collect::<Vec<_>>(), patience)
+    RaftStatusView::new(&statuses.collect::<Vec<_>>(), patience)
 }
 
 /// The nodes that respond, of the leader's cluster if there is a leader, and the other voters that run: the leader or the kubelet reaches
 /// them, or they are about to be formed.
-pub fn observations(pods: &BTreeMap<u32, PodView>, raft: &Raft<'_>) -> Vec<Observation> {
+pub fn observations(pods: &BTreeMap<u32, PodView>, raft: &RaftStatusView<'_>) -> Vec<Observation> {
     let is_own = |status: &&NodeStatus| {
         raft.leader
             .is_none_or(|(_, leader)| leader.cluster_id == status.cluster_id)

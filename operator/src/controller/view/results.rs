@@ -12,7 +12,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use raftlog_client::ResultComparison;
-use raftlog_health::{Raft, member};
+use raftlog_health::{RaftStatusView, member};
 use raftlog_proto::v1::result_log_client::ResultLogClient;
 use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
 use tokio::sync::Semaphore;
@@ -103,7 +103,7 @@ impl ResultWatch {
     pub fn update(
         &mut self,
         pods: &BTreeMap<u32, PodView>,
-        raft: &Raft<'_>,
+        raft: &RaftStatusView<'_>,
         now: Instant,
     ) -> Option<Results> {
         while let Some(ended) = self.running.try_join_next() {
@@ -171,7 +171,7 @@ impl ResultWatch {
     }
 
     /// None if no state machine has executed anything since the previous comparison, or there is nothing to compare it with.
-    fn question(&mut self, pods: &BTreeMap<u32, PodView>, raft: &Raft<'_>) -> Option<Question> {
+    fn question(&mut self, pods: &BTreeMap<u32, PodView>, raft: &RaftStatusView<'_>) -> Option<Question> {
         let (_, leader) = raft.leader?;
         let members: Vec<u32> = raft.members().iter().map(|member| member.node).collect();
         if members.len() == 1 {

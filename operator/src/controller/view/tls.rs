@@ -1,6 +1,6 @@
 //! The certificates of a cluster, and what its nodes report about them.
 
-use raftlog_health::Raft;
+use raftlog_health::RaftStatusView;
 use raftlog_proto::v1::NodeStatus;
 use raftlog_tls::Mode;
 
@@ -65,7 +65,7 @@ pub fn needs_certificates(cluster: &RaftCluster) -> bool {
 }
 
 /// The members of a cluster with their reports.
-pub fn members(cluster: &RaftCluster, observed: &Observed, raft: &Raft<'_>) -> Vec<Member> {
+pub fn members(cluster: &RaftCluster, observed: &Observed, raft: &RaftStatusView<'_>) -> Vec<Member> {
     let wanted = u32::try_from(cluster.spec.replicas).unwrap_or_default();
     let voters = raft.voters().map(|voter| voter.node);
     let pods = observed.pods.keys().copied();

@@ -22,7 +22,7 @@ mod tls;
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use raftlog_health::{Raft, Situation};
+use raftlog_health::{RaftStatusView, Situation};
 use raftlog_proto::v1::NodeStatus;
 
 use super::condition::{ConditionState, EXECUTOR_FAILING};
@@ -47,7 +47,7 @@ pub struct Context<'a> {
     /// The observed state.
     pub observed: &'a Observed,
     /// The leader's view of the cluster.
-    pub raft: &'a Raft<'a>,
+    pub raft: &'a RaftStatusView<'a>,
     /// What clients get from the cluster.
     pub situation: &'a Situation<'a>,
     /// The next step.

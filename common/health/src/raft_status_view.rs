@@ -16,7 +16,7 @@ pub fn newest_configuration<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) 
     configurations.max_by_key(|configuration| configuration.version)
 }
 
-/// What a leader knows about another member.
+/// The progress of another member, as the leader reports it.
 pub(crate) fn progress(leader: &NodeStatus, member_id: u64) -> Option<&MemberProgress> {
     leader
         .progress
@@ -24,9 +24,9 @@ pub(crate) fn progress(leader: &NodeStatus, member_id: u64) -> Option<&MemberPro
         .find(|progress| progress.member_id == member_id)
 }
 
-/// The view of one moment.
+/// The state of consensus at one moment, as the statuses of the nodes show it.
 #[derive(Debug, Clone, Copy)]
-pub struct Raft<'a> {
+pub struct RaftStatusView<'a> {
     /// The leader's node number and status.
     pub leader: Option<(u32, &'a NodeStatus)>,
     /// The leader's term; without a leader, the highest term that a node reports.
@@ -34,7 +34,7 @@ pub struct Raft<'a> {
     patience: Duration,
 }
 
-impl<'a> Raft<'a> {
+impl<'a> RaftStatusView<'a> {
     /// The view of all statuses, each with its node number. A leader is accepted only if no node of its cluster reports a later term, and if no other
     /// cluster has a leader. A member is live if it responded to the leader within `patience`.
     pub fn new(statuses: &[(u32, &'a NodeStatus)], patience: Duration) -> Self {
