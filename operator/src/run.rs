@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use prometheus_client::registry::Registry;
 use raftlog_net::listener::{self, Connections};
 use raftlog_process::signals::Signals;
-use raftlog_telemetry::http::{self, Answer, Probe};
+use raftlog_telemetry::http::{self, Probe, ProbeResult};
 use raftlog_telemetry::logging::Logging;
 use raftlog_telemetry::process;
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ struct Leadership {
 
 impl Leadership {
     /// Readiness: the active operator is ready while its watches work, a waiting replica always.
-    fn answer(&self, now: Instant) -> Answer {
+    fn answer(&self, now: Instant) -> ProbeResult {
         let waits = self.waits.load(Ordering::Relaxed);
         let ready = match (self.leads.load(Ordering::Relaxed), waits) {
             (true, _) => self.watches.check(now).map(|()| "active"),
@@ -81,11 +81,11 @@ impl Leadership {
             (false, false) => Err(anyhow!("starting: the Lease has not been read yet")),
         };
         match ready {
-            Ok(state) => Answer {
+            Ok(state) => ProbeResult {
                 yes: true,
                 why: format!("ready: {state}"),
             },
-            Err(why) => Answer {
+            Err(why) => ProbeResult {
                 yes: false,
                 why: format!("not ready: {why:#}"),
             },
@@ -151,7 +151,7 @@ struct OperatorProbe {
 }
 
 impl Probe for OperatorProbe {
-    fn ready(&self) -> Answer {
+    fn ready(&self) -> ProbeResult {
         self.leadership.answer(Instant::now())
     }
 

@@ -35,7 +35,7 @@ where
 {
     type Response = Response<Body>;
     type Error = S::Error;
-    type Future = Answer<S::Future>;
+    type Future = ResponseFuture<S::Future>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.0.poll_ready(context)
@@ -43,7 +43,7 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let content_type = request.headers().get(CONTENT_TYPE);
-        Answer(if request.method() != Method::POST {
+        ResponseFuture(if request.method() != Method::POST {
             Err(StatusCode::METHOD_NOT_ALLOWED)
         } else if content_type.is_some_and(|value| is_grpc(value.as_bytes())) {
             Ok(self.0.call(request))
@@ -55,9 +55,9 @@ where
 
 /// The response of the services, or a refusal.
 #[derive(Debug)]
-pub struct Answer<F>(Result<F, StatusCode>);
+pub struct ResponseFuture<F>(Result<F, StatusCode>);
 
-impl<F: Future<Output = Result<Response<Body>, E>> + Unpin, E> Future for Answer<F> {
+impl<F: Future<Output = Result<Response<Body>, E>> + Unpin, E> Future for ResponseFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {

@@ -12,7 +12,7 @@ use raftlog_health::{
     ConsumerFigures, DeliverProblem, DeliverReason, DeliverStatus, EndpointState, ObservedConsumer,
 };
 use raftlog_proto::reason;
-use raftlog_telemetry::http::{Answer, Probe};
+use raftlog_telemetry::http::{Probe, ProbeResult};
 use raftlog_telemetry::lines::Lines;
 use serde_json::{Value, json};
 use tracing::{info, warn};
@@ -171,9 +171,9 @@ impl Monitor {
 }
 
 impl Probe for Monitor {
-    fn ready(&self) -> Answer {
+    fn ready(&self) -> ProbeResult {
         let problem = self.current().problem;
-        Answer {
+        ProbeResult {
             yes: problem.is_none(),
             why: problem.map_or_else(|| "ok".to_owned(), |problem| problem.message),
         }

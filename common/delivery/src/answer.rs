@@ -12,14 +12,14 @@ pub type Outcome = Result<Executed, Failed>;
 
 /// The result of an attempt at one or more operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum AttemptOutcomes {
     /// All operations have this outcome. A result counts only if there is a single operation.
     Whole(Outcome),
     /// The outcomes of the first operations, and of at least one. The others were not attempted.
     Each(Vec<Outcome>),
 }
 
-impl Answer {
+impl AttemptOutcomes {
     /// The outcome of the operation at this position; `None` if it was not attempted.
     pub fn of(&self, position: usize) -> Option<&Outcome> {
         match self {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::answer::Answer;
+use crate::answer::AttemptOutcomes;
 use crate::operation::Operation;
 
 /// Characters that log lines and statuses take from the output of an endpoint or command.
@@ -16,7 +16,7 @@ pub trait Endpoint: fmt::Display + Send + 'static {
     fn another(&self) -> Self;
 
     /// Makes a single attempt. No part of it runs on after its end, except on the other side of a connection.
-    fn attempt(&mut self, call: &Call<'_>) -> impl Future<Output = Answer> + Send;
+    fn attempt(&mut self, call: &Call<'_>) -> impl Future<Output = AttemptOutcomes> + Send;
 
     /// Ends an attempt that was dropped, and everything else that still runs.
     fn end(&mut self) -> impl Future<Output = ()> + Send;

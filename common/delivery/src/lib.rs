@@ -1,6 +1,6 @@
 //! Delivers operations to a URL or a command, and interprets the answers.
 //!
-//! An [`Endpoint`] makes one attempt at a [`Call`], and returns an [`Answer`]. The caller decides what is delivered when, and what follows
+//! An [`Endpoint`] makes one attempt at a [`Call`], and returns an [`AttemptOutcomes`]. The caller decides what is delivered when, and what follows
 //! a failure. This crate knows no log and no cluster, so any process can use it.
 //!
 //! | endpoint | delivers |
@@ -18,7 +18,7 @@ mod flags;
 mod http;
 mod operation;
 
-pub use answer::{Answer, Executed, Failed, Kind, Outcome, RETRY_AFTER_MAX};
+pub use answer::{AttemptOutcomes, Executed, Failed, Kind, Outcome, RETRY_AFTER_MAX};
 pub use endpoint::{Call, Caller, Endpoint};
 pub use exec::{ByLines, CommandLine, PerOperation, guard};
 pub use flags::{ATTEMPT_TIMEOUT, Backoff, attempt_timeout};

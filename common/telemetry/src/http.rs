@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The answer to a health check, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct ProbeResult {
     /// Whether the check succeeded: status 200 or 503.
     pub yes: bool,
     /// The reason, in one line: the body without its newline.
@@ -39,15 +39,15 @@ pub struct Answer {
 /// The state that a process reports over HTTP. The methods are called for each request and must not block.
 pub trait Probe: Send + Sync + 'static {
     /// Whether the process works; if not, a restart may help (`/livez`).
-    fn live(&self) -> Answer {
-        Answer {
+    fn live(&self) -> ProbeResult {
+        ProbeResult {
             yes: true,
             why: "ok".into(),
         }
     }
 
     /// Whether the process can serve requests (`/readyz`).
-    fn ready(&self) -> Answer;
+    fn ready(&self) -> ProbeResult;
 
     /// The complete status (`/status`).
     fn status(&self) -> Value;
@@ -148,7 +148,7 @@ fn router(probe: Arc<dyn Probe>) -> Router {
 
 type Shared = State<Arc<dyn Probe>>;
 
-fn answer(answer: &Answer) -> Response {
+fn answer(answer: &ProbeResult) -> Response {
     let code = if answer.yes {
         StatusCode::OK
     } else {
@@ -189,8 +189,8 @@ mod tests {
     }
 
     impl Probe for Fixed {
-        fn ready(&self) -> Answer {
-            Answer {
+        fn ready(&self) -> ProbeResult {
+            ProbeResult {
                 yes: false,
                 why: "no leader".into(),
             }

@@ -58,7 +58,7 @@ pub(crate) fn read(flag: &str, variables: &str) -> anyhow::Result<Option<Setting
 }
 
 #[derive(Clone, Copy)]
-enum Answer {
+enum CollectorReply {
     /// Accepts all but this number of spans.
     Accept(i64),
     /// With the seconds to wait.
@@ -66,7 +66,7 @@ enum Answer {
     Denied,
 }
 
-impl Answer {
+impl CollectorReply {
     fn to_response(self, is_grpc: bool) -> Response<Body> {
         let http = |status| Response::builder().status(status);
         match (self, is_grpc) {
@@ -101,7 +101,7 @@ impl Answer {
 type Requests = Arc<Mutex<Vec<(Instant, HeaderMap, Bytes)>>>;
 
 /// Gives these answers, and then accepts everything. Returns its URL.
-async fn collector(answers: &[Answer], tls: Option<TlsAcceptor>) -> (String, Requests) {
+async fn collector(answers: &[CollectorReply], tls: Option<TlsAcceptor>) -> (String, Requests) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let scheme = if tls.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{}", listener.local_addr().unwrap());
@@ -115,7 +115,10 @@ async fn collector(answers: &[Answer], tls: Option<TlsAcceptor>) -> (String, Req
             let (head, body) = request.into_parts();
             let body = body.collect().await.unwrap().to_bytes();
             let mut seen = seen.lock().unwrap();
-            let answer = answers.get(seen.len()).copied().unwrap_or(Answer::Accept(0));
+            let answer = answers
+                .get(seen.len())
+                .copied()
+                .unwrap_or(CollectorReply::Accept(0));
             seen.push((Instant::now(), head.headers, body));
             Ok::<_, Infallible>(answer.to_response(head.uri.path() != "/v1/traces"))
         }
@@ -164,7 +167,7 @@ async fn export(url: &str, variables: &str, is_exiting: bool) -> ([u64; 3], Stri
 #[tokio::test]
 async fn retry_waits_as_long_as_the_collector_asks() {
     for protocol in PROTOCOLS {
-        let (url, requests) = collector(&[Answer::Unavailable(Some(1))], None).await;
+        let (url, requests) = collector(&[CollectorReply::Unavailable(Some(1))], None).await;
         let outcome = export(&url, &format!("PROTOCOL={protocol}"), false).await;
         assert_eq!(outcome, ([3, 0, 1], String::new()), "{protocol}");
         let requests = requests.lock().unwrap();
@@ -178,7 +181,7 @@ async fn retry_waits_as_long_as_the_collector_asks() {
 #[tokio::test]
 async fn spans_outlast_an_outage_of_seconds() {
     for protocol in PROTOCOLS {
-        let (url, _) = collector(&[Answer::Unavailable(None); 4], None).await;
+        let (url, _) = collector(&[CollectorReply::Unavailable(None); 4], None).await;
         let outcome = export(&url, &format!("PROTOCOL={protocol}"), false).await;
         assert_eq!(outcome, ([3, 0, 4], String::new()), "{protocol}");
     }
@@ -188,9 +191,19 @@ async fn spans_outlast_an_outage_of_seconds() {
 async fn losses_are_counted_and_reported_without_secrets() {
     for protocol in PROTOCOLS {
         for (answer, is_exiting, expected, words) in [
-            (Answer::Accept(2), false, [1, 2, 0], "too old for [hidden]"),
-            (Answer::Denied, false, [0, 3, 1], "check the collector"),
-            (Answer::Unavailable(None), true, [0, 3, 1], "check the collector"),
+            (
+                CollectorReply::Accept(2),
+                false,
+                [1, 2, 0],
+                "too old for [hidden]",
+            ),
+            (CollectorReply::Denied, false, [0, 3, 1], "check the collector"),
+            (
+                CollectorReply::Unavailable(None),
+                true,
+                [0, 3, 1],
+                "check the collector",
+            ),
         ] {
             let (url, requests) = collector(&[answer], None).await;
             let variables = format!("PROTOCOL={protocol} HEADERS=authorization=%2541%20{SECRET}");

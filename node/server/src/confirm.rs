@@ -4,7 +4,7 @@ use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
 /// The answer to a request for confirmation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub enum Confirmation {
     /// The user typed `yes`.
     Yes,
     /// The user typed anything else.
@@ -14,17 +14,17 @@ pub enum Answer {
 }
 
 /// Asks the user to type `yes`.
-pub fn confirm() -> io::Result<Answer> {
+pub fn confirm() -> io::Result<Confirmation> {
     if !io::stdin().is_terminal() {
-        return Ok(Answer::NoTerminal);
+        return Ok(Confirmation::NoTerminal);
     }
     eprint!("Type 'yes' to do it: ");
     io::stderr().flush()?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;
     Ok(if answer.trim() == "yes" {
-        Answer::Yes
+        Confirmation::Yes
     } else {
-        Answer::No
+        Confirmation::No
     })
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use raftlog_storage::{FileDisk, OpenError, quarantine};
 
-use crate::confirm::{Answer, confirm};
+use crate::confirm::{Confirmation, confirm};
 use crate::flags::RecoverFlags;
 use raftlog_core::{MemberIdentity, OfflineMember};
 
@@ -111,9 +111,9 @@ fn ask_for_confirmation(directory: &Path) -> Result<(), RecoverError> {
     let cancelled =
         |why: &str| RecoverError::Usage(format!("{} was left as it is: {why}", directory.display()));
     match confirm()? {
-        Answer::Yes => Ok(()),
-        Answer::No => Err(cancelled("the answer was not 'yes'")),
-        Answer::NoTerminal => Err(cancelled(
+        Confirmation::Yes => Ok(()),
+        Confirmation::No => Err(cancelled("the answer was not 'yes'")),
+        Confirmation::NoTerminal => Err(cancelled(
             "there is no terminal to ask on; give --yes to do what is described above",
         )),
     }

@@ -8,7 +8,7 @@ use raftlog_raft::{
     ids::MemberId,
     membership::{Configuration, Member},
 };
-use raftlog_server::confirm::{Answer, confirm};
+use raftlog_server::confirm::{Confirmation, confirm};
 use raftlog_storage::LOCK_FILE;
 use serde::Serialize;
 
@@ -88,9 +88,9 @@ impl NewDirectory<'_> {
             return Err(self.not_created(&format!("give --yes to confirm, or -o table to see {what}")));
         }
         match confirm() {
-            Ok(Answer::Yes) => Ok(()),
-            Ok(Answer::No) => Err(self.not_created("the answer was not 'yes'")),
-            Ok(Answer::NoTerminal) => Err(self.not_created("give --yes to confirm the steps above")),
+            Ok(Confirmation::Yes) => Ok(()),
+            Ok(Confirmation::No) => Err(self.not_created("the answer was not 'yes'")),
+            Ok(Confirmation::NoTerminal) => Err(self.not_created("give --yes to confirm the steps above")),
             Err(error) => Err(unasked(format!(
                 "cannot ask on the terminal: {error}; give --yes to confirm"
             ))),

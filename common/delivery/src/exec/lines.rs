@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use super::guarded::{Guarded, Output};
 use super::long_answer::{AnswerLine, next_answer};
 use super::{CommandLine, answer, environment, output};
-use crate::answer::{Answer, Executed, Failed, Outcome};
+use crate::answer::{AttemptOutcomes, Executed, Failed, Outcome};
 use crate::endpoint::{Call, Endpoint};
 use crate::operation::{Base64, Fields};
 
@@ -196,16 +196,16 @@ impl Endpoint for ByLines {
         Self::new(self.command.clone())
     }
 
-    async fn attempt(&mut self, call: &Call<'_>) -> Answer {
+    async fn attempt(&mut self, call: &Call<'_>) -> AttemptOutcomes {
         let lines = match lines(call) {
             Ok(lines) => lines,
-            Err(error) => return Answer::Each(vec![Err(Failed::later(error.to_string()))]),
+            Err(error) => return AttemptOutcomes::Each(vec![Err(Failed::later(error.to_string()))]),
         };
         let running = match self.running(call).await {
             Ok(running) => running,
             Err(error) => {
                 let failed = Failed::unreached(format!("it cannot be started: {error}"));
-                return Answer::Each(vec![Err(failed)]);
+                return AttemptOutcomes::Each(vec![Err(failed)]);
             }
         };
         let mut outcomes = Vec::with_capacity(call.operations.len());
@@ -221,7 +221,7 @@ impl Endpoint for ByLines {
                 .unwrap_or_else(|| Failed::later("it is killed"));
             outcomes.extend(has_failed.then_some(Err(failed)));
         }
-        Answer::Each(outcomes)
+        AttemptOutcomes::Each(outcomes)
     }
 
     async fn end(&mut self) {

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::answer::End;
 use super::guarded::{Guarded, Output};
 use super::{CommandLine, answer, environment, output};
-use crate::answer::{Answer, Failed, Outcome};
+use crate::answer::{AttemptOutcomes, Failed, Outcome};
 use crate::endpoint::{Call, Endpoint};
 use crate::operation::Operation;
 
@@ -97,11 +97,11 @@ impl Endpoint for PerOperation {
         Self::new(self.command.clone())
     }
 
-    async fn attempt(&mut self, call: &Call<'_>) -> Answer {
+    async fn attempt(&mut self, call: &Call<'_>) -> AttemptOutcomes {
         let [operation] = call.operations else {
             unreachable!("--batch is refused with a command per operation");
         };
-        Answer::Whole(self.run(call, operation).await)
+        AttemptOutcomes::Whole(self.run(call, operation).await)
     }
 
     async fn end(&mut self) {

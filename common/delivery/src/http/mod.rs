@@ -26,7 +26,7 @@ use rustls::ClientConfig;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::answer::{Answer, Executed, Failed, Outcome};
+use crate::answer::{AttemptOutcomes, Executed, Failed, Outcome};
 use crate::endpoint::{Call, Caller, Endpoint, printable_line};
 use answer::{Head, Meaning, is_about_endpoint, meaning};
 use connection::{Connection, OpenClient};
@@ -281,8 +281,8 @@ impl Endpoint for Http {
         }
     }
 
-    async fn attempt(&mut self, call: &Call<'_>) -> Answer {
-        Answer::Whole(self.post(call).await)
+    async fn attempt(&mut self, call: &Call<'_>) -> AttemptOutcomes {
+        AttemptOutcomes::Whole(self.post(call).await)
     }
 
     /// Nothing to do: dropping an attempt closes its connection.

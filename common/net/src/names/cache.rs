@@ -20,8 +20,8 @@ const PATIENCE_PART: u32 = 4;
 const CURRENT_FOR: Duration = Duration::from_secs(10);
 
 /// Looks up the addresses of a host; their port does not matter.
-pub type LookUp = Arc<dyn Fn(String) -> Answer + Send + Sync>;
-type Answer = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
+pub type LookUp = Arc<dyn Fn(String) -> AddressesFuture + Send + Sync>;
+type AddressesFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 /// Host names and their last addresses. Clones share them.
 #[derive(Clone)]

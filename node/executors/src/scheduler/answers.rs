@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_delivery::{Answer, Executed, Failed, Kind, Outcome};
+use raftlog_delivery::{AttemptOutcomes, Executed, Failed, Kind, Outcome};
 use raftlog_planted::Bug;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
@@ -18,17 +18,17 @@ use super::{AttemptId, Change, Effect, Failure, Notice, OnFailure, ParkedState, 
 const HOLDS_BACK_AFTER: Duration = Duration::from_secs(1);
 
 impl Scheduler {
-    pub(super) fn answered(&mut self, now: Time, id: AttemptId, answer: Answer, random: f64) {
+    pub(super) fn answered(&mut self, now: Time, id: AttemptId, answer: AttemptOutcomes, random: f64) {
         let mut delivery = self.deliveries.remove(id);
         assert_eq!(delivery.phase, Phase::Running, "only an attempt is answered");
         let count = delivery.claims.len();
         let outcomes = match answer {
-            Answer::Whole(Err(failed)) if count > 1 => {
+            AttemptOutcomes::Whole(Err(failed)) if count > 1 => {
                 return self.batch_failed(now, delivery, failed, random);
             }
-            Answer::Whole(Ok(_)) if count > 1 => vec![Ok(Executed::default()); count],
-            Answer::Whole(outcome) => vec![outcome],
-            Answer::Each(outcomes) => outcomes,
+            AttemptOutcomes::Whole(Ok(_)) if count > 1 => vec![Ok(Executed::default()); count],
+            AttemptOutcomes::Whole(outcome) => vec![outcome],
+            AttemptOutcomes::Each(outcomes) => outcomes,
         };
         assert!(!outcomes.is_empty(), "an attempt has an outcome");
         let mut halves = std::mem::take(&mut delivery.halves);
@@ -172,7 +172,7 @@ impl Scheduler {
             }
             Next::RetryIn(wait) if !is_too_often => self.retry(delivery, failing, Phase::Due(now + wait)),
             Next::GiveUp(_) if self.config.planted.has(Bug::WholeBatchGivenUp) => {
-                let outcomes = Answer::Each(vec![Err(failing.last.failed)]);
+                let outcomes = AttemptOutcomes::Each(vec![Err(failing.last.failed)]);
                 let id = self.deliveries.insert(delivery);
                 self.answered(now, id, outcomes, random);
             }

@@ -1,6 +1,6 @@
 //! Inputs and outputs of the scheduler.
 
-use raftlog_delivery::{Answer, Failed};
+use raftlog_delivery::{AttemptOutcomes, Failed};
 use raftlog_raft::ids::{OperationIndex, Term};
 use replicate_log::Operation;
 
@@ -20,7 +20,7 @@ pub enum Event {
         /// The attempt.
         id: AttemptId,
         /// Its result.
-        answer: Answer,
+        answer: AttemptOutcomes,
         /// From 0 to 1, for the jitter of waits.
         random: f64,
     },

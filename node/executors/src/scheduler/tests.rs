@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftlog_application::attributes::{Attributes, Envelope};
-use raftlog_delivery::{Answer, Executed, Failed};
+use raftlog_delivery::{AttemptOutcomes, Executed, Failed};
 use raftlog_raft::ids::Term;
 use replicate_log::Operation;
 
@@ -31,10 +31,10 @@ fn config(on_failure: OnFailure) -> Config {
 }
 
 /// Fails attempts that contain one of these operations.
-fn failing(indexes: &[u64], failed: Failed) -> impl Fn(&[u64]) -> Answer {
+fn failing(indexes: &[u64], failed: Failed) -> impl Fn(&[u64]) -> AttemptOutcomes {
     move |attempt| {
         let fails = attempt.iter().any(|index| indexes.contains(index));
-        Answer::Whole(if fails {
+        AttemptOutcomes::Whole(if fails {
             Err(failed.clone())
         } else {
             Ok(Executed::default())
@@ -42,7 +42,7 @@ fn failing(indexes: &[u64], failed: Failed) -> impl Fn(&[u64]) -> Answer {
     }
 }
 
-fn works() -> impl Fn(&[u64]) -> Answer {
+fn works() -> impl Fn(&[u64]) -> AttemptOutcomes {
     failing(&[], Failed::later("500"))
 }
 
@@ -122,7 +122,7 @@ impl Rig {
     }
 
     /// Answers up to `count` attempts, and returns them.
-    fn answer(&mut self, count: usize, endpoint: impl Fn(&[u64]) -> Answer) -> String {
+    fn answer(&mut self, count: usize, endpoint: impl Fn(&[u64]) -> AttemptOutcomes) -> String {
         let mut attempts = Vec::new();
         while attempts.len() < count {
             if let Some((id, indexes)) = self.running.pop_front() {
@@ -217,7 +217,10 @@ fn lines_after_a_failed_line_of_their_subject_are_repeated_unless_it_is_skipped(
     for (failed, expected) in [(Failed::later("again"), "1 3"), (Failed::never("no"), "")] {
         let mut rig = Rig::new(config, "aba");
         let outcomes = vec![Err(failed), Ok(Executed::default()), Ok(Executed::default())];
-        assert_eq!(rig.answer(1, |_| Answer::Each(outcomes.clone())), "1+2+3");
+        assert_eq!(
+            rig.answer(1, |_| AttemptOutcomes::Each(outcomes.clone())),
+            "1+2+3"
+        );
         assert_eq!(rig.answer(9, works()), expected);
         assert_eq!(rig.executed, 3);
     }

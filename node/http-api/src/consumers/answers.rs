@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use raftlog_proto::v1::{self, consumer_answer::Response as Answer};
+use raftlog_proto::v1::{self, consumer_answer::Response as ConsumerResponse};
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::json;
@@ -45,27 +45,27 @@ enum List<'a> {
     },
 }
 
-pub(super) fn response(answer: &Answer) -> Response {
+pub(super) fn response(answer: &ConsumerResponse) -> Response {
     let ok = StatusCode::OK;
     let consumer = |status, consumer: &Option<v1::Consumer>| {
         json::response(status, &consumer.as_ref().map(ConsumerJson))
     };
     let list = match answer {
-        Answer::Declare(it) if it.created => return consumer(StatusCode::CREATED, &it.consumer),
-        Answer::Declare(it) => return consumer(ok, &it.consumer),
-        Answer::Get(it) => return consumer(ok, &it.consumer),
-        Answer::Reset(it) => return consumer(ok, &it.consumer),
-        Answer::Delete(_) => return StatusCode::NO_CONTENT.into_response(),
-        Answer::Acknowledge(it) => return json::response(ok, &json!({"lost": it.lost})),
-        Answer::Retry(it) => return json::response(ok, &json!({"queues": it.queues})),
-        Answer::Drop(it) => return json::response(ok, &json!({"queues": it.queues})),
-        Answer::List(it) => List::Consumers {
+        ConsumerResponse::Declare(it) if it.created => return consumer(StatusCode::CREATED, &it.consumer),
+        ConsumerResponse::Declare(it) => return consumer(ok, &it.consumer),
+        ConsumerResponse::Get(it) => return consumer(ok, &it.consumer),
+        ConsumerResponse::Reset(it) => return consumer(ok, &it.consumer),
+        ConsumerResponse::Delete(_) => return StatusCode::NO_CONTENT.into_response(),
+        ConsumerResponse::Acknowledge(it) => return json::response(ok, &json!({"lost": it.lost})),
+        ConsumerResponse::Retry(it) => return json::response(ok, &json!({"queues": it.queues})),
+        ConsumerResponse::Drop(it) => return json::response(ok, &json!({"queues": it.queues})),
+        ConsumerResponse::List(it) => List::Consumers {
             consumers: it.consumers.iter().map(ConsumerJson).collect(),
         },
-        Answer::Pull(it) => List::Leases {
+        ConsumerResponse::Pull(it) => List::Leases {
             leases: it.leases.iter().map(LeaseJson::of).collect(),
         },
-        Answer::Queues(it) => List::Queues {
+        ConsumerResponse::Queues(it) => List::Queues {
             queues: it.queues.iter().map(QueueJson).collect(),
             more: it.more.then_some(true),
         },

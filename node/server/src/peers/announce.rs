@@ -33,7 +33,7 @@ pub(crate) struct Announcer {
 }
 
 /// The answer of a member.
-enum Answer {
+enum AnnouncementOutcome {
     Accepted,
     Refused(String),
     /// The member cannot be reached, or is of a version that does not know the call.
@@ -130,8 +130,8 @@ impl Announcer {
         let mut is_accepted = !others.iter().any(|member| member.voter);
         while let Some(answer) = calls.join_next().await {
             match answer {
-                Ok((_, Answer::Accepted)) => is_accepted = true,
-                Ok((node, Answer::Refused(why))) if reported.get(&node) != Some(&why) => {
+                Ok((_, AnnouncementOutcome::Accepted)) => is_accepted = true,
+                Ok((node, AnnouncementOutcome::Refused(why))) if reported.get(&node) != Some(&why) => {
                     let own = self.config.node;
                     tracing::warn!(
                         peer = node,
@@ -152,18 +152,18 @@ async fn call(
     member: &Member,
     request: v1::AnnounceAddressesRequest,
     timeout: Duration,
-) -> Answer {
+) -> AnnouncementOutcome {
     let Ok((channel, _)) = reach(core, addresses, member, timeout).await else {
-        return Answer::None;
+        return AnnouncementOutcome::None;
     };
     // The member connects to the old and to the new address, and asks for a status there.
     let longest = timeout * 3;
     let mut client = RaftClient::new(channel);
     match tokio::time::timeout(longest, client.announce_addresses(request)).await {
-        Ok(Ok(_)) => Answer::Accepted,
+        Ok(Ok(_)) => AnnouncementOutcome::Accepted,
         Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
-            Answer::Refused(status.message().to_owned())
+            AnnouncementOutcome::Refused(status.message().to_owned())
         }
-        Ok(Err(_)) | Err(_) => Answer::None,
+        Ok(Err(_)) | Err(_) => AnnouncementOutcome::None,
     }
 }

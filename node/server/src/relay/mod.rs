@@ -33,7 +33,7 @@ use crate::lifecycle::Lifecycle;
 use pump::Pump;
 pub(crate) use service::RelayServer;
 pub(crate) use upstream::Upstream;
-use upstream::{Answer, Lane};
+use upstream::{Lane, ResponseBody};
 
 /// Slots for calls of any kind.
 const COMMON_SLOTS: u32 = 4_096;
@@ -169,7 +169,7 @@ impl Relay {
         lane: Lane,
         request: &impl Message,
         timeout: Option<&HeaderValue>,
-    ) -> Result<Answer, Status> {
+    ) -> Result<ResponseBody, Status> {
         let method = match sight {
             Sight::Full => method,
             Sight::Limited => &format!("{LIMITED}{method}"),

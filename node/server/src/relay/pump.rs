@@ -11,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 
-use super::upstream::Answer;
+use super::upstream::ResponseBody;
 
 /// A relayed call.
 pub(super) struct Pump {
@@ -36,7 +36,7 @@ impl Pump {
     }
 
     /// Runs until the client has the whole response, or has gone, which cancels the call at the replicator. `stopping` ends it early.
-    pub(super) async fn run(mut self, answer: Answer, stopping: impl Future<Output = Status>) {
+    pub(super) async fn run(mut self, answer: ResponseBody, stopping: impl Future<Output = Status>) {
         let closed = self.outlet.closed();
         let relaying = async {
             let ended = tokio::select! {
@@ -60,7 +60,7 @@ impl Pump {
     }
 
     /// Passes data on until the replicator ends the call, and returns its trailers.
-    async fn copy(&mut self, mut answer: Answer) -> Result<HeaderMap, Status> {
+    async fn copy(&mut self, mut answer: ResponseBody) -> Result<HeaderMap, Status> {
         // Size of the piece that the client's connection has.
         let mut unwritten = 0;
         loop {

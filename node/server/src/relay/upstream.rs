@@ -69,7 +69,7 @@ struct Connection {
 }
 
 /// The rest of a response whose headers were no error.
-pub(super) struct Answer(RecvStream);
+pub(super) struct ResponseBody(RecvStream);
 
 impl Upstream {
     pub(crate) fn new(dialer: Dialer, url: &str) -> Self {
@@ -125,7 +125,7 @@ impl Upstream {
         method: &str,
         metadata: HeaderMap,
         message: Bytes,
-    ) -> Result<Answer, Status> {
+    ) -> Result<ResponseBody, Status> {
         let route = self.route().clone();
         let route = route.ok_or_else(|| no_replicator("it is not connected"))?;
         let requests = tokio::select! {
@@ -147,7 +147,7 @@ impl Upstream {
         };
         let (head, body) = exchange.await.map_err(|error| broken(&error))?.into_parts();
         match Status::from_header_map(&head.headers) {
-            None if head.status.is_success() => Ok(Answer(body)),
+            None if head.status.is_success() => Ok(ResponseBody(body)),
             None => Err(no_replicator(format!(
                 "it answers with HTTP status {}",
                 head.status
@@ -206,7 +206,7 @@ impl Upstream {
     }
 }
 
-impl Answer {
+impl ResponseBody {
     /// The next bytes of the messages. They count against the window until they are [released](Self::release).
     pub(super) async fn data(&mut self) -> Result<Option<Bytes>, Status> {
         self.0.data().await.transpose().map_err(|error| broken(&error))

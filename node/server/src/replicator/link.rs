@@ -8,7 +8,7 @@ use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::consumers_control::Event;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::replicate_log_response::Message as Answer;
+use raftlog_proto::v1::replicate_log_response::Message as ReplicatorMessage;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_time::{Backoff, jitter};
@@ -221,10 +221,10 @@ impl ReplicatorLink {
                 response = responses.message(), if chunk.is_none() => match response {
                     Ok(Some(response)) => {
                         // The replicator sends its position before it reads anything: only later messages show that the stream works.
-                        if !matches!(response.message, Some(Answer::Position(_))) {
+                        if !matches!(response.message, Some(ReplicatorMessage::Position(_))) {
                             backoff.reset();
                         }
-                        if let Some(Answer::Progress(progress)) = &response.message && progress.watched != is_watched {
+                        if let Some(ReplicatorMessage::Progress(progress)) = &response.message && progress.watched != is_watched {
                             is_watched = progress.watched;
                             self.core.input(Input::Replicator(ReplicatorEvent::Watched(is_watched))).await;
                         }
@@ -266,7 +266,7 @@ impl ReplicatorLink {
         &self,
         response: v1::ReplicateLogResponse,
     ) -> anyhow::Result<Option<oneshot::Receiver<()>>> {
-        if let Some(Answer::History(request)) = response.message {
+        if let Some(ReplicatorMessage::History(request)) = response.message {
             self.history.take(request);
             return Ok(None);
         }

@@ -23,7 +23,7 @@ const OUTSTANDING_MAX: usize = 1 << 16;
 /// Maximum number of results that a message requests.
 const REQUESTED_MAX: usize = 4_096;
 
-type Answer = oneshot::Sender<Outcome>;
+type OutcomeSender = oneshot::Sender<Outcome>;
 
 /// What became of an operation that the replicator is done with.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub(crate) struct Results {
 #[derive(Debug, Default)]
 struct Waiting {
     /// The waiting clients of each outstanding result. The list is empty if all clients of a requested result have given up.
-    answers: BTreeMap<OperationIndex, Vec<Answer>>,
+    answers: BTreeMap<OperationIndex, Vec<OutcomeSender>>,
     /// Number of waiting clients.
     count: usize,
     /// Results that are not requested yet on the current stream.
@@ -62,7 +62,7 @@ struct Waiting {
 }
 
 impl Waiting {
-    fn add(&mut self, index: OperationIndex, answer: Answer) -> bool {
+    fn add(&mut self, index: OperationIndex, answer: OutcomeSender) -> bool {
         if self.count >= WAITING_MAX {
             self.remove_disconnected_clients();
         }
@@ -93,7 +93,7 @@ impl Waiting {
         self.unrequested.retain(|index| answers.contains_key(index));
     }
 
-    fn take(&mut self, index: OperationIndex) -> Vec<Answer> {
+    fn take(&mut self, index: OperationIndex) -> Vec<OutcomeSender> {
         self.unrequested.remove(&index);
         let answers = self.answers.remove(&index).unwrap_or_default();
         self.count -= answers.len();

@@ -25,7 +25,7 @@ use raftlog_access::status::{HIDDEN, hide_hashes};
 use raftlog_access::{Guard, Identity};
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
-use raftlog_telemetry::http::{Answer, Probe};
+use raftlog_telemetry::http::{Probe, ProbeResult};
 use serde_json::{Value, json};
 
 use crate::config::Config;
@@ -72,7 +72,7 @@ impl NodeProbe {
 }
 
 impl Probe for NodeProbe {
-    fn ready(&self) -> Answer {
+    fn ready(&self) -> ProbeResult {
         readiness(
             &self.published(self.guard.hides_operations_from(None)),
             &self.config.replicator_name,
@@ -95,7 +95,7 @@ impl Probe for NodeProbe {
     }
 }
 
-fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer) -> Value {
+fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &ProbeResult) -> Value {
     let members = status.configuration.members().iter().map(|member| {
         json!({
             "node": member.node,

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use raftlog_proto::v1::{NotReadyKind, NotReadyReason};
-use raftlog_telemetry::http::Answer;
+use raftlog_telemetry::http::ProbeResult;
 
 use raftlog_core::{MemberProgress, Role, SnapshotFailure, Status, Unreachable};
 
@@ -12,14 +12,14 @@ use raftlog_core::{MemberProgress, Role, SnapshotFailure, Status, Unreachable};
 const UNREACHABLE_SHOWN_MAX: usize = 8;
 
 /// Whether the node is ready, with the reason in one line.
-pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) -> Answer {
+pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) -> ProbeResult {
     let missing = not_ready_reasons(status, replicator_name, stopping);
     let unreachable = unreachable(status);
     if !missing.is_empty() {
         // A full disk may be why the other conditions are not met.
         let reasons = missing.iter().map(|reason| reason.message.as_str());
         let missing: Vec<&str> = full_disk(status).into_iter().chain(reasons).collect();
-        return Answer {
+        return ProbeResult {
             yes: false,
             why: format!("not ready: {}{unreachable}", missing.join("; ")),
         };
@@ -36,7 +36,7 @@ pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) 
         0 => String::new(),
         behind => format!("; {replicator_name} has {behind} operations left to execute"),
     };
-    Answer {
+    ProbeResult {
         yes: true,
         why: format!(
             "ready: {leader} in term {}{}{execution}{}{unreachable}",

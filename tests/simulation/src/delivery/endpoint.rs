@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_delivery::{Answer, Executed, Failed, Kind, Outcome};
+use raftlog_delivery::{AttemptOutcomes, Executed, Failed, Kind, Outcome};
 use raftlog_time::Time;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
@@ -20,7 +20,11 @@ pub(super) struct Endpoint<'a> {
 
 impl Endpoint<'_> {
     /// The answer to an attempt that begins now, and how long it takes.
-    pub(super) fn call(&self, operations: &[Operation], random: &mut ChaCha8Rng) -> (Answer, Duration) {
+    pub(super) fn call(
+        &self,
+        operations: &[Operation],
+        random: &mut ChaCha8Rng,
+    ) -> (AttemptOutcomes, Duration) {
         let mut outcomes = Vec::new();
         let mut latency = Duration::from_millis(random.random_range(1..40));
         for operation in operations {
@@ -32,10 +36,13 @@ impl Endpoint<'_> {
             }
         }
         if self.scenario.answers_each {
-            return (Answer::Each(outcomes), latency);
+            return (AttemptOutcomes::Each(outcomes), latency);
         }
         let failure = outcomes.into_iter().find(Result::is_err);
-        (Answer::Whole(failure.unwrap_or(Ok(Executed::default()))), latency)
+        (
+            AttemptOutcomes::Whole(failure.unwrap_or(Ok(Executed::default()))),
+            latency,
+        )
     }
 
     /// Also returns whether the operation hangs.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_delivery::{Answer, Kind};
+use raftlog_delivery::{AttemptOutcomes, Kind};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_executors::scheduler::{
     AttemptId, Change, Command, Notice, OnFailure, ParkedState, Report,
@@ -60,7 +60,7 @@ impl Evidence {
         self.running.insert(id, (self.attempts, self.succeeded));
     }
 
-    fn answered(&mut self, id: AttemptId, indexes: &[OperationIndex], answer: &Answer) {
+    fn answered(&mut self, id: AttemptId, indexes: &[OperationIndex], answer: &AttemptOutcomes) {
         let (number, succeeded_before) = self.running.remove(&id).expect("the attempt runs");
         for (position, &index) in indexes.iter().enumerate() {
             self.fail_alone.remove(&index);
@@ -207,7 +207,7 @@ impl<'a> Rules<'a> {
         )
     }
 
-    pub(super) fn answered(&mut self, now: Time, id: AttemptId, answer: &Answer) {
+    pub(super) fn answered(&mut self, now: Time, id: AttemptId, answer: &AttemptOutcomes) {
         let indexes = self.tenure.running.remove(&id).expect("the attempt runs");
         self.tenure.evidence.answered(id, &indexes, answer);
         for (position, index) in indexes.iter().enumerate() {

@@ -10,7 +10,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use raftlog_archive::Event;
-use raftlog_telemetry::http::{Answer, Probe};
+use raftlog_telemetry::http::{Probe, ProbeResult};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -177,9 +177,9 @@ impl Monitor {
 }
 
 impl Probe for Monitor {
-    fn ready(&self) -> Answer {
+    fn ready(&self) -> ProbeResult {
         let problem = self.state().problem.clone();
-        Answer {
+        ProbeResult {
             yes: problem.is_none(),
             why: problem.unwrap_or_else(|| "ok".to_owned()),
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_delivery::{Answer, Call, Caller, Endpoint, Failed, Fields, Headers};
+use raftlog_delivery::{AttemptOutcomes, Call, Caller, Endpoint, Failed, Fields, Headers};
 use raftlog_raft::ids::{ClusterId, NodeNumber, Term};
 use raftlog_trace::TraceContext;
 use replicate_log::Operation;
@@ -24,9 +24,9 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) async fn make(&self, endpoint: &mut impl Endpoint, metrics: &CallMetrics) -> Answer {
+    pub(super) async fn make(&self, endpoint: &mut impl Endpoint, metrics: &CallMetrics) -> AttemptOutcomes {
         let Some(cluster) = self.cluster else {
-            return Answer::Whole(Err(Failed::unsent("the replicator has not met its node yet")));
+            return AttemptOutcomes::Whole(Err(Failed::unsent("the replicator has not met its node yet")));
         };
         metrics.attempts.inc();
         metrics.retries.inc_by(u64::from(self.number > 1));

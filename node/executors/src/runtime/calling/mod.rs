@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_application::attributes::Attributes;
-use raftlog_delivery::{Answer, BATCH_BYTES_MAX, Endpoint};
+use raftlog_delivery::{AttemptOutcomes, BATCH_BYTES_MAX, Endpoint};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_time::Time;
 use replicate_log::{Operation, WhyRefused};
@@ -124,7 +124,7 @@ struct Epoch {
 /// The result of a task.
 enum Finished<E> {
     /// An attempt that was aborted has no answer.
-    Attempt(AttemptId, E, Option<Answer>),
+    Attempt(AttemptId, E, Option<AttemptOutcomes>),
     LookAhead(Vec<Operation>),
 }
 

@@ -37,8 +37,8 @@ impl Endpoint for Rejecting {
         Self
     }
 
-    async fn attempt(&mut self, _: &Call<'_>) -> Answer {
-        Answer::Whole(Err(Failed::never("400")))
+    async fn attempt(&mut self, _: &Call<'_>) -> AttemptOutcomes {
+        AttemptOutcomes::Whole(Err(Failed::never("400")))
     }
 
     async fn end(&mut self) {}
@@ -82,7 +82,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     let Some(Effect::Attempt { id, .. }) = scheduler.effects(Time(0)).pop() else {
         panic!("the operation is attempted");
     };
-    let answer = Answer::Whole(Err(Failed::never("400")));
+    let answer = AttemptOutcomes::Whole(Err(Failed::never("400")));
     let random = 1.0;
     executor.handle(Event::Answered { id, answer, random });
     // It gets room and is released at once.

@@ -10,7 +10,7 @@ use raftlog_access::status::{hide_hashes, hide_in_executor};
 use raftlog_process::volume::Volume;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_telemetry::http::{Answer, Probe};
+use raftlog_telemetry::http::{Probe, ProbeResult};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -123,10 +123,10 @@ impl ReplicatorProbe {
 }
 
 impl Probe for ReplicatorProbe {
-    fn ready(&self) -> Answer {
+    fn ready(&self) -> ProbeResult {
         let readiness = self.handle.status().readiness;
         let executor = executor_status::remark(&self.executor());
-        Answer {
+        ProbeResult {
             yes: readiness.ready,
             why: reason(&readiness, self.handle.disconnected()) + &executor,
         }
