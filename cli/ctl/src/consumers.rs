@@ -67,7 +67,7 @@ pub(crate) fn observed(consumer: Consumer) -> ObservedConsumer {
     ObservedConsumer {
         consumer,
         parked: Vec::new(),
-        time_micros: u64::try_from(jiff::Timestamp::now().as_microsecond()).unwrap_or(0),
+        time_micros: raftlog_process::clock::wall().0,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use prometheus_client::registry::Registry;
 use raftlog_client::Error;
@@ -103,11 +103,10 @@ impl Monitor {
 
     /// Takes the leader's description of the consumer. Returns whether that ends a problem.
     fn describe(&self, consumer: Consumer) -> bool {
-        let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let observed = ObservedConsumer {
             consumer,
             parked: Vec::new(),
-            time_micros: u64::try_from(since.as_micros()).unwrap_or(u64::MAX),
+            time_micros: raftlog_process::clock::wall().0,
         };
         let own = observed.status();
         let status = &mut self.state().status;

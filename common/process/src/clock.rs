@@ -1,6 +1,8 @@
-//! The clock whose time the runtimes pass to the pure cores.
+//! The two clocks of the host. Runtimes read them here, and pass the readings to the pure cores.
 
-use raftlog_time::Time;
+use std::time::SystemTime;
+
+use raftlog_time::{Time, UnixMicros};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The current time of a clock that also runs while the host is suspended: after a suspension, a node must not take its lease or its
@@ -19,6 +21,12 @@ pub fn now() -> Time {
             .saturating_mul(1_000_000)
             .saturating_add(nanoseconds / 1_000),
     )
+}
+
+/// The current time of the wall clock, which can jump. It is 0 if the clock is set to a time before 1970.
+pub fn wall() -> UnixMicros {
+    let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    UnixMicros(since_1970.as_micros().try_into().unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

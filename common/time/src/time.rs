@@ -36,6 +36,13 @@ impl Sub for Time {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct UnixMicros(pub u64);
 
+impl UnixMicros {
+    /// The same reading as a duration, for callers that need another unit.
+    pub fn since_1970(self) -> Duration {
+        Duration::from_micros(self.0)
+    }
+}
+
 impl Sub for UnixMicros {
     type Output = Duration;
 

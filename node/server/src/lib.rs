@@ -32,7 +32,6 @@ mod relay;
 mod replicator;
 mod run;
 mod telemetry;
-mod wall_clock;
 mod wire;
 
 use std::ffi::OsString;

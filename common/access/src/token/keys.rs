@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use raftlog_time::Backoff;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -202,8 +202,7 @@ fn warn_of(problem: &str) {
 
 /// Seconds since 1970.
 fn now() -> u64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    now.unwrap_or_default().as_secs()
+    raftlog_process::clock::wall().since_1970().as_secs()
 }
 
 /// Replaces the file whole, also if the host crashes.
@@ -217,6 +216,8 @@ fn store(path: &Path, published: &Published) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::SystemTime;
+
     use std::convert::Infallible;
     use std::sync::Mutex;
 

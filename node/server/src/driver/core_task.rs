@@ -36,7 +36,6 @@ use crate::telemetry::commits::{self, Commits};
 use crate::telemetry::lines;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::timings::Timings;
-use crate::wall_clock;
 use crate::wire::{self, Envelope};
 use raftlog_core::{
     FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, LookupId, Node, Notice, Outline, Output,
@@ -197,7 +196,7 @@ impl Core {
             return now;
         }
         // In this order, a pause between the two cannot put the time of operations into the future.
-        let wall_clock = wall_clock::now();
+        let wall_clock = clock::wall();
         let now = clock::now();
         self.node.handle(now, Input::WallClock(wall_clock));
         let VolumeSpace { bytes, free_bytes } = self.edges.volume.space();

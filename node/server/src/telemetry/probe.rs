@@ -23,6 +23,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use raftlog_access::status::{HIDDEN, hide_hashes};
 use raftlog_access::{Guard, Identity};
+use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_telemetry::http::{Probe, ProbeResult};
@@ -33,7 +34,7 @@ use crate::handle::Handle;
 use crate::lifecycle::Lifecycle;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::readiness::readiness;
-use crate::{wall_clock, wire};
+use crate::wire;
 use raftlog_core::Status;
 
 /// Answers the HTTP requests of a node.
@@ -91,7 +92,7 @@ impl Probe for NodeProbe {
     fn refresh_metrics(&self) {
         self.metrics.observe_space(self.core.space());
         self.metrics
-            .observe_for_scrape(&self.core.published(), wall_clock::now());
+            .observe_for_scrape(&self.core.published(), clock::wall());
     }
 }
 

@@ -1,7 +1,7 @@
 //! The first instance, which is never disturbed. It decides where the log has ticks and outputs, and all other instances are compared
 //! with it.
 
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
@@ -435,7 +435,7 @@ pub(super) fn is_alike(one: &[u8], other: &[u8]) -> bool {
 }
 
 fn now() -> u64 {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now = raftlog_process::clock::wall().since_1970();
     now.as_secs() * 1_000_000 + SUFFIX_MICROS
 }
 

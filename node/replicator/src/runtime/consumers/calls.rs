@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use raftlog_consumers::{Call, CallId, Refusal, Request, Response, start_of};
+use raftlog_process::clock;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerCaller, ConsumerStall, LeaseAction};
 use raftlog_raft::ids::OperationIndex;
@@ -131,7 +132,7 @@ impl Consumers {
             }
         };
         let consumers = timeout(SCRAPE_WAIT, list).await.ok().flatten();
-        self.metrics.show(consumers.unwrap_or_default(), wall_clock());
+        self.metrics.show(consumers.unwrap_or_default(), clock::wall());
     }
 
     fn next_call(&self) -> CallId {
@@ -201,7 +202,7 @@ impl Consumers {
         if behind.is_empty() || self.handle.status().retain_all {
             return Ok(());
         }
-        let now = wall_clock();
+        let now = clock::wall();
         let oldest = behind.iter().map(|status| {
             let time = Some(UnixMicros(status.oldest_pending_time_micros)).filter(|time| time.0 > 0);
             (
@@ -227,7 +228,7 @@ fn call(caller: ConsumerCaller, request: Request, commit: OperationIndex) -> Cal
         caller,
         request,
         commit,
-        time: wall_clock(),
+        time: clock::wall(),
         start: None,
     }
 }
@@ -239,9 +240,4 @@ fn administrator() -> ConsumerCaller {
         views_all: true,
         ..Default::default()
     }
-}
-
-fn wall_clock() -> UnixMicros {
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    UnixMicros(since.as_micros().try_into().unwrap_or(u64::MAX))
 }

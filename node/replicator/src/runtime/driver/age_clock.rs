@@ -1,6 +1,6 @@
 //! The clock by which operations age.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use raftlog_application::{JUMP_WAIT_MAX, STEP_MAX};
 use raftlog_process::clock;
@@ -20,7 +20,7 @@ impl AgeClock {
     pub(super) fn ticking(every: Duration) -> Self {
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let trusted = TrustedTime::new(clock::now(), wall_clock());
+        let trusted = TrustedTime::new(clock::now(), clock::wall().since_1970());
         Self { ticks, trusted }
     }
 }
@@ -31,12 +31,8 @@ pub(super) async fn next_tick(ages: &mut Option<AgeClock>) -> u64 {
         return std::future::pending().await;
     };
     ages.ticks.tick().await;
-    let since_1970 = ages.trusted.read(clock::now(), wall_clock());
+    let since_1970 = ages.trusted.read(clock::now(), clock::wall().since_1970());
     u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn wall_clock() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// The last reading of the wall clock that was trusted.
