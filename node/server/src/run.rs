@@ -1,5 +1,7 @@
 //! Starts all parts of a node, runs them until a signal arrives, and stops them gracefully.
 
+use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -17,7 +19,9 @@ use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::retain_all::RetainAll;
-use raftlog_storage::{FileDisk, IN_USE_MAX, OpenError, quarantine};
+use raftlog_storage::{
+    Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError, quarantine,
+};
 use raftlog_telemetry::http;
 use raftlog_telemetry::logging::Logging;
 use raftlog_telemetry::process;
@@ -34,7 +38,6 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::copy;
 use crate::driver::core_task::{Core, Edges};
-use crate::driver::disk_thread;
 use crate::driver::formation::Formation;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::cluster::download::DOWNLOADS_MAX;
@@ -77,6 +80,8 @@ const FOUNDING_WAIT: Duration = Duration::from_secs(3);
 const FORWARDING_AFTER_SIGNAL: Duration = Duration::from_secs(2);
 /// Time for calls in progress, and then for the disk, to finish at the end.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// Maximum number of completions queued for the core. It exceeds the queue of the disk thread, so that thread never waits for the core.
+const COMPLETIONS_MAX: usize = 1_024;
 
 struct Listeners {
     clients: BoundedListener,
@@ -412,7 +417,9 @@ fn start_engine(
     replicator: watch::Receiver<Connected>,
     metrics: &Metrics,
 ) -> anyhow::Result<(Engine, Handle)> {
-    let disk = disk_thread::start(disk, metrics.clone())
+    let (completed, completions) = mpsc::channel(COMPLETIONS_MAX);
+    let (report_loss, lost) = oneshot::channel();
+    let disk = start_disk_thread(disk, completed, report_loss, metrics)
         .map_err(|error| anyhow!("cannot start the disk thread: {error}"))?;
     let (commands, inputs) = mpsc::channel(COMMANDS_MAX);
     let (published, watch) = watch::channel(Arc::new(node.status(clock::now())));
@@ -440,11 +447,11 @@ fn start_engine(
         volume,
     };
     let stop = CancellationToken::new();
-    let run = Core::new(node, edges).run(inputs, disk.completions, stop.clone());
+    let run = Core::new(node, edges).run(inputs, completions, stop.clone());
     let run = async {
         tokio::select! {
             ended = run => ended,
-            Ok(lost) = disk.lost => Err(lost.into()),
+            Ok(lost) = lost => Err(lost.into()),
         }
     };
     Ok((
@@ -455,6 +462,27 @@ fn start_engine(
         },
         core,
     ))
+}
+
+fn start_disk_thread(
+    disk: FileDisk,
+    completed: mpsc::Sender<Completion>,
+    report_loss: oneshot::Sender<FilesLost>,
+    metrics: &Metrics,
+) -> io::Result<DiskThread> {
+    let queued_ops = metrics.queued_disk_ops.clone();
+    let metrics = metrics.clone();
+    let callbacks = DiskCallbacks {
+        executed: move |op: &Op, took: Duration| metrics.observe_disk(op, took),
+        completed: move |completion: Completion| {
+            queued_ops.dec();
+            // Once the core has ended, it receives no completions, but queued operations are still executed.
+            let _ = completed.blocking_send(completion);
+            ControlFlow::Continue(())
+        },
+        lost: move |files: FilesLost| drop(report_loss.send(files)),
+    };
+    DiskThread::start(disk, callbacks)
 }
 
 fn services(

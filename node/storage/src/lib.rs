@@ -259,8 +259,8 @@ pub use quarantine as aside;
 #[cfg(any(test, feature = "simulation"))]
 pub use disk::simulated;
 pub use disk::{
-    DirectoryLock, Disk, DiskError, DiskErrorKind, FileDisk, FileInfo, FileName, IN_USE_MAX, LOCK_FILE, Op,
-    Outcome, Scanner,
+    Completion, DirectoryLock, Disk, DiskCallbacks, DiskError, DiskErrorKind, DiskThread, FileDisk, FileInfo,
+    FileName, IN_USE_MAX, LOCK_FILE, Op, Outcome, Scanner,
 };
 pub use error::{Fatal, FilesLost, OpenError, Refusal};
 pub use record::Record;

@@ -1,6 +1,7 @@
 //! Starts all parts of the process, and shuts them down in order.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,13 +17,15 @@ use raftlog_replicator_log::committed::CommittedLog as _;
 use raftlog_replicator_log::reader::OperationReader;
 use raftlog_replicator_log::subjects::Limits;
 use raftlog_storage::retain_all::RetainAll;
-use raftlog_storage::{FileDisk, IN_USE_MAX, OpenError, quarantine};
+use raftlog_storage::{
+    Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError, quarantine,
+};
 use raftlog_telemetry::logging::Logging;
 use raftlog_telemetry::story::{Story, Suppressed};
 use raftlog_telemetry::{http, process};
 use raftlog_tls::Security;
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic_health::server::HealthReporter;
@@ -30,8 +33,7 @@ use tracing::info;
 
 use super::config::Config;
 use super::consumers::Consumers;
-use super::driver::disk_thread::DiskThread;
-use super::driver::{Driver, Stories};
+use super::driver::{DiskChannels, Driver, Stories};
 use super::grpc::serve::{self, Services};
 use super::grpc::watchers::Watchers;
 use super::handle;
@@ -126,7 +128,7 @@ pub(super) async fn run(
             config.data_dir.display()
         )
     })?;
-    let (disk, lost) = DiskThread::start(disk, volume.clone())
+    let (disk, lost) = start_disk_thread(disk, volume.clone())
         .map_err(|error| anyhow!("cannot start the disk's thread: {error}"))?;
 
     let stories = Stories {
@@ -220,6 +222,36 @@ pub(super) async fn run(
     http.abort();
     let _ = http.await;
     ended.map_err(|error| anyhow!("the core's task ended: {error}"))?
+}
+
+/// Starts the disk thread, which measures the volume whenever the log takes more space. The returned receiver is told if files vanish from
+/// the data directory.
+fn start_disk_thread(
+    disk: FileDisk,
+    volume: Volume,
+) -> io::Result<(DiskChannels, oneshot::Receiver<FilesLost>)> {
+    let (completed, completions) = mpsc::channel(DiskThread::QUEUED_OPS_MAX);
+    let (report_loss, lost) = oneshot::channel();
+    let space = volume.changes();
+    let callbacks = DiskCallbacks {
+        executed: move |op: &Op, _: Duration| {
+            if matches!(op, Op::Create { .. } | Op::Fill { .. }) {
+                volume.measure();
+            }
+        },
+        completed: move |completion: Completion| match completed.blocking_send(completion) {
+            Ok(()) => ControlFlow::Continue(()),
+            // The driver has ended.
+            Err(_) => ControlFlow::Break(()),
+        },
+        lost: move |files: FilesLost| drop(report_loss.send(files)),
+    };
+    let channels = DiskChannels {
+        operations: DiskThread::start(disk, callbacks)?.operations,
+        completions,
+        space,
+    };
+    Ok((channels, lost))
 }
 
 fn core_config(config: &Config, retain_all: RetainAll) -> core::Config {

@@ -16,13 +16,12 @@ use raftlog_proto::v1;
 use raftlog_raft::Capacity;
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_raft::message::AppendEntriesResponse;
-use raftlog_storage::{Op, OpId};
+use raftlog_storage::{Completion, Op, OpId};
 use raftlog_time::Time;
 use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::driver::disk_thread::Completion;
 use crate::driver::formation::Formation;
 use crate::driver::held::Held;
 use crate::driver::requests::Requests;

@@ -14,6 +14,7 @@ use raftlog_process::volume::VolumeSpace;
 use raftlog_proto::v1;
 use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::NodeNumber;
+use raftlog_storage::Op;
 use raftlog_time::UnixMicros;
 
 use raftlog_core::{Role, Status};
@@ -422,7 +423,18 @@ impl Metrics {
     }
 
     /// Records the duration of a disk operation.
-    pub(crate) fn observe_disk(&self, op: &'static str, time: Duration) {
+    pub(crate) fn observe_disk(&self, op: &Op, time: Duration) {
+        let op = match op {
+            Op::Write { .. } => "write",
+            Op::Create { .. } => "create",
+            Op::Fill { .. } => "fill",
+            Op::Read { .. } | Op::Scan { .. } => "read",
+            Op::Replace { .. } => "replace",
+            Op::Rename { .. } => "rename",
+            Op::Remove { .. } => "remove",
+            Op::List => "list",
+            Op::Volume => "volume",
+        };
         self.disk_seconds
             .get_or_create(&DiskOp { op })
             .observe(time.as_secs_f64());

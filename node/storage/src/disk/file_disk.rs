@@ -15,11 +15,9 @@ use super::in_place;
 use super::page_cache::{self, PageCache};
 use super::presence::Presence;
 use super::reserve::Reserve;
-use super::scanner::Scanner;
 use super::zeros::Zeros;
 use super::{Disk, DiskError, DiskErrorKind, FileInfo, FileName, Op, Outcome};
 use crate::error::{FilesLost, OpenError};
-use crate::wal::OpId;
 
 /// Maximum number of open files. Beyond it, the file with the lowest name is closed.
 const OPEN_FILES_MAX: usize = 64;
@@ -126,17 +124,17 @@ impl FileDisk {
         self.lock.clone()
     }
 
-    /// Starts the thread that executes scans in this directory, and calls `done` with the result of each.
-    pub fn scanner(
-        &self,
-        done: impl FnMut(OpId, Result<Outcome, DiskError>) + Send + 'static,
-    ) -> io::Result<Scanner> {
-        Scanner::start(self.directory.clone(), done)
+    pub(super) fn directory_path(&self) -> &Path {
+        &self.directory
     }
 
     /// Waits for the next item of a queue; `None` once the queue has ended. Meanwhile checks every second that files in use still
     /// exist, and calls `lost` if not. All later writes fail.
-    pub fn next_watching<T>(&mut self, queue: &Receiver<T>, mut lost: impl FnMut(FilesLost)) -> Option<T> {
+    pub(super) fn next_watching<T>(
+        &mut self,
+        queue: &Receiver<T>,
+        mut lost: impl FnMut(FilesLost),
+    ) -> Option<T> {
         loop {
             let now = Instant::now();
             if now >= self.check_at {

@@ -1,6 +1,7 @@
 //! The interface between the log and a disk: operations as plain data, and the trait that executes them.
 
 mod directory_lock;
+mod disk_thread;
 mod file_disk;
 mod file_name;
 mod in_place;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 pub use directory_lock::{DirectoryLock, IN_USE_MAX, LOCK_FILE};
+pub use disk_thread::{Completion, DiskCallbacks, DiskThread};
 pub use file_disk::FileDisk;
 pub use file_name::FileName;
 pub use scanner::Scanner;
@@ -65,7 +67,7 @@ pub enum Op {
         /// The number of bytes.
         length: usize,
     },
-    /// Like [`Op::Read`], but nothing waits for it. A runtime passes it to a [`Scanner`].
+    /// Like [`Op::Read`], but nothing waits for it. The [`DiskThread`] passes it to a [`Scanner`].
     Scan {
         /// The file.
         file: FileName,

@@ -1,12 +1,11 @@
 //! The thread for [`Op::Scan`]. It reads at a limited rate, and no write waits for it.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use super::file_disk::read_once;
+use super::file_disk::{FileDisk, read_once};
 use super::{DiskError, DiskErrorKind, FileName, Op, Outcome};
 use crate::error::FilesLost;
 use crate::wal::{OpId, SHORT_LOG_BYTES};
@@ -29,10 +28,12 @@ pub struct Scanner {
 }
 
 impl Scanner {
-    pub(super) fn start(
-        directory: PathBuf,
+    /// Starts the thread that executes scans in the directory of `disk`, and calls `done` with the result of each.
+    pub fn start(
+        disk: &FileDisk,
         mut done: impl FnMut(OpId, Result<Outcome, DiskError>) + Send + 'static,
     ) -> io::Result<Self> {
+        let directory = disk.directory_path().to_owned();
         // A log has one scan in flight.
         let (requests, queue) = sync_channel::<Request>(1);
         thread::Builder::new().name("disk-scan".into()).spawn(move || {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::ids::MemberId;
 use raftlog_storage::identity::{Binary, Identity};
-use raftlog_storage::{Disk, DiskErrorKind, FileDisk, FileName, Op, OpId, OpenError, Outcome};
+use raftlog_storage::{Disk, DiskErrorKind, FileDisk, FileName, Op, OpId, OpenError, Outcome, Scanner};
 
 pub(crate) const FILE: FileName = FileName::named("some-file");
 
@@ -213,7 +213,7 @@ fn scans_are_executed_by_another_thread() {
     let disk = FileDisk::open(directory.path()).unwrap();
     let (told, heard) = mpsc::channel();
     let done = move |id, result| told.send((id, result, thread::current().id())).unwrap();
-    let scanner = disk.scanner(done).unwrap();
+    let scanner = Scanner::start(&disk, done).unwrap();
     let file = FILE;
     let offset = 2;
     let length = 100;

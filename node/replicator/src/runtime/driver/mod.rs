@@ -2,7 +2,6 @@
 
 mod age_clock;
 
-pub(super) mod disk_thread;
 mod notices;
 
 mod snapshot_chunks;
@@ -11,17 +10,19 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::PoisonError;
+use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::{Core as _, Executor, Query};
 use raftlog_replicator_log::LogNotice;
-use raftlog_storage::quarantine;
+use raftlog_storage::{Completion, Op, OpId, quarantine};
 use raftlog_telemetry::story::Story;
 use replicate_log::{FromReplicator, OperationPosition, Progress, ToReplicator};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -35,7 +36,6 @@ use super::telemetry::metrics::Metrics;
 use super::telemetry::story::{CommitLine, ReplicateLogLine};
 use crate::core::{self, Effect, Event, FetchId, Notice, ReadIndexError, ReadIndexId, Replicator, StreamId};
 use age_clock::{AgeClock, next_tick};
-use disk_thread::DiskThread;
 
 /// Maximum number of rounds that take further events before effects are carried out.
 const BATCH_EVENTS: usize = 64;
@@ -48,11 +48,19 @@ pub(super) struct Stories {
     pub(super) commit: Story<CommitLine>,
 }
 
+/// The channels between the driver and the disk thread. The thread ends when they are dropped.
+pub(super) struct DiskChannels {
+    pub(super) operations: SyncSender<(OpId, Op)>,
+    pub(super) completions: mpsc::Receiver<Completion>,
+    /// The latest measurement of the volume.
+    pub(super) space: watch::Receiver<VolumeSpace>,
+}
+
 /// The core, and everything that its effects act on.
 pub(super) struct Driver {
     core: Replicator,
     inbox: Inbox,
-    disk: DiskThread,
+    disk: DiskChannels,
 
     executor: Executor,
     consumers: consumers::Link,
@@ -81,7 +89,7 @@ impl Driver {
         config: &Config,
         core: Replicator,
         inbox: Inbox,
-        disk: DiskThread,
+        disk: DiskChannels,
         executor: Executor,
         consumers: consumers::Link,
         stories: Stories,
@@ -351,8 +359,9 @@ impl Driver {
     fn act(&mut self, effect: Effect) {
         match effect {
             Effect::Disk(id, op) => {
-                if let Err(why) = self.disk.submit(id, op) {
-                    self.end = Some(Err(why));
+                // The driver need not wait: the queue holds as many operations as the core allows.
+                if let Err(error) = self.disk.operations.try_send((id, op)) {
+                    self.end = Some(Err(anyhow!("the disk's thread takes no operations: {error}")));
                 }
             }
             Effect::Position(stream, position) => {
