@@ -67,7 +67,18 @@ impl Audit {
         }
     }
 
-    /// A call while every client may do everything: logs changes of the members, the leader, the feature level and execution.
+    /// Like [`Self::refused`], for a client whose identity is known.
+    pub(crate) fn refused_client(
+        &self,
+        what: &str,
+        identity: &Identity,
+        from: Option<SocketAddr>,
+        status: &Status,
+    ) {
+        self.refused(&format!("{what} of {identity}"), from, status);
+    }
+
+    /// Takes a call while every client may do everything. Logs changes of the members, the leader, the feature level and execution.
     pub(crate) fn unguarded<B>(request: &http::Request<B>) {
         let method = request.uri().path().strip_prefix("/raftlog.v1.Cluster/");
         if let Some(

@@ -7,8 +7,9 @@ use raftlog_proto::v1::{ConsumerCaller, PullResponse};
 use tonic::Status;
 
 use crate::audit::Audit;
-use crate::guard::{Guard, forbidden};
+use crate::guard::Guard;
 use crate::identity::Identity;
+use crate::refusals::forbidden;
 use crate::rules::{Permission, TO_CONSUME, certificate_names};
 
 impl Guard {

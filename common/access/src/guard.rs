@@ -24,6 +24,7 @@ use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::method::{Needs, is_read, needs};
 use crate::reader::Reader;
+use crate::refusals::{forbidden, unauthenticated};
 use crate::rules::{AccessFile, Denied, Granted, InvalidRules, Permission, Rules, TokenSettings};
 use crate::session_owners::SessionOwners;
 use crate::table::Gets;
@@ -94,7 +95,7 @@ struct Shared {
     changes: Mutex<Changes>,
     keys: KeySource,
     session_owners: SessionOwners,
-    audit: Audit,
+    audit: Arc<Audit>,
     metrics: Metrics,
 }
 
@@ -132,7 +133,7 @@ impl Guard {
                 keys: KeySource::new(files.token_keys.clone()),
                 files,
                 session_owners: SessionOwners::default(),
-                audit: Audit::default(),
+                audit: Arc::default(),
                 metrics: Metrics::default(),
             }),
         };
@@ -218,9 +219,7 @@ impl Guard {
 
     /// Writes the audit line for a client that was refused a subject, or the session or the consumer of another client.
     pub fn refused(&self, what: &str, identity: &Identity, from: Option<SocketAddr>, status: &Status) {
-        self.shared
-            .audit
-            .refused(&format!("{what} of {identity}"), from, status);
+        self.shared.audit.refused_client(what, identity, from, status);
     }
 
     /// Whether any call can be refused, now or later.
@@ -463,7 +462,7 @@ impl Guard {
         })?;
         let limits = granted.map(|granted| {
             Arc::new(Limits {
-                guard: self.clone(),
+                audit: Arc::clone(&self.shared.audit),
                 identity: identity.clone(),
                 granted,
                 method: call.method().to_owned(),
@@ -516,12 +515,4 @@ fn read(path: &Path) -> Result<String, LoadError> {
         text.map_err(|_| io::Error::other("it is not UTF-8: save it in that encoding"))
     });
     read.map_err(|error| LoadError::Unreadable(path.into(), error))
-}
-
-fn unauthenticated(why: &str) -> Status {
-    error::status(Code::Unauthenticated, reason::UNAUTHENTICATED, why)
-}
-
-pub(crate) fn forbidden(why: &str) -> Status {
-    error::status(Code::PermissionDenied, reason::FORBIDDEN, why)
 }

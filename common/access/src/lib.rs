@@ -19,6 +19,7 @@ mod method;
 mod pass;
 mod prefixes;
 mod reader;
+mod refusals;
 mod rules;
 mod session_owners;
 pub mod status;

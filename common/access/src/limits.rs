@@ -6,14 +6,15 @@ use std::sync::Arc;
 use raftlog_proto::v1;
 use tonic::Status;
 
-use crate::guard::{Guard, forbidden};
+use crate::audit::Audit;
 use crate::identity::Identity;
+use crate::refusals::forbidden;
 use crate::rules::{Granted, Permission};
 
 /// A client that has the permission for its call only for some prefixes. The guard puts it into the extensions of the request, in an
 /// [`Arc`]. Requests of other clients have none.
 pub struct Limits {
-    pub(crate) guard: Guard,
+    pub(crate) audit: Arc<Audit>,
     pub(crate) identity: Identity,
     pub(crate) granted: Granted,
     pub(crate) method: String,
@@ -95,8 +96,8 @@ impl Limits {
     }
 
     pub(crate) fn audited(&self, refusal: Status) -> Status {
-        self.guard
-            .refused(&self.method, &self.identity, self.from, &refusal);
+        self.audit
+            .refused_client(&self.method, &self.identity, self.from, &refusal);
         refusal
     }
 }
