@@ -8,7 +8,7 @@ mod tail;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 
 use super::api::{Recovery, Visit};
 use super::checkpoint::{self, Checkpoint, Checkpoints};
@@ -95,8 +95,8 @@ pub(crate) fn recover<R: Record>(
         current_map = CurrentMap::at(end.current, offset, link);
     }
     let tail = end.check(&mut files, offset, &found)?;
-    recovery.suspect_tail =
-        (found.suspect || tail.suspect.is_some()) && !options.planted.has(Bug::SuspectTailVotes);
+    recovery.suspect_tail = found.suspect || tail.suspect.is_some();
+    plant!(options.planted, SuspectTailVotes, recovery.suspect_tail = false);
     recovery.dropped_tail = tail.suspect.is_none() && !tail.stale.is_empty();
     if let Some(what) = &tail.suspect {
         files.mark_suspect(what)?;
@@ -130,7 +130,8 @@ pub(crate) fn recover<R: Record>(
     let spares = files.spares(&found)?;
     // After the removal of other files, which may free the space for this.
     files.overwrite_in_place(end.current..=end.current.max(fsynced.last_segment))?;
-    if let Some((at, bytes)) = last.filter(|_| !options.planted.has(Bug::NoSyncAfterRecovery)) {
+    plant!(options.planted, NoSyncAfterRecovery, let last = None);
+    if let Some((at, bytes)) = last {
         files.rewrite(at, bytes)?;
     }
     recovery.batches = link.sequence;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use raftlog_planted::{Bug, Planted};
+use raftlog_planted::{Planted, plant};
 
 use super::SUSPECT_TAIL_FILE;
 use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome, SECTOR, SECTOR_BYTES};
@@ -212,26 +212,30 @@ impl SegmentFiles<'_> {
     ) -> Result<DecodedBatch, OpenError> {
         let encoded = self.window(segment, offset, head.encoded_bytes())?;
         let read = format::decode_batch(self.segment_id(segment, &encoded), head, &encoded);
-        if read == DecodedBatch::Bad && self.planted.has(Bug::BadFinalBatchTrusted) {
-            return Ok(format::payload(head, &encoded).map_or(read, DecodedBatch::Good));
-        }
+        plant!(
+            self.planted,
+            BadFinalBatchTrusted,
+            if read == DecodedBatch::Bad {
+                return Ok(format::payload(head, &encoded).map_or(read, DecodedBatch::Good));
+            }
+        );
         Ok(read)
     }
 
     /// The segment to which a valid batch in this file belongs. A batch of another segment is left over from before the
     /// file was reused.
     pub(super) fn segment_id(&self, segment: u64, batch: &[u8]) -> SegmentId {
-        let trusted = self.planted.has(Bug::RecycledPastTrusted);
-        let claimed = format::segment_of(batch).filter(|_| trusted);
+        plant!(self.planted, RecycledPastTrusted, let segment = format::segment_of(batch).unwrap_or(segment));
         SegmentId {
             owner: self.owner,
-            sequence: claimed.unwrap_or(segment),
+            sequence: segment,
         }
     }
 
     /// Whether this batch continues the chain.
     pub(super) fn follows(&self, head: &BatchHeader, link: Link) -> bool {
-        head.follows(link) || self.planted.has(Bug::RecycledPastTrusted)
+        plant!(self.planted, RecycledPastTrusted, return true);
+        head.follows(link)
     }
 
     /// Makes an empty segment durable, which may have been preallocated without an fsync. Its size grows to the current
