@@ -52,7 +52,7 @@ pub(crate) struct Config {
     pub(crate) election_timeout_max: Duration,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) snapshots: SnapshotPolicy,
-    /// `None`: as the data directory remembers it.
+    /// `None` if the flag is not given: the node then uses the value that its data directory remembers.
     pub(crate) retain_all: Option<bool>,
     pub(crate) lease_reads: bool,
     /// The feature levels that this binary supports. There is no flag for them.
@@ -179,16 +179,16 @@ impl Config {
 
     /// Whether the flags say that this node is at other addresses than the cluster's configuration, which lists it as `listed`.
     pub(crate) fn has_moved_from(&self, listed: &Member) -> bool {
-        let is_for_clients = listed.client_address == self.client_address;
+        let has_same_client_address = listed.client_address == self.client_address;
         if self.peers.contains_key(&self.node) {
-            return !is_for_clients || listed.peer_address != self.peer_address;
+            return !has_same_client_address || listed.peer_address != self.peer_address;
         }
-        // Without --peer, the address for nodes is derived from --advertise. A node that was started with --peer before may have another,
-        // which stays the same until one of these flags changes.
+        // Without --peer, the peer address is derived from --advertise. A node that was once started with --peer may be listed at another
+        // peer address. That is no move, unless the client address or the port of --peer-listen has changed.
         let port = |address: &str| split_address(address).map(|(_, port)| port);
         let has_other_port =
             self.peer_listen.is_some() && port(&listed.peer_address) != port(&self.peer_address);
-        self.is_advertised && (!is_for_clients || has_other_port)
+        self.is_advertised && (!has_same_client_address || has_other_port)
     }
 }
 
@@ -197,9 +197,10 @@ pub(crate) fn is_address(address: &str) -> bool {
     check_address("", address).is_ok()
 }
 
-/// The values of a flag that may be repeated. An empty variable has none. If one has a user or password, the error gives only the `advice`.
+/// The values of a flag that may be repeated, without empty ones. If a value contains a user or password, the error does not quote any
+/// value, and gives only the `advice`.
 fn entries<'a>(flag: &str, given: &'a [String], advice: &str) -> anyhow::Result<Vec<&'a str>> {
-    // A password may contain a comma, so that no entry shows what it is.
+    // A password that contains a comma is split over several entries, so no entry may be quoted.
     if given.iter().any(|entry| entry.contains('@')) {
         bail!("{flag} has a user or password: {advice}");
     }
@@ -277,7 +278,9 @@ fn check_address(flag: &str, address: &str) -> anyhow::Result<()> {
 fn split_address(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let digits = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-    (digits && !host.is_empty()).then_some(())?;
+    if !digits || host.is_empty() {
+        return None;
+    }
     Some((host, port.parse().ok()?))
 }
 

@@ -53,7 +53,8 @@ pub(crate) async fn refuse(
     }
 }
 
-/// The home of this pod. A copied pod still advertises the address of its original, but its kubelet knows better.
+/// The home of this pod, according to the file `hosts`. A copied pod still advertises the address of its original, but its kubelet writes
+/// the real name into that file.
 fn actual_home(advertised: &Home, hosts: &str) -> Home {
     let own_entries = hosts.strip_prefix(BY_KUBELET).unwrap_or_default();
     // Aliases from the spec of the pod follow after a comment.
@@ -128,7 +129,8 @@ async fn refuse_beside_original(
     )
 }
 
-/// A fact in a file of the data directory, which earlier versions ignore. Its text has the member ID, so a recovery ends it.
+/// A small file in the data directory that records a fact, and that earlier versions ignore. Its text contains the member ID, so the note
+/// no longer counts once a recovery has changed that ID.
 struct Note {
     file: FileName,
     text: String,

@@ -1,5 +1,5 @@
-//! For fuzz targets and benchmarks outside of this crate: decodes messages from sockets into inputs of the [`raftlog_core`], as the
-//! services do. `None` if the services refuse a message.
+//! Decodes messages into inputs of the [`raftlog_core`] as the services do, for fuzz targets and benchmarks outside of this crate. A
+//! function returns `None` if the services would refuse the message.
 
 use bytes::Bytes;
 use prost::Message as _;

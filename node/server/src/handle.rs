@@ -25,6 +25,9 @@ use raftlog_core::{
 /// Maximum number of commands queued for the core.
 pub(crate) const COMMANDS_MAX: usize = 4_096;
 
+/// Stands in for the ID of a request until the core task assigns the real one.
+pub(crate) const PLACEHOLDER_ID: RequestId = 0;
+
 /// The sending end of a stream of responses to a leader. It is weak: the stream itself keeps the channel open.
 pub(crate) type ResponseSender<T> = mpsc::WeakSender<Result<T, tonic::Status>>;
 
@@ -39,7 +42,7 @@ pub(crate) struct StreamResults {
     pub(crate) results: Answers,
 }
 
-/// Who waits for [`Answers`].
+/// The call or stream that waits for [`Answers`].
 pub(crate) enum Recipient {
     Call(oneshot::Sender<Answers>),
     Stream {
@@ -51,7 +54,7 @@ pub(crate) enum Recipient {
 
 /// A client's request on its way to the log. Only a [`Permit`](crate::grpc::submit::Permit) makes one.
 pub(crate) struct Submit {
-    /// It has proposals. The core task sets their IDs.
+    /// The request has at least one proposal. The core task assigns their IDs.
     pub(crate) request: Request,
     /// Kept until the answer, also if the caller gives up: the request may wait in the core.
     pub(crate) reservation: Reservation,
@@ -66,7 +69,7 @@ pub(crate) enum Command {
     Submit(Submit),
     /// A request that one output answers.
     Ask {
-        /// Takes the ID of the request.
+        /// Builds the input from the ID that the core task assigns to the request.
         input: Box<dyn FnOnce(RequestId) -> Input + Send>,
         answer: oneshot::Sender<Output>,
     },
@@ -212,8 +215,8 @@ impl Handle {
         }
     }
 
-    /// The commit index of this leader, which its replicator then learns at once; `None` if this node does not lead. `is_confirmed`
-    /// lets it make sure of that first.
+    /// The commit index of this leader, which its replicator then learns at once. Returns `None` if this node does not lead. With
+    /// `is_confirmed`, the node first confirms that it still leads.
     pub(crate) async fn commit_index(&self, is_confirmed: bool) -> Option<OperationIndex> {
         match self
             .ask(move |id| Input::AskCommitIndex { id, is_confirmed })

@@ -6,7 +6,7 @@
 //! - `flags` and `config` read and check the command line. `recover` is the subcommand of that name.
 //! - `run` starts all parts of a node and stops them gracefully, in the stages of `lifecycle`.
 //! - `copy` keeps a copy of a member's data from running.
-//! - `driver` has the task that owns the core and the thread that owns the disk.
+//! - `driver` has the task that owns the core.
 //! - `handle` is the bounded queue through which all other parts send commands to the core.
 //! - `grpc` serves clients and other members, `peers` sends to the other members, and `replicator` feeds this node's replicator.
 //! - `http2` has the connections on which calls arrive.
@@ -84,7 +84,7 @@ pub fn main_of_version(supports: Supports, arguments: impl IntoIterator<Item = O
     };
     match start(Config { supports, ..config }) {
         Ok(()) => ExitCode::SUCCESS,
-        // Without its sources: the text of each error already has its cause.
+        // The sources of the error are left out, because the text of each error already has its cause.
         Err(why) => exit::failed(PROGRAM, &why.to_string()),
     }
 }

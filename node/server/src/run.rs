@@ -514,7 +514,7 @@ fn services(
     );
     let timeout = config.election_timeout_min;
     let leader = core.watch_leader();
-    let [forwarder, of_consumers] = [(); 2].map(|()| {
+    let new_forwarder = || {
         Forwarder::new(
             core.clone(),
             leader.clone(),
@@ -522,8 +522,9 @@ fn services(
             guard.clone(),
             timeout,
         )
-    });
-    let forwarder = Arc::new(forwarder);
+    };
+    let forwarder = Arc::new(new_forwarder());
+    let of_consumers = new_forwarder();
     let operations = OperationsService {
         config: Arc::clone(&config),
         core: core.clone(),
@@ -649,7 +650,7 @@ fn probe(shared: &Shared, registry: Registry) -> NodeProbe {
 }
 
 impl Running {
-    /// Waits until a task ends by itself; the reason.
+    /// Waits until a task ends by itself, and returns the reason.
     async fn ended(&mut self) -> anyhow::Error {
         let (task, ended) = tokio::select! {
             ended = &mut self.engine.task => ("core", ended),

@@ -47,9 +47,9 @@ const BATCH_INPUTS_MAX: usize = 1_024;
 const GATHERING_YIELDS_MAX: usize = 8;
 /// Minimum interval between published statuses in which only indexes, bytes or times changed.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
-/// After that interval, such a status waits this long for the next batch, which spares a busy node a wake-up.
+/// After [`PUBLISH_INTERVAL`], the task waits this much longer before it wakes up only to publish. On a busy node, a batch comes first.
 const PUBLISH_SLACK: Duration = Duration::from_millis(10);
-/// The node learns this soon that the wall clock was set.
+/// The node gets a new reading of the wall clock and of the free space at this interval.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The parts that carry out the node's outputs.
@@ -70,10 +70,10 @@ pub(crate) struct Core {
     node: Node,
     edges: Edges,
     number: NodeNumber,
-    /// After the last batch.
+    /// The node's outline after the last batch.
     outline: Outline,
     published_at: Time,
-    /// The last batch came too soon after `published_at`, so the status may have changed since.
+    /// True if the last batch came too soon after `published_at` to be published, so that the published status may be out of date.
     unpublished: bool,
     wall_clock_due: Time,
     next_request: RequestId,
@@ -167,7 +167,7 @@ impl Core {
             self.edges
                 .metrics
                 .batch_inputs
-                .observe(count(done.len() + batch.len()));
+                .observe(as_sample(done.len() + batch.len()));
             self.edges
                 .metrics
                 .queued_inputs
@@ -188,13 +188,15 @@ impl Core {
         }
     }
 
-    /// Passes the wall clock and the free space to the node if that is due, and returns the current time. It is always due for a node that
-    /// is no member yet, which drops them, and becomes a member when its disk has completed a write.
+    /// Passes the wall clock and the free space to the node if that is due, and returns the current time.
+    ///
+    /// A node that is no member yet ignores these inputs, and can become a member in any batch. So it gets them in every batch.
     fn report_host(&mut self, now: Time) -> Time {
         if now < self.wall_clock_due {
             return now;
         }
-        // In this order, a pause between the two cannot put the time of operations into the future.
+        // The wall clock is read first. If the process pauses between the two readings, operations then get an earlier time, never one in
+        // the future.
         let wall_clock = clock::wall();
         let now = clock::now();
         self.node.handle(now, Input::WallClock(wall_clock));
@@ -230,7 +232,7 @@ impl Core {
                     self.take(now, command);
                 }
                 Some(bytes) => self.held.push(now, command, bytes),
-                // The end of a stream follows its operations.
+                // The core must not learn that a stream is closed while operations of that stream are still held.
                 None if !self.held.is_empty()
                     && matches!(command, Command::Input(Input::StreamClosed(_))) =>
                 {
@@ -239,7 +241,7 @@ impl Core {
                 None => self.take(now, command),
             }
         }
-        // These commands may have committed entries.
+        // The commands above may have committed entries, which frees space for held submissions.
         while let Some(command) = self.held.pop(now, self.capacity().left) {
             self.take(now, command);
         }
@@ -575,8 +577,8 @@ impl Core {
     }
 }
 
-/// Adds the queued commands to a batch. Submissions share a write and the messages to followers, so other tasks and the sockets get
-/// turns for as long as they add any.
+/// Adds the queued commands to a batch. The submissions of a batch share one write and one message to each follower, so larger batches are
+/// cheaper. The task therefore yields to other tasks for as long as they add submissions.
 async fn gather(commands: &mut mpsc::Receiver<Command>, batch: &mut Vec<Command>) {
     let is_submission = |command: &Command| command.submitted_bytes().is_some();
     let mut seen = 0;
@@ -591,6 +593,6 @@ async fn gather(commands: &mut mpsc::Receiver<Command>, batch: &mut Vec<Command>
     }
 }
 
-fn count(inputs: usize) -> f64 {
+fn as_sample(inputs: usize) -> f64 {
     u32::try_from(inputs).map_or(f64::MAX, f64::from)
 }

@@ -96,7 +96,8 @@ impl Formation {
     }
 }
 
-/// Connects to a node that is not known yet. So nothing could tell if another node had its last address by now.
+/// Connects to a node whose member ID is not known yet. This fails if the node's name cannot be resolved now: another node may have its
+/// last address, and without an ID nothing would show that.
 async fn connect(dialer: &Dialer, address: &str) -> anyhow::Result<Channel> {
     let connection = dialer.open(address, CALL_TIMEOUT).await?;
     if connection.is_remembered {

@@ -11,10 +11,17 @@ use crate::grpc::limits::BYTES_MAX;
 /// After this time a submission goes to the core in any case. If commits have ceased, its client then learns that nothing was appended.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Submissions in the order of their arrival, with their bytes and the end of their wait.
+struct Waiting<T> {
+    submission: T,
+    bytes: usize,
+    /// The end of [`WAIT_MAX`].
+    until: Time,
+}
+
+/// The waiting submissions, in the order of their arrival.
 #[derive(Debug)]
 pub(super) struct Held<T> {
-    queue: VecDeque<(T, usize, Time)>,
+    queue: VecDeque<Waiting<T>>,
     bytes: usize,
 }
 
@@ -37,24 +44,32 @@ impl<T> Held<T> {
     }
 
     pub(super) fn deadline(&self) -> Time {
-        self.queue.front().map_or(Time::NEVER, |&(_, _, until)| until)
+        self.queue.front().map_or(Time::NEVER, |first| first.until)
     }
 
     /// Whether the first submission fits into `space`.
     pub(super) fn fits(&self, space: usize) -> bool {
-        self.queue.front().is_some_and(|&(_, bytes, _)| bytes <= space)
+        self.queue.front().is_some_and(|first| first.bytes <= space)
     }
 
     pub(super) fn push(&mut self, now: Time, submission: T, bytes: usize) {
         self.bytes += bytes;
-        self.queue.push_back((submission, bytes, now + WAIT_MAX));
+        self.queue.push_back(Waiting {
+            submission,
+            bytes,
+            until: now + WAIT_MAX,
+        });
     }
 
-    /// The first submission, if it fits into `space` or must not wait any longer. Requests that open sessions reserve nothing, so the limit on
-    /// requests applies here as well.
+    /// Removes the first submission if it fits into `space`, or if it must not wait any longer.
+    ///
+    /// The held bytes are also checked against [`BYTES_MAX`] here, because requests that open sessions reserve nothing and could otherwise
+    /// pile up.
     pub(super) fn pop(&mut self, now: Time, space: usize) -> Option<T> {
         let is_due = self.fits(space) || self.deadline() <= now || self.bytes > BYTES_MAX;
-        let (submission, bytes, _) = self.queue.pop_front_if(|_| is_due)?;
+        let Waiting {
+            submission, bytes, ..
+        } = self.queue.pop_front_if(|_| is_due)?;
         self.bytes -= bytes;
         Some(submission)
     }

@@ -8,7 +8,7 @@ use crate::grpc::limits::Reservation;
 use crate::handle::{Answers, Recipient, StreamResults};
 use raftlog_core::{Committed, Refusal, RequestId};
 
-/// The requests by the ID of their last proposal. Their reservations bound them.
+/// The requests that wait for answers, by the ID of their last proposal. Each holds a [`Reservation`], which limits their number.
 #[derive(Default)]
 pub(super) struct Requests(BTreeMap<RequestId, Pending>);
 
@@ -32,7 +32,7 @@ impl Requests {
         assert!(count > 0, "a request has proposals");
         let pending = Pending {
             first,
-            // Each is replaced by its answer.
+            // These are placeholders. The caller gets the results only after answers have replaced all of them.
             results: smallvec![Err(Refusal::LeadershipLost); count],
             missing: count,
             answer,
@@ -41,7 +41,7 @@ impl Requests {
         self.0.insert(first + count as u64 - 1, pending);
     }
 
-    /// Takes the only answer to an ID. The last of a request answers its caller.
+    /// Takes the answer to a proposal, which the core gives exactly once. When a request has all its answers, they go to its caller.
     pub(super) fn answer(&mut self, id: RequestId, result: Result<Committed, Refusal>) {
         let request = self.0.range_mut(id..).next();
         let Some((&last, pending)) = request.filter(|(_, pending)| pending.first <= id) else {

@@ -9,19 +9,22 @@ use tonic::metadata::MetadataMap;
 /// Maximum time between the answer and the caller's deadline, so that the answer still arrives.
 const MARGIN_MAX: Duration = Duration::from_millis(20);
 
-/// The same for an operation that is committed and not executed yet. Without the answer, the caller would not know that it is
-/// committed.
+/// The further margin for an operation that is committed and not executed yet. Without the answer, the caller would not know that the
+/// operation is committed.
 const EXECUTION_MARGIN_MAX: Duration = Duration::from_millis(200);
+
+/// A margin takes at most a tenth of the caller's time, so that a short timeout leaves time for the work itself.
+const MARGIN_DIVISOR: u32 = 10;
 
 /// The part of the time for a call, as returned by [`of`], in which the operation has to be executed.
 pub(crate) fn for_execution(timeout: Duration) -> Duration {
-    timeout.saturating_sub(EXECUTION_MARGIN_MAX.min(timeout / 10))
+    timeout.saturating_sub(EXECUTION_MARGIN_MAX.min(timeout / MARGIN_DIVISOR))
 }
 
 /// The time for this call: the caller's `grpc-timeout` minus a margin for sending the answer; `None` if the caller sets none.
 pub(crate) fn of(metadata: &MetadataMap) -> Option<Duration> {
     let timeout = given(metadata.as_ref())?;
-    Some(timeout.saturating_sub(MARGIN_MAX.min(timeout / 10)))
+    Some(timeout.saturating_sub(MARGIN_MAX.min(timeout / MARGIN_DIVISOR)))
 }
 
 /// The output of `future`, or `None` once the deadline has passed.
@@ -41,10 +44,13 @@ pub(crate) fn given(headers: &HeaderMap) -> Option<Duration> {
 fn parse(text: &str) -> Option<Duration> {
     let (value, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let digits = !value.is_empty() && value.len() <= 8 && value.bytes().all(|byte| byte.is_ascii_digit());
-    let value: u64 = digits.then(|| value.parse().ok())??;
+    if !digits {
+        return None;
+    }
+    let value: u64 = value.parse().ok()?;
     Some(match unit {
-        "H" => Duration::from_secs(value * 3_600),
-        "M" => Duration::from_secs(value * 60),
+        "H" => Duration::from_hours(value),
+        "M" => Duration::from_mins(value),
         "S" => Duration::from_secs(value),
         "m" => Duration::from_millis(value),
         "u" => Duration::from_micros(value),

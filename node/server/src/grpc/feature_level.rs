@@ -57,12 +57,13 @@ impl ClusterService {
         }
     }
 
-    /// The highest level that all members support, once it is committed. That may be below the highest of this version.
+    /// Waits until the highest level that all members support is committed, and returns it. It may be below the highest level of this
+    /// version.
     async fn raise_as_leader(&self, previous: Option<FeatureLevel>) -> Result<u32, Status> {
         let mut watch = self.core.watch();
         loop {
             watch.mark_unchanged();
-            // Repeated, because the delay begins again if a member has been away for a moment.
+            // The input is repeated in each round, because the delay begins again if a member has been away for a moment.
             self.core.input(Input::RaiseFeatureLevel).await;
             let status = self.core.status().await;
             if status.feature_level > previous || status.feature_level >= Some(status.supports.max()) {

@@ -58,22 +58,26 @@ pub(crate) struct Forwarder {
     guard: Guard,
     timeout: Duration,
     connections: Connections,
-    /// The calls that were given up or have failed since a connection was last replaced for that reason.
+    /// The number of calls that were given up or have failed. At [`ABANDONED_CALLS_MAX`], the connection is replaced and the count begins
+    /// again.
     abandoned: AtomicUsize,
 }
 
 /// Counts a call as abandoned when it is dropped, unless it was answered.
-struct Unanswered<'a>(Option<&'a AtomicUsize>);
+struct CallGuard<'a> {
+    abandoned: &'a AtomicUsize,
+    is_answered: bool,
+}
 
-impl Drop for Unanswered<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
-        if let Some(abandoned) = self.0 {
-            abandoned.fetch_add(1, Relaxed);
+        if !self.is_answered {
+            self.abandoned.fetch_add(1, Relaxed);
         }
     }
 }
 
-/// The way of a request to the member that serves it.
+/// The step of a request from this node to the member that serves it, which is usually the leader.
 #[derive(Clone, Copy)]
 pub(crate) struct Hop<'a> {
     pub(crate) leader: &'a Leader,
@@ -85,16 +89,16 @@ pub(crate) struct Hop<'a> {
 /// The facts about the client that the leader has to know.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Needed {
-    /// Its identity, because the request belongs to a session.
+    /// The leader needs the client's identity while access rules are in force, because the request belongs to a session.
     Identity,
-    /// Its identity, also without access rules: the log records it, and it is the scope of idempotency keys.
+    /// The leader always needs the client's identity: the log records it, and it is the scope of idempotency keys.
     Submitter,
-    /// That it has this permission.
+    /// The leader only has to know that the client has this permission.
     Permission(Permission),
 }
 
 impl Needed {
-    /// For a submission to that session, or to none.
+    /// The facts that are needed for a submission to the session `client_id`, which is empty for none.
     pub(crate) fn to_submit(client_id: &str) -> Self {
         if client_id.is_empty() {
             Self::Permission(Permission::Submit)
@@ -133,8 +137,8 @@ impl Forwarder {
         }
     }
 
-    /// A request for the leader, for a connection with or without TLS. It identifies the client if the leader trusts this node with that.
-    /// Otherwise a client that needs its identity has to ask the leader itself.
+    /// Builds the request for the leader. It carries the client's identity if the connection uses TLS and the leader accepts identities. If
+    /// it cannot, and the leader needs the identity, the error tells the client to ask the leader itself.
     pub(crate) fn request<T>(&self, message: T, hop: Hop<'_>, uses_tls: bool) -> Result<Request<T>, Status> {
         let Hop {
             leader,
@@ -205,18 +209,21 @@ impl Forwarder {
         leader: &Leader,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let mut unanswered = Unanswered(Some(&self.abandoned));
+        let mut guard = CallGuard {
+            abandoned: &self.abandoned,
+            is_answered: false,
+        };
         let answer = tokio::select! {
             biased;
             answer = call => answer.map_err(|status| failure(&leader.client_address, &status)),
-            () = self.succeeded(leader) => Err(broken(&leader.client_address, "another leader was elected")),
+            () = self.leader_replaced(leader) => Err(broken(&leader.client_address, "another leader was elected")),
         };
-        unanswered.0.take_if(|_| answer.is_ok());
+        guard.is_answered = answer.is_ok();
         answer
     }
 
     /// Returns [`GRACE`] after a leader other than `leader` is known.
-    async fn succeeded(&self, leader: &Leader) {
+    async fn leader_replaced(&self, leader: &Leader) {
         let mut watch = self.leader.clone();
         // The watch may be a moment behind the status from which the request has its leader.
         let is_another = |known: &Option<MemberId>| {

@@ -21,7 +21,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// For one port, or for two.
+    /// Creates one reporter if one port serves clients and peers, and otherwise two.
     pub(crate) fn new(has_port_for_peers: bool) -> Self {
         let clients = HealthReporter::new();
         let peers = if has_port_for_peers {
@@ -45,7 +45,8 @@ impl Health {
         loop {
             let stopping = lifecycle.is_stopping();
             let ready = readiness(&watch.borrow_and_update(), &replicator_name, stopping).yes;
-            if last.replace(ready) != Some(ready) {
+            if last != Some(ready) {
+                last = Some(ready);
                 self.set_ready(ready).await;
             }
             tokio::select! {

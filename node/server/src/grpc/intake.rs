@@ -1,4 +1,7 @@
-//! Reads the messages of clients. A message needs credit for its length before it is read, so that the rest stays with the client.
+//! Reads the gRPC messages of clients within a limit on memory.
+//!
+//! Before a message is read, it needs *credit*: a share of a memory budget for its whole length. Until then, flow control keeps most of its
+//! bytes at the client. A message that arrives slowly loses its credit if other messages wait for the memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,19 +30,28 @@ use crate::http2::Demand;
 const PREFIX_BYTES: usize = 5;
 /// gzip expands a message by this factor at most.
 const EXPANSION_MAX: usize = 1_032;
-/// Maximum number of messages that wait for a budget. Each keeps a narrow window of bytes.
+/// Maximum number of messages that wait for credit. Each of them may already have filled the narrow flow control window of its stream.
 const WAITING_MAX: usize = 8_192;
-/// While others wait for its credit, a message has this time for each [`STEP_BYTES`]. Narrow windows take four round trips for them.
+/// While other messages wait for credit, a message must receive [`STEP_BYTES`] within this time, or it is refused.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// With a narrow flow control window, this many bytes take four round trips.
 const STEP_BYTES: usize = 64 << 10;
 
 /// The messages of a request.
 pub(crate) struct Messages {
     body: Body,
-    /// What is left of the last frame.
+    /// The bytes of the last frame that are not read yet.
     rest: Bytes,
     encoding: Option<CompressionEncoding>,
     demand: Option<Arc<Demand>>,
+}
+
+/// The result of an earlier call of [`Messages::short`].
+#[derive(Clone, Copy)]
+pub(crate) enum ShortCheck {
+    NotMade,
+    Short,
+    NotShort,
 }
 
 /// Memory for a message, until this is dropped.
@@ -80,7 +92,8 @@ impl Messages {
         }
     }
 
-    /// The only message without its prefix, if it is short, not compressed, and has arrived in one frame. That needs no credit.
+    /// Returns the message without its prefix if it is *short*: it is the only message of the request, has at most [`COPIED_BYTES_MAX`], is
+    /// not compressed, and has arrived in one frame. Such a message needs no credit. It can still be read again afterwards.
     pub(crate) async fn short(&mut self) -> Result<Option<Bytes>, Status> {
         self.fill().await?;
         let is_short = match self.rest.first_chunk().map(|prefix| (prefix[0], length(*prefix))) {
@@ -96,16 +109,12 @@ impl Messages {
         Ok(is_only.then(|| message.slice(PREFIX_BYTES..)))
     }
 
-    /// The body of a request with a single message, once that has arrived. It keeps the credit until it is read. `is_short` is the
-    /// result of [`Self::short`], if the caller has asked.
-    pub(crate) async fn into_body(
-        mut self,
-        budget: &Arc<Budget>,
-        is_short: Option<bool>,
-    ) -> Result<Body, Status> {
-        let is_short = match is_short {
-            Some(known) => known,
-            None => self.short().await?.is_some(),
+    /// Waits for the single message of a request, and returns it as a body that keeps the credit until it is read.
+    pub(crate) async fn into_body(mut self, budget: &Arc<Budget>, check: ShortCheck) -> Result<Body, Status> {
+        let is_short = match check {
+            ShortCheck::Short => true,
+            ShortCheck::NotShort => false,
+            ShortCheck::NotMade => self.short().await?.is_some(),
         };
         if is_short {
             return Ok(Body::new(Full::new(self.rest)));
@@ -113,8 +122,9 @@ impl Messages {
         let Some((message, credit)) = self.next_encoded(budget, budget).await? else {
             return Ok(Body::empty());
         };
-        // The decoded message would wait for the end of the request. The decoder looks at what follows it, and reports a message that is
-        // too long at once.
+        // The decoder keeps a decoded message until it sees what follows, and by then the credit would be gone. So this waits for the
+        // following bytes, or for the end of the request, first. That is not needed if the message is too long, which the decoder reports
+        // at once.
         let is_too_long = message
             .first_chunk()
             .is_some_and(|&prefix| length(prefix) > MESSAGE_BYTES_MAX);
@@ -138,7 +148,7 @@ impl Messages {
         let encoding = self.encoding;
         // Boxed, so that the future of a short message stays small.
         let long = Box::pin(async move {
-            let body = self.into_body(budget, Some(false)).await?;
+            let body = self.into_body(budget, ShortCheck::NotShort).await?;
             let mut messages = Streaming::new_request(Undecoded, body, encoding, Some(MESSAGE_BYTES_MAX));
             messages.message().await
         });
@@ -146,7 +156,7 @@ impl Messages {
             .ok_or_else(|| Status::internal("the request has no message"))
     }
 
-    /// The connection that the request has arrived on.
+    /// The handle by which the request tells its connection that it waits.
     pub(crate) fn demand(&self) -> Option<Arc<Demand>> {
         self.demand.clone()
     }
@@ -162,7 +172,8 @@ impl Messages {
                 Err(status) if status.code() != Code::Cancelled => return Err(status),
                 _ => return Ok(None),
             };
-            // A decoder for each message, as it keeps the buffer of its last message for as long as it lives. The log keeps that buffer too.
+            // Each message gets its own decoder with a buffer of its exact length: a decoder keeps the buffer of its last message for as
+            // long as it lives, and the log keeps that buffer too.
             let length = encoded.len();
             let decoder = ProstDecoder::<M>::new(BufferSettings::new(length, length));
             let limit = Some(MESSAGE_BYTES_MAX);
@@ -241,7 +252,8 @@ impl Messages {
         Ok(taken.into())
     }
 
-    /// Leaves no reference to a frame that is used up, because frames share the buffer of the connection.
+    /// Removes up to `count` bytes from `rest`. An empty `rest` must not refer to its frame any more, because that would keep the whole
+    /// buffer of the connection in memory.
     fn split(&mut self, count: usize) -> Bytes {
         if count < self.rest.len() {
             self.rest.split_to(count)
@@ -352,7 +364,7 @@ mod tests {
         ] {
             let mut messages = of(frames(parts));
             assert_eq!(messages.short().await.unwrap(), None, "{case}");
-            let body = messages.into_body(&budget(8), None).await.unwrap();
+            let body = messages.into_body(&budget(8), ShortCheck::NotMade).await.unwrap();
             assert_eq!(body.collect().await.unwrap().to_bytes(), parts.concat(), "{case}");
         }
     }
@@ -362,7 +374,11 @@ mod tests {
         let broken = || of(frames(&[WHOLE]).chain(tokio_stream::once(Err(Status::cancelled("reset")))));
         assert_eq!(broken().short().await.unwrap_err().code(), Code::Cancelled);
         assert_eq!(
-            broken().into_body(&budget(8), None).await.unwrap_err().code(),
+            broken()
+                .into_body(&budget(8), ShortCheck::NotMade)
+                .await
+                .unwrap_err()
+                .code(),
             Code::Cancelled
         );
     }
@@ -399,7 +415,7 @@ mod tests {
     async fn message_above_the_limit_is_not_awaited() {
         let prefix = b"\0\xff\0\0\0";
         let messages = of(frames(&[prefix]).chain(tokio_stream::pending()));
-        let body = messages.into_body(&budget(8), None).await.unwrap();
+        let body = messages.into_body(&budget(8), ShortCheck::NotMade).await.unwrap();
         assert_eq!(body.collect().await.unwrap().to_bytes(), prefix[..]);
     }
 
@@ -407,8 +423,8 @@ mod tests {
     async fn slow_message_keeps_its_credit_while_it_makes_progress() {
         let budget = budget(8);
         let steps = frames(&[&vec![7; STEP_BYTES][..]; 4]).throttle(PATIENCE * 3 / 4);
-        let slow = of(frames(&[b"\0\0\x04\0\0"]).chain(steps)).into_body(&budget, None);
-        let other = of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, None);
+        let slow = of(frames(&[b"\0\0\x04\0\0"]).chain(steps)).into_body(&budget, ShortCheck::NotMade);
+        let other = of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, ShortCheck::NotMade);
         let (slow, other) = tokio::join!(biased; async { slow.await.map(drop) }, other);
         assert!(slow.is_ok() && other.is_ok());
     }
@@ -423,12 +439,12 @@ mod tests {
     async fn evict(sent: &[u8]) {
         let budget = budget(8);
         let stalled = of(frames(&[sent]).chain(tokio_stream::pending()));
-        let mut stalled = pin!(stalled.into_body(&budget, None));
+        let mut stalled = pin!(stalled.into_body(&budget, ShortCheck::NotMade));
         assert!(timeout(PATIENCE / 2, &mut stalled).await.is_err());
         let began = Instant::now();
         let (stalled, other) = tokio::join!(
             stalled,
-            of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, None)
+            of(frames(&[&WHOLE[..7], &WHOLE[7..]])).into_body(&budget, ShortCheck::NotMade)
         );
         assert_eq!(stalled.unwrap_err().code(), Code::ResourceExhausted);
         assert_eq!(began.elapsed(), PATIENCE / 2);

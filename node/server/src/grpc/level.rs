@@ -1,4 +1,5 @@
-//! Calls at a node that does not know of the feature level that they need.
+//! Finds out why the cluster lacks the feature level that a call needs. This node's own level is not enough to refuse the call, because a
+//! follower learns of a higher level later than the leader.
 
 use raftlog_proto::v1::FeatureLevelWaitKind;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
@@ -7,8 +8,8 @@ use tonic::Status;
 use crate::grpc::operations::{OperationsService, Route};
 
 impl OperationsService {
-    /// The leader's reason for a level below `needed`. There is none if the leader has the level after all, which a follower learns later,
-    /// or is about to have it.
+    /// The leader's reason why the level is below `needed`. Returns `None` if the call may go on: the leader has the level already, or is
+    /// about to raise it.
     pub(crate) async fn why_below(
         &self,
         needed: FeatureLevel,
@@ -34,7 +35,7 @@ impl OperationsService {
                     .map(|wait| wait.message)
             }
         };
-        // The leader of a new cluster lets clients wait.
+        // The leader of a new cluster does not refuse such a call, but lets it wait for the level.
         Ok(why.filter(|_| !own.is_founding))
     }
 }

@@ -11,8 +11,8 @@ use crate::telemetry::metrics::{Level, Metrics};
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 /// Added to the bytes of each request, so that [`BYTES_MAX`] also limits the number of requests.
 pub(crate) const OVERHEAD_BYTES: usize = 512;
-/// The same for all streams, which wait instead of being refused. It is half of what the log may have uncommitted, which leaves memory for
-/// other requests.
+/// Maximum bytes of operations in progress for all streams together, which wait instead of being refused. It is half of what the log may
+/// have uncommitted, which leaves memory for other requests.
 const STREAM_BYTES_MAX: usize = 8 << 20;
 /// Maximum bytes of long messages that are being read.
 const ARRIVING_CALL_BYTES_MAX: usize = 32 << 20;

@@ -22,10 +22,14 @@ const CALLS_MAX: u64 = 64;
 /// The longest wait for a member.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// A member gets half of the caller's time. So even over a slow link, the caller learns in time that the member is silent, and not this
+/// node.
+const TIMEOUT_DIVISOR: u32 = 2;
+
 /// Requests the status of other members for clients.
 pub(crate) struct MemberStatuses {
     core: Handle,
-    /// At most [`CALLS_MAX`].
+    /// The number of calls in progress, which is at most [`CALLS_MAX`].
     calls: Level,
     connections: Connections,
 }
@@ -50,8 +54,8 @@ impl MemberStatuses {
             return Ok(None);
         };
         let _call = InFlight::within(&self.calls, CALLS_MAX).ok_or_else(refusal::backpressure)?;
-        // Half, so that the caller learns that it is the member that is silent, also over a slow link.
-        let limit = deadline::of(metadata).map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / 2));
+        let limit =
+            deadline::of(metadata).map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / TIMEOUT_DIVISOR));
         let request = forward::request(v1::GetStatusRequest {}, own.node, member.id, None);
         let failed = |why: &str| {
             let message = format!(

@@ -78,7 +78,7 @@ impl Operations for OperationsService {
                 &self.guard,
             ),
         };
-        // A node that asks for its client hides them itself.
+        // A node that asks on behalf of its client gets the whole status, and hides the parts about operations itself.
         let is_for_node = forward::is_from_node(request.metadata().as_ref());
         if !is_for_node && self.guard.hides_operations_from(request.extensions().get()) {
             hide_in_node(&mut status);

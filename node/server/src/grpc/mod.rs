@@ -3,8 +3,8 @@
 //!
 //! - `serve` opens the ports for the services Operations (`methods`), `cluster` and `raft`, with their `health`. `callers` keeps clients from taking
 //!   the connections that are reserved for nodes. `intake` reads the messages of clients as far as memory allows, and `shortcut`
-//!   passes short submissions by the router.
-//! - `submit` is the way of all calls into the log, and `consumers` that of all calls about consumers.
+//!   lets short submissions bypass the router.
+//! - `submit` serves all calls that append to the log, and `consumers` all calls about consumers.
 //! - `query`, `feature_level`, `parked` and `member_status` implement single methods.
 //! - `operations`, `operation`, `deadline`, `level`, `limits`, `forward` and `refusal` are shared: the parts of the node, validation,
 //!   deadlines, the feature level, requests in progress, forwarding to the leader, and errors.

@@ -1,4 +1,5 @@
-//! What the methods of the service Operations share: the parts of the node, the way to the leader, and waiting for execution.
+//! The state and the helpers that the methods of the service Operations share: they route a request to the leader, and wait for the
+//! execution of an operation. The methods themselves are in `methods`.
 
 use std::sync::Arc;
 
@@ -98,7 +99,8 @@ impl OperationsService {
         Ok(outcome)
     }
 
-    /// For the calls that succeed after a skip: fails for an operation that is or may have been parked.
+    /// Fails if the operation was parked or dropped, or may have been. A skipped operation passes, because the responses of these calls can
+    /// report a skip.
     pub(crate) fn check_not_parked(&self, index: OperationIndex, outcome: &Outcome) -> Result<(), Status> {
         match outcome.not_executed {
             None | Some(Cause::Skipped) => Ok(()),

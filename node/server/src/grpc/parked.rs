@@ -23,8 +23,11 @@ use crate::grpc::{deadline, refusal};
 
 /// Maximum time for a call, and the default if the caller sets no deadline.
 const CALL_MAX: Duration = Duration::from_secs(30);
+/// The value of the field `node` if the caller has chosen no node.
+const NO_NODE: u32 = 0;
 
-/// The part of the service Cluster for a port that serves only clients: those who may read can list parked operations.
+/// The service Cluster on the port for clients, if peers have another port. It serves only `ListParked`, which needs just the permission to
+/// read.
 #[derive(Clone)]
 pub(super) struct OnlyListParked(pub(super) ClusterServer<ClusterService>);
 
@@ -50,7 +53,7 @@ impl Service<http::Request<Body>> for OnlyListParked {
 }
 
 /// Where a call goes next.
-enum Hop<T> {
+enum NextHop<T> {
     Replicator(ReplicatorClient<Channel>, T),
     /// The peer address of another node, and the request for it.
     Node(String, ClusterClient<Channel>, Request<T>),
@@ -65,14 +68,15 @@ impl ClusterService {
         let timeout = timeout_of(&request);
         let call = async {
             match self.next_hop(request, node, Permission::Read).await? {
-                Hop::Replicator(mut client, mut message) => {
-                    // The leader's replicator has no mere copy: it answers for the cluster, or not at all.
+                NextHop::Replicator(mut client, mut message) => {
+                    // A follower's replicator may be asked for its copy of the list. The leader's replicator has the cluster's own list, so
+                    // it is asked as if no node were chosen.
                     if self.core.published().role == Role::Leader {
-                        message.node = 0;
+                        message.node = NO_NODE;
                     }
                     of_replicator(client.list_own_parked(message).await)
                 }
-                Hop::Node(address, mut client, request) => {
+                NextHop::Node(address, mut client, request) => {
                     of_node(&address, client.list_parked(request).await)
                 }
             }
@@ -93,10 +97,10 @@ impl ClusterService {
         let timeout = timeout_of(&request);
         let call = async {
             match self.next_hop(request, node, Permission::Admin).await? {
-                Hop::Replicator(mut client, message) => {
+                NextHop::Replicator(mut client, message) => {
                     of_replicator(client.control_own_execution(message).await)
                 }
-                Hop::Node(address, mut client, request) => {
+                NextHop::Node(address, mut client, request) => {
                     of_node(&address, client.control_execution(request).await)
                 }
             }
@@ -106,13 +110,18 @@ impl ClusterService {
         within(timeout, call, late).await
     }
 
-    async fn next_hop<T>(&self, request: Request<T>, node: u32, needs: Permission) -> Result<Hop<T>, Status> {
+    async fn next_hop<T>(
+        &self,
+        request: Request<T>,
+        node: u32,
+        needs: Permission,
+    ) -> Result<NextHop<T>, Status> {
         let origin = Origin::of(&request, self.core.published().member_id)?;
         let timeout = timeout_of(&request);
         let message = request.into_inner();
         let Some(other) = self.other_node(node)? else {
             let client = self.replicator.borrow().clone();
-            return Ok(Hop::Replicator(
+            return Ok(NextHop::Replicator(
                 client.ok_or_else(|| self.no_replicator())?,
                 message,
             ));
@@ -127,8 +136,8 @@ impl ClusterService {
             timeout: Some(timeout),
         };
         match self.to_member(message, hop).await {
-            Ok((address, client, request)) => Ok(Hop::Node(address, client, request)),
-            Err(status) if node == 0 => Err(status),
+            Ok((address, client, request)) => Ok(NextHop::Node(address, client, request)),
+            Err(status) if node == NO_NODE => Err(status),
             Err(_) => {
                 let message = format!(
                     "the call cannot be forwarded to node {node}: call it at {}, or try again later",
@@ -142,7 +151,7 @@ impl ClusterService {
     /// The node whose replicator a call for `node` concerns, unless that is this node.
     fn other_node(&self, node: u32) -> Result<Option<Leader>, Status> {
         let status = self.core.published();
-        if node == 0 {
+        if node == NO_NODE {
             // A node that has never met its replicator leaves the call to the leader.
             let executor = status.replicator.executor.as_ref();
             if executor.is_some_and(|executor| !executor.on_leader) {

@@ -22,6 +22,8 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(10);
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// A state machine that lags behind the log for longer may hang or rebuild its state, so other members are asked too.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// This node's state machine has at most half of a query's time to itself. It may hang, and then the other members need the rest.
+const OWN_TIME_DIVISOR: u32 = 2;
 
 impl OperationsService {
     /// Answers a client's query, and records outcome and duration.
@@ -79,18 +81,18 @@ impl OperationsService {
         }
     }
 
-    /// Ends when other members should be asked too. A state machine that has applied `committed` may be working on a slow query. It may
-    /// also hang, so the others get the second half of the time.
+    /// Waits until other members should be asked too. That is after [`PATIENCE`] if this node's state machine lags behind `committed`. One
+    /// that has applied `committed` may be working on a slow query, and gets its whole share of the time.
     async fn wait_for_own_machine(&self, committed: OperationIndex, until: Instant) {
-        let half = until.saturating_duration_since(Instant::now()) / 2;
-        sleep(PATIENCE.min(half)).await;
+        let own_time = until.saturating_duration_since(Instant::now()) / OWN_TIME_DIVISOR;
+        sleep(PATIENCE.min(own_time)).await;
         let own = self.core.published();
         if own.soundness.answers() && own.replicator.progress.executed_index >= committed {
-            sleep(half.saturating_sub(PATIENCE)).await;
+            sleep(own_time.saturating_sub(PATIENCE)).await;
         }
     }
 
-    /// The future is large, and few queries need it.
+    /// Boxes the future of the forwarding, because it is large and few queries need it.
     async fn forward_query(&self, request: &QueryRequest, until: Instant) -> Forwarded {
         Box::pin(self.queries.forward(request, until)).await
     }
@@ -115,8 +117,7 @@ impl OperationsService {
 
     async fn query_executor(&self, request: &QueryRequest, until: Instant) -> Result<QueryResponse, Status> {
         let query = Query {
-            // The core task sets it.
-            id: 0,
+            id: crate::handle::PLACEHOLDER_ID,
             query: request.query.clone(),
             allow_stale: request.allow_stale,
             until: clock::now() + until.saturating_duration_since(Instant::now()),

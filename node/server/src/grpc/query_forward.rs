@@ -1,4 +1,6 @@
 //! Passes a query to the other members, one after the other, until the state machine of one answers. They do not pass it on.
+//!
+//! A member is *sound* if its state machine may answer queries: see [`raftlog_core::Soundness`].
 
 use std::time::Duration;
 
@@ -17,11 +19,14 @@ use crate::peers::connect::Dialer;
 use crate::peers::connections::Connections;
 use crate::telemetry::metrics::Metrics;
 
+/// A member that is not the last to be asked gets half of the remaining time, so that the others can still answer if it is silent.
+const TIME_DIVISOR: u32 = 2;
+
 pub(crate) struct QueryForwarder {
     core: Handle,
     connections: Connections,
     metrics: Metrics,
-    /// As many as a member answers itself. They count as queries in flight.
+    /// One permit for each query that is being forwarded. A member forwards at most as many queries as it answers itself.
     slots: Semaphore,
 }
 
@@ -59,14 +64,17 @@ impl QueryForwarder {
             .iter()
             .filter(|member| member.id != own.member_id)
             .collect();
-        // The leader is alive, and would hand over if it were not sound.
+        // Members are taken from the end, so the leader is asked first: it is alive, and would hand over if it were not sound.
         others.sort_by_key(|member| Some(member.id) == leader);
         let mut failure = None;
         let mut unsound = vec![own.member_id];
         while let Some(member) = others.pop() {
             let left = until.saturating_duration_since(Instant::now());
-            // A silent member leaves half of the time to the rest.
-            let limit = if others.is_empty() { left } else { left / 2 };
+            let limit = if others.is_empty() {
+                left
+            } else {
+                left / TIME_DIVISOR
+            };
             let asked = timeout(limit, self.ask(&own, member, query, limit)).await;
             match asked.unwrap_or_else(|_| Forwarded::Failed(late(member))) {
                 answered @ Forwarded::Answered(_) => {

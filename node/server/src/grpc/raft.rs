@@ -68,7 +68,7 @@ impl RaftService {
         }
     }
 
-    /// Checks that a message is for this member, and from one that the configuration lists.
+    /// Checks that a message is for this member, and that the configuration lists its sender.
     fn check_listed(&self, header: Option<&v1::Header>) -> Result<(), Status> {
         let (from, _) = self.check(header)?;
         if self.core.published().configuration.member(from).is_none() {

@@ -140,7 +140,7 @@ fn base(health: &HealthReporter, names: &[&str]) -> anyhow::Result<Routes> {
         ))
 }
 
-/// What the ports have in common.
+/// The layers and settings that the port for clients and the port for peers share.
 struct Port {
     guard: Guard,
     shortcut: ShortcutLayer,

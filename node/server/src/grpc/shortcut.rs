@@ -1,6 +1,10 @@
-//! The way of requests to the service Operations. Their callers are admitted, and their messages are read by `intake`. The most frequent calls then take a shortcut: a short
-//! `SubmitClientRequest` or `Append` whose message arrives in a single frame. Router and codec take a quarter of the leader's
-//! time for such a call. All other requests, including every malformed request, pass through them. The service Consumers needs neither.
+//! The layer that sees every request before the router does.
+//!
+//! For the service Operations, it admits the caller, and lets `intake` read the messages. The most frequent calls then take the *shortcut*:
+//! a short `SubmitClientRequest` or `Append` is decoded here and passed straight to the service, because tonic's router and codec take a
+//! quarter of the leader's time for such a call. All other requests, including every malformed one, go on to the router.
+//!
+//! Calls of the service Consumers go straight to its server, which needs neither router nor codec.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +25,7 @@ use tower::{Layer, Service, ServiceExt as _};
 
 use crate::grpc::callers;
 use crate::grpc::consumers::{self, ConsumersServer};
-use crate::grpc::intake::{Messages, put_message};
+use crate::grpc::intake::{Messages, ShortCheck, put_message};
 use crate::grpc::operations::OperationsService;
 use crate::grpc::traced::Traced;
 
@@ -89,7 +93,7 @@ where
             }
             return Box::pin(self.router.call(request));
         };
-        // A client that holds back its message is admitted or refused all the same.
+        // The caller is checked before its message is read, so a client cannot avoid the check by holding the message back.
         if let Err(status) = callers::check(request.extensions(), request.headers()) {
             return Box::pin(std::future::ready(Ok(status.into_http())));
         }
@@ -99,7 +103,7 @@ where
                 request.extensions_mut().insert(Streamed(Arc::new(messages)));
                 Box::pin(self.router.call(request))
             }
-            // Separate futures, so that no call allocates the size of several.
+            // Each method has its own future, so that a call allocates only the size of its own.
             "SubmitClientRequest" if is_plain => {
                 Box::pin(self.clone().unary(request, |service, request| async move {
                     answer(service.unary::<v1::SubmitClientRequestRequest>(request).await)
@@ -110,15 +114,17 @@ where
             })),
             _ => {
                 let messages = Messages::of(&mut request);
-                Box::pin(self.clone().route(request, messages, None))
+                Box::pin(self.clone().route(request, messages, ShortCheck::NotMade))
             }
         }
     }
 }
 
 impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
-    /// A long operation would share the buffer of the connection, and keep it for as long as the log has the operation in memory.
-    /// A short `AppendRequest` has too few bytes for the numbers of operations, conditions and headers that the codec refuses.
+    /// Decodes a short message and passes it to `call`. Any other request goes to the router.
+    ///
+    /// A long message must not take the shortcut: its operation would keep the buffer of the connection for as long as the log has it in
+    /// memory. The limits that the codec checks need no check here, because a short `AppendRequest` is too small to exceed them.
     async fn unary<M: Message + Default, F: Future<Output = Response<Body>>>(
         self,
         mut request: Request<Body>,
@@ -129,9 +135,13 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
             Ok(short) => short,
             Err(status) => return Ok(status.into_http()),
         };
-        let is_short = short.is_some();
+        let check = if short.is_some() {
+            ShortCheck::Short
+        } else {
+            ShortCheck::NotShort
+        };
         let Some(message) = short.and_then(|short| M::decode(short).ok()) else {
-            return Box::pin(self.route(request, messages, Some(is_short))).await;
+            return Box::pin(self.route(request, messages, check)).await;
         };
         drop(messages);
         Ok(call(
@@ -145,10 +155,10 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
         self,
         request: Request<Body>,
         messages: Messages,
-        is_short: Option<bool>,
+        check: ShortCheck,
     ) -> Result<Response<Body>, S::Error> {
         match messages
-            .into_body(&self.operations.limits.arriving_calls, is_short)
+            .into_body(&self.operations.limits.arriving_calls, check)
             .await
         {
             Ok(body) => self.router.oneshot(request.map(|_| body)).await,

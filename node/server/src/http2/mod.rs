@@ -1,5 +1,6 @@
-//! Serves HTTP/2 connections with h2. The server of tonic gives every connection the same flow control windows for good, so the memory of
-//! unread requests would grow with the number of clients. Here `windows` changes them.
+//! Serves HTTP/2 connections with h2 instead of tonic's server. That server gives every connection the same fixed flow control windows, so
+//! the memory of unread requests would grow with the number of clients. Here a connection starts with *narrow* windows, and `windows`
+//! widens them for the clients that need it.
 
 mod request;
 mod response;
@@ -34,17 +35,17 @@ use windows::Windows;
 
 /// Maximum number of concurrent calls on a connection. Watches, reads and pulls leave space for others.
 const STREAMS_MAX: u32 = relay::CALLS_MAX + PULLS_MAX + 128;
-/// h2 closes a connection whose unread frames of less than 256 bytes lack this much. By default it is half of the connection's window,
-/// which a few hundred short messages would exceed in a narrow one.
+/// h2 charges each unread frame for the bytes that it lacks to 256, and closes a connection whose charges exceed this limit. The default is
+/// half of the connection's window, which a few hundred short messages would exceed in a narrow window.
 const SHORT_FRAMES_BYTES_MAX: usize = 4 << 20;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// The window of a stream without a grant.
+/// The window of a stream whose connection has no grant of wider windows.
 const NARROW_BYTES: u32 = 16 << 10;
 /// A connection reconsiders its windows at this interval.
 const PERIOD: Duration = Duration::from_secs(10);
 /// A client gets a ping after this many periods without a request.
 const QUIET_PERIODS_MAX: u32 = 2;
-/// This many requests at once take much of a narrow window.
+/// If this many requests arrive at once, they take much of a narrow window, and the connection asks for wider windows.
 const BURST: usize = 64;
 
 /// Serves until `drain` is cancelled, and then until every call has ended. `service` has to be ready at any time.
@@ -59,7 +60,7 @@ pub(crate) async fn serve<S>(
 {
     let (open, mut closed) = mpsc::channel::<Infallible>(1);
     while let Some(Some(connection)) = drain.run_until_cancelled(connections.next()).await {
-        // A token of its own, so that connections share no lock.
+        // Each connection gets its own child of `drain`, so that connections share no lock.
         let service = service.clone();
         let pool = pool.clone();
         let drain = drain.child_token();
@@ -114,7 +115,7 @@ where
                     request.extensions_mut().insert(caller.clone());
                     let timeout = deadline::given(request.headers());
                     tokio::spawn(response::send(service.call(request), timeout, respond));
-                    accepted = accepted + 1;
+                    accepted += 1;
                     pings.quiet_periods = 0;
                     continue;
                 }
@@ -122,13 +123,15 @@ where
                 Poll::Pending => {}
             }
             if std::mem::take(&mut accepted) >= BURST {
-                demand.fall_short();
+                demand.ask_for_wider_windows();
             }
             if !is_draining && drained.as_mut().poll(context).is_ready() {
                 is_draining = true;
                 connection.graceful_shutdown();
             } else if periods.poll_tick(context).is_ready() {
-                if !pings.end_period(windows.end_period() > 0, context) {
+                let has_read = windows.end_period() > 0;
+                let is_client_there = pings.end_period(has_read, context);
+                if !is_client_there {
                     return Poll::Ready(());
                 }
             } else if !windows.adjust(&mut connection, caller.is_identified()) {

@@ -17,20 +17,25 @@ use tonic::codegen::http::header::CONTENT_LENGTH;
 
 use super::NARROW_BYTES;
 
-/// What the requests of a connection tell its task. A request with a body has it in its extensions.
+/// The state by which the request bodies of a connection tell the connection's task which windows they need. A request has it in its
+/// extensions. A *period* is the time between two reviews of the windows.
 #[derive(Debug)]
 pub(crate) struct Demand {
     connection: Waker,
-    /// The client would have used much of a narrow window in this period.
-    pub(super) is_short: AtomicBool,
+    /// True if a narrow window would have slowed the client down in this period.
+    pub(super) wants_wider: AtomicBool,
     /// Bytes that were read in this period.
     pub(super) read: AtomicUsize,
-    /// The number of bodies that wait before they are read, and its maximum in this period.
+    /// The number of bodies that wait before they are read.
     pub(super) waiting: AtomicUsize,
+    /// The maximum of `waiting` in this period.
     pub(super) waiting_max: AtomicUsize,
-    /// The client has acknowledged narrower windows.
+    /// Is notified when the client has acknowledged narrower windows.
     pub(super) narrowed: Arc<Notify>,
 }
+
+/// A body that has this many unread bytes, half of a narrow window, is close to being slowed down by that window.
+const WANTS_WIDER_BYTES: usize = NARROW_BYTES as usize / 2;
 
 /// Counts a body as waiting until it is dropped.
 pub(crate) struct Waiting<'a>(&'a Demand);
@@ -39,7 +44,7 @@ impl Demand {
     pub(super) fn new(connection: Waker) -> Self {
         Self {
             connection,
-            is_short: false.into(),
+            wants_wider: false.into(),
             read: 0.into(),
             waiting: 0.into(),
             waiting_max: 0.into(),
@@ -47,13 +52,14 @@ impl Demand {
         }
     }
 
-    pub(super) fn fall_short(&self) {
-        if !self.is_short.swap(true, Relaxed) {
+    pub(super) fn ask_for_wider_windows(&self) {
+        if !self.wants_wider.swap(true, Relaxed) {
             self.connection.wake_by_ref();
         }
     }
 
-    /// A body is not read for a while. The connection makes sure that its bytes do not keep those of others from arriving.
+    /// Reports that a body is not read until the result is dropped. The connection then makes sure that the unread bytes do not keep other
+    /// bodies from arriving.
     pub(crate) fn wait(&self) -> Waiting<'_> {
         let waiting = self.waiting.fetch_add(1, Relaxed) + 1;
         if self.waiting_max.fetch_max(waiting, Relaxed) < waiting {
@@ -95,8 +101,8 @@ struct Incoming {
 }
 
 impl Incoming {
-    /// h2 announces released bytes once they are half of the window, and does not look again if the window shrinks. A client would
-    /// wait for them forever, so this releases nothing, which makes h2 look.
+    /// Works around h2, which announces released bytes once they are half of the window, and does not check again when the window shrinks.
+    /// The client would wait for that announcement forever. Releasing 0 bytes makes h2 check again.
     fn announce_when_narrowed(&mut self, context: &mut Context<'_>) {
         let notify = &self.demand.narrowed;
         let next = || Box::pin(Arc::clone(notify).notified_owned());
@@ -137,8 +143,8 @@ impl http_body::Body for Incoming {
             ready!(self.stream.poll_trailers(context)).map_err(broken)?;
             return Poll::Ready(None);
         };
-        if self.stream.flow_control().used_capacity() >= NARROW_BYTES as usize / 2 {
-            self.demand.fall_short();
+        if self.stream.flow_control().used_capacity() >= WANTS_WIDER_BYTES {
+            self.demand.ask_for_wider_windows();
         }
         self.demand.read.fetch_add(data.len(), Relaxed);
         self.unreleased = data.len();
@@ -156,7 +162,7 @@ impl http_body::Body for Incoming {
 }
 
 impl Drop for Incoming {
-    /// h2 would keep these bytes until the response has ended.
+    /// Releases the last frame. Otherwise h2 would count it against the windows until the response has ended.
     fn drop(&mut self) {
         if self.unreleased > 0 {
             self.release(self.unreleased);

@@ -46,7 +46,7 @@ pub(super) async fn send(
     }
 }
 
-/// `None` if the body has failed, or the client has gone.
+/// Sends the body and its trailers. Returns `None` if the body has failed, or the client has gone.
 async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>) -> Option<()> {
     loop {
         let frame = tokio::select! {
@@ -55,7 +55,10 @@ async fn send_body(mut body: Body, stream: &mut SendStream<Bytes>) -> Option<()>
             _ = poll_fn(|context| stream.poll_reset(context)) => return None,
         };
         let data = match frame.transpose().ok()?.map(http_body::Frame::into_data) {
-            None => return stream.send_data(Bytes::new(), true).ok(),
+            None => {
+                let end_of_stream = true;
+                return stream.send_data(Bytes::new(), end_of_stream).ok();
+            }
             Some(Err(trailers)) => return stream.send_trailers(trailers.into_trailers().ok()?).ok(),
             Some(Ok(data)) => data,
         };

@@ -16,17 +16,19 @@ use crate::telemetry::metrics::Level;
 
 /// The window of a connection without a grant. A stream may take 64 KiB of it before the client has read the settings.
 pub(super) const BASE_BYTES: u32 = 128 << 10;
-/// The sum of all grants. A grant is the window of a stream, and adds twice as much to that of its connection.
+/// Maximum sum of all grants. A *grant* is the size of the wide window that each stream of a connection gets.
 const POOL_BYTES: u32 = 32 << 20;
-/// A grant is this part of what the pool has left, so that later connections get some as well.
+/// A grant adds this many times its size to the window of the connection, so that a single full stream does not block the others.
+const CONNECTION_FACTOR: u32 = 2;
+/// A new grant is the rest of the pool divided by this number, so that later connections get some as well.
 const POOL_PARTS: u32 = POOL_BYTES / STREAM_WINDOW_BYTES;
-/// A single waiting request cannot fill the window of its connection.
+/// A connection has blocked streams from this number of waiting requests on. A single one cannot fill the window of its connection.
 const BLOCKED_MIN: u32 = 2;
-/// Up to this number of waiting requests, a stream keeps one of [`BLOCKED_PARTS`] of the grant, which is enough for a long round trip. With more,
-/// it is narrow.
+/// Up to this number of waiting requests, streams keep a part of the grant. With more, their windows are narrow.
 const FEW_BLOCKED_MAX: u32 = 64;
+/// That part is the grant divided by this number, which is still enough for a long round trip.
 const BLOCKED_PARTS: u32 = 16;
-/// The space of blocked streams that have gone is forgotten by at least this much in each period.
+/// After blocked streams have gone, the client is assumed to use up at least this much of their space in each period.
 const FADING_BYTES: usize = 16 << 20;
 
 /// The grants of a process: their sum, which is also a metric. Clones share it.
@@ -36,7 +38,7 @@ pub(crate) struct Pool(pub(crate) Level);
 #[derive(Debug)]
 struct Grant {
     bytes: u32,
-    /// Other members need no pool: they are few.
+    /// The pool to which the grant returns. It is `None` for other members, which are so few that they need no limit.
     pool: Option<Pool>,
 }
 
@@ -47,8 +49,11 @@ impl Pool {
             bytes = (POOL_BYTES - u32::try_from(granted).ok()?) / POOL_PARTS;
             (bytes > NARROW_BYTES).then_some(granted + u64::from(bytes))
         });
-        let pool = granted.ok().map(|_| self.clone());
-        pool.is_some().then_some(Grant { bytes, pool })
+        granted.ok()?;
+        Some(Grant {
+            bytes,
+            pool: Some(self.clone()),
+        })
     }
 }
 
@@ -60,7 +65,7 @@ impl Drop for Grant {
     }
 }
 
-/// The requests of a connection that wait. `size` is their highest number since the connection was wide.
+/// Whether a connection has blocked streams. `size` is their highest number since the connection last had none.
 #[derive(Debug, Clone, Copy)]
 enum Blocked {
     Absent,
@@ -139,12 +144,13 @@ impl Windows {
     fn wanted(&mut self, is_member: bool) -> (u32, u32) {
         self.observe_blocked();
         if is_member && self.grant.as_ref().is_none_or(|grant| grant.pool.is_some()) {
-            let bytes = STREAM_WINDOW_BYTES;
-            let pool = None;
-            self.grant = Some(Grant { bytes, pool });
+            self.grant = Some(Grant {
+                bytes: STREAM_WINDOW_BYTES,
+                pool: None,
+            });
         } else if self.grant.is_none()
             && !matches!(self.blocked, Blocked::Waiting { .. })
-            && self.demand.is_short.load(Relaxed)
+            && self.demand.wants_wider.load(Relaxed)
         {
             self.grant = self.pool.grant();
         }
@@ -158,19 +164,22 @@ impl Windows {
             Blocked::Waiting { size } => self.space_for(size),
             Blocked::Absent | Blocked::Gone { .. } => 0,
         };
-        (stream.max(NARROW_BYTES), BASE_BYTES + 2 * granted + space)
+        (
+            stream.max(NARROW_BYTES),
+            BASE_BYTES + CONNECTION_FACTOR * granted + space,
+        )
     }
 
     fn granted(&self) -> u32 {
         self.grant.as_ref().map_or(0, |grant| grant.bytes)
     }
 
-    /// What blocked streams may have received with either of its windows.
+    /// The bytes that `size` blocked streams may have received, with a part of the grant or with narrow windows.
     fn space_for(&self, size: u32) -> u32 {
         size.min(FEW_BLOCKED_MAX) * (self.granted() / BLOCKED_PARTS) + size * NARROW_BYTES
     }
 
-    /// Returns the highest number of waiting requests in this period.
+    /// Updates `blocked`. Returns the highest number of waiting requests in this period.
     fn observe_blocked(&mut self) -> u32 {
         let waiting = number(self.demand.waiting_max.load(Relaxed));
         if waiting >= BLOCKED_MIN {
@@ -186,7 +195,7 @@ impl Windows {
         let demand = &*self.demand;
         demand.waiting_max.store(demand.waiting.load(Relaxed), Relaxed);
         let read = demand.read.swap(0, Relaxed);
-        let is_short = demand.is_short.swap(false, Relaxed);
+        let wants_wider = demand.wants_wider.swap(false, Relaxed);
         if waiting >= BLOCKED_MIN {
             return read;
         }
@@ -202,7 +211,7 @@ impl Windows {
         } else {
             Blocked::Absent
         };
-        if waiting == 0 && !is_short {
+        if waiting == 0 && !wants_wider {
             self.grant.take_if(|grant| grant.pool.is_some());
         }
         read
@@ -224,7 +233,7 @@ mod tests {
 
     fn busy(pool: &Pool) -> Windows {
         let windows = Windows::new(pool.clone(), Arc::new(Demand::new(Waker::noop().clone())));
-        windows.demand.fall_short();
+        windows.demand.ask_for_wider_windows();
         windows
     }
 
@@ -273,7 +282,7 @@ mod tests {
         let spare = (NARROW_BYTES, WIDE.1);
         for (read, expected) in [(1 << 30, blocked), (1 << 30, spare), (0, spare), (0, WIDE)] {
             demand.read.store(read, Relaxed);
-            demand.fall_short();
+            demand.ask_for_wider_windows();
             windows.end_period();
             assert_eq!(windows.wanted(false), expected, "after {read} bytes");
         }

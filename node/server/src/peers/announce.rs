@@ -25,6 +25,10 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Longest time until the next repetition.
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 
+/// A member gets this many timeouts to answer: it connects to this node and asks for its status, each within a timeout, and one more is left
+/// for the call itself.
+const TIMEOUTS_PER_CALL: u32 = 3;
+
 /// The task that announces this node's addresses.
 pub(crate) struct Announcer {
     pub(crate) config: Arc<Config>,
@@ -37,7 +41,7 @@ enum AnnouncementOutcome {
     Accepted,
     Refused(String),
     /// The member cannot be reached, or is of a version that does not know the call.
-    None,
+    Unanswered,
 }
 
 impl Announcer {
@@ -53,8 +57,9 @@ impl Announcer {
                 return;
             };
             if let Some(listed) = self.listed(&status)
-                && !std::mem::replace(&mut is_logged, true)
+                && !is_logged
             {
+                is_logged = true;
                 self.log_move(listed);
             }
             let is_accepted = self.announce(&status, &mut reported).await;
@@ -68,7 +73,8 @@ impl Announcer {
                     .await;
             }
             let repeat_at = Instant::now() + intervals.fail();
-            // A new leader may not know the addresses, and a leader makes one change at a time.
+            // The announcement is repeated at once after a change of the leader, which may not know the addresses, or of the configuration,
+            // because a leader makes one change at a time.
             let listing = |status: &Status| {
                 let leader = status.leader.as_ref().map(|leader| leader.member_id);
                 (status.configuration.version, leader)
@@ -154,16 +160,15 @@ async fn call(
     timeout: Duration,
 ) -> AnnouncementOutcome {
     let Ok((channel, _)) = reach(core, addresses, member, timeout).await else {
-        return AnnouncementOutcome::None;
+        return AnnouncementOutcome::Unanswered;
     };
-    // The member connects to the old and to the new address, and asks for a status there.
-    let longest = timeout * 3;
+    let longest = timeout * TIMEOUTS_PER_CALL;
     let mut client = RaftClient::new(channel);
     match tokio::time::timeout(longest, client.announce_addresses(request)).await {
         Ok(Ok(_)) => AnnouncementOutcome::Accepted,
         Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
             AnnouncementOutcome::Refused(status.message().to_owned())
         }
-        Ok(Err(_)) | Err(_) => AnnouncementOutcome::None,
+        Ok(Err(_)) | Err(_) => AnnouncementOutcome::Unanswered,
     }
 }

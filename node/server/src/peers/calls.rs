@@ -74,8 +74,9 @@ fn parties(request: &v1::Header, response: Option<&v1::Header>) -> Option<(Membe
     (from.get() == request.to_member).then_some((from, own))
 }
 
-/// A failed call without a source error was refused by the peer; with a source, the connection is broken. A connection to another member is
-/// of no use either: the peer's address may have led to it for a moment.
+/// Decides whether a failed call ends the connection. It does if the status has a source error, which means that the connection is broken.
+/// It also does if the connection has reached another member, to which the peer's address may have led for a moment. Any other failure is a
+/// refusal by the peer.
 fn failed(status: &tonic::Status) -> CallResult {
     use std::error::Error as _;
     let reason = error::reason_of(status);

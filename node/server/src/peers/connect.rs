@@ -63,8 +63,8 @@ impl Dialer {
         open(address, self.security.current().to_members().cloned(), timeout).await
     }
 
-    /// The address of the replicator at `url` if the connection uses TLS: the URL begins with `https://`, or the replicator `requires` it.
-    /// Operations leave this host without TLS only if they also do between members.
+    /// The address in `url` if the connection to the replicator uses TLS, and otherwise `None`. It uses TLS if the URL begins with
+    /// `https://`, if the replicator `requires` it, or if members use TLS and the replicator is on another host.
     pub(crate) fn secured<'a>(&self, url: &'a str, requires: bool) -> Option<&'a str> {
         url.strip_prefix("https://").or_else(|| {
             let address = url.strip_prefix("http://")?;

@@ -48,7 +48,7 @@ enum End {
     /// The configuration lists the peer at another address now, or this node does not trust the peer's certificate any more. Messages in
     /// flight may be lost.
     Moved,
-    /// Messages in flight may be lost; the reason.
+    /// The connection failed for this reason. Messages in flight may be lost.
     Broken(String),
 }
 
@@ -135,7 +135,7 @@ impl Link {
         self.listed.borrow().voter && self.addresses.dialer.uses_tls()
     }
 
-    /// The peer has responded.
+    /// Records that the peer has responded, which ends the backoff.
     fn responded(&self, backoff: &mut Backoff) {
         if backoff.failures() > 0 {
             self.addresses.clear(self.peer.id);
@@ -143,7 +143,7 @@ impl Link {
         }
     }
 
-    /// Waits until the configuration lists the peer at another address than `before`, to which there is no connection.
+    /// Waits until the configuration lists the peer at an address that is neither `before`, nor `connected`, where the connection leads.
     async fn moved(&self, before: &str, connected: &str) {
         let mut listed = self.listed.clone();
         let has_moved = |peer: &Member| ![before, connected].contains(&&*peer.peer_address);

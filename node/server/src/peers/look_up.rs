@@ -21,6 +21,13 @@ const INTERVAL_FAILING: Duration = Duration::from_secs(5);
 /// Time limit for the answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
+/// The two addresses of a member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Port {
+    Peer,
+    Client,
+}
+
 /// Runs until the core ends.
 pub(crate) async fn run(core: Handle, addresses: Arc<Addresses>) {
     let mut watch = core.watch();
@@ -50,21 +57,27 @@ async fn look_up_all(status: &Status, addresses: &Addresses) -> bool {
         }
         members.insert(member.id, member.clone());
         // The leader's address for clients is needed to forward requests.
-        for (address, is_peer) in [(&member.peer_address, true), (&member.client_address, false)] {
+        for (address, port) in [
+            (&member.peer_address, Port::Peer),
+            (&member.client_address, Port::Client),
+        ] {
             if let Some(host) = name_in(address) {
                 let id = member.id;
                 let host = host.to_owned();
-                lookups.spawn(async move { (id, is_peer, look_up(&host).await) });
+                lookups.spawn(async move { (id, port, look_up(&host).await) });
             }
         }
     }
     let mut all_resolved = true;
     while let Some(answer) = lookups.join_next().await {
-        let Ok((id, is_peer, result)) = answer else {
+        let Ok((id, port, result)) = answer else {
             continue;
         };
         all_resolved &= result.is_ok();
-        if let (true, Some(member)) = (is_peer, members.remove(&id)) {
+        let member = members.remove(&id);
+        if port == Port::Peer
+            && let Some(member) = member
+        {
             addresses.resolved(&member, result);
         }
     }

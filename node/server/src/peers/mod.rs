@@ -1,8 +1,8 @@
 //! Connections to the other members of the cluster.
 //!
 //! `outbox` queues messages for each peer, and `link` sends them over one connection to it, together with `calls` for unary calls and
-//! `snapshot_stream` for snapshots. `header` checks that a message is from and for the right member. `connect` and `backoff` also
-//! serve the link to the replicator and forwarding.
+//! `snapshot_stream` for snapshots. `header` checks that a message is from and for the right member. `connect` also
+//! serves the link to the replicator and forwarding.
 //!
 //! `reach` finds a peer that may have moved, at one of its `addresses`. `announce` tells the others where this node has moved to, and
 //! `look_up` prepares for an outage of DNS.

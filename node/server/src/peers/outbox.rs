@@ -151,11 +151,11 @@ impl Outbox {
         }
         let node = queue.peer.borrow().node;
         self.metrics.messages_dropped.get_or_create(&Peer { node }).inc();
-        if std::mem::replace(&mut queue.full, true) {
-            Sent::DroppedAgain
-        } else {
-            Sent::Dropped
+        if queue.full {
+            return Sent::DroppedAgain;
         }
+        queue.full = true;
+        Sent::Dropped
     }
 }
 

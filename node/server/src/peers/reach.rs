@@ -18,7 +18,7 @@ use crate::peers::connect::Dialer;
 use crate::wire::Announced;
 use raftlog_core::Status;
 
-/// Each address has this part of the timeout before the next is tried as well.
+/// An address is tried alone for a quarter of the timeout. Then the next address is tried as well.
 const HEAD_START_PART: u32 = 4;
 
 /// Connects to a member. Returns the connection and the address.
@@ -34,9 +34,14 @@ pub(crate) async fn reach(
         _ => find_first(core, &addresses.dialer, member, candidates, timeout).await?,
     };
     if address == member.peer_address {
-        let unresolved = "the name cannot be resolved, and its last address is used";
-        let is_resolved = !connection.is_remembered;
-        addresses.resolved(member, is_resolved.then_some(()).context(unresolved));
+        let resolved = if connection.is_remembered {
+            Err(anyhow!(
+                "the name cannot be resolved, and its last address is used"
+            ))
+        } else {
+            Ok(())
+        };
+        addresses.resolved(member, resolved);
     }
     Ok((connection.channel, address))
 }
@@ -139,7 +144,7 @@ fn judge(
     Ok(())
 }
 
-/// Why the process with the status `found` at `address` is not the member that this node looks for.
+/// Checks that the process with the status `found` at `address` is the member that this node looks for.
 fn check(found: &v1::NodeStatus, own: &Status, member: &Member, address: &str) -> anyhow::Result<()> {
     let is_member = found.member_id == member.id.get();
     // A new member learns of its cluster from the leader.

@@ -41,7 +41,7 @@ const COMMON_SLOTS: u32 = 4_096;
 pub(crate) const CALLS_MAX: u32 = COMMON_SLOTS + Slots::RESERVED;
 /// This many calls at a time use [`Lane::Wide`].
 const WIDE_MAX: usize = 64;
-/// More than the windows of all calls together, which are the real bound.
+/// The budget only measures the buffered bytes. It is larger than the flow control windows of all calls together, which are the real limit.
 const BUDGET_BYTES: usize = 256 << 20;
 
 raftlog_metrics::declare! {
@@ -124,7 +124,7 @@ impl Relay {
         let mut answer = self
             .call("GetLogStatus", sight, Client::default(), Lane::Wide, &(), timeout)
             .await?;
-        // It is far smaller than the window, which is not reopened and so bounds it.
+        // The response is far smaller than the flow control window. No bytes are released, so that window limits what is read here.
         let mut bytes = Vec::new();
         while let Some(data) = answer.data().await? {
             bytes.extend_from_slice(&data);

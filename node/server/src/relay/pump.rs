@@ -61,14 +61,14 @@ impl Pump {
 
     /// Passes data on until the replicator ends the call, and returns its trailers.
     async fn copy(&mut self, mut answer: ResponseBody) -> Result<HeaderMap, Status> {
-        // Size of the piece that the client's connection has.
+        // The size of the piece that the client's connection has taken, and not written yet.
         let mut unwritten = 0;
         loop {
             tokio::select! {
                 biased;
                 data = answer.data() => {
                     let Some(data) = data? else { return answer.trailers().await };
-                    // The budget is above the windows of all calls.
+                    // This always succeeds, because the budget is larger than the windows of all calls together.
                     self.share.try_grow(data.len());
                     self.received.extend_from_slice(&data);
                 }

@@ -27,7 +27,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// The largest that HTTP/2 allows. It is above the windows of all calls together, so stalled calls never hold up others.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
-/// A connection. All its calls have the same flow control window, which bounds their memory and their speed.
+/// One of the two connections to the replicator. All calls of a lane have the same flow control window, which bounds their memory and their
+/// speed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
     /// For a few calls.
@@ -45,7 +46,8 @@ impl Lane {
     }
 }
 
-/// The way to the replicator. It is open while the stream `ReplicateLog` is, whose pings notice a replicator that hangs. Clones share it.
+/// The connections for calls to the replicator. They exist only while the stream `ReplicateLog` is open, whose pings notice a replicator
+/// that hangs. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Upstream {
     dialer: Dialer,
@@ -80,7 +82,7 @@ impl Upstream {
         }
     }
 
-    /// The stream to the replicator is open. Calls use TLS if it does.
+    /// Allows calls, because the stream to the replicator has opened. They use TLS if the stream does.
     pub(crate) fn open(&self, requires_tls: bool) {
         self.close();
         *self.route() = Some(Arc::new(Route {
@@ -92,7 +94,7 @@ impl Upstream {
         }));
     }
 
-    /// The stream to the replicator has ended, and so do all calls.
+    /// Ends all calls, because the stream to the replicator has ended.
     pub(crate) fn close(&self) {
         if let Some(route) = self.route().take() {
             route.closed.cancel();
@@ -140,9 +142,14 @@ impl Upstream {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));
         let exchange = async {
-            let (response, mut body) = requests.ready().await?.send_request(request, false)?;
+            let headers_end_stream = false;
+            let (response, mut body) = requests
+                .ready()
+                .await?
+                .send_request(request, headers_end_stream)?;
+            let message_ends_stream = true;
             // This fails if the replicator has already answered.
-            let _ = body.send_data(message, true);
+            let _ = body.send_data(message, message_ends_stream);
             response.await
         };
         let (head, body) = exchange.await.map_err(|error| broken(&error))?.into_parts();

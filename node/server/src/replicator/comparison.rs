@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// A member that takes longer is left out of a round.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Calls to the replicator at a time. Each member makes one, whose answer has up to 800 KB.
+/// Maximum number of calls to the replicator at a time. Each member causes one, and its answer has up to 800 KB.
 const CALLS_MAX: usize = 16;
 
 pub(crate) struct Comparer {
@@ -104,7 +104,7 @@ impl Comparer {
         self.core.input(Input::Replicator(event)).await;
     }
 
-    /// `None` if this node's replicator does not answer.
+    /// Fetches the next results from all members and compares them. Returns `None` if this node's replicator does not answer.
     async fn round(
         &self,
         own: &Status,
@@ -159,7 +159,7 @@ impl Comparer {
         };
         match timeout(ANSWER_MAX, RaftClient::new(channel).read_results(request)).await {
             Ok(Ok(answer)) => return Some(answer.into_inner()),
-            // Nothing is known against a member of version 0.3.0.
+            // A member of version 0.3.0 reports no results, so nothing shows a flaw in its state machine.
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 return Some(v1::ReadResultsResponse {
                     state: None,

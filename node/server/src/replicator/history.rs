@@ -56,7 +56,7 @@ async fn answer(
         let client = replicator.borrow().clone();
         let hashes = hashes(client, &core, &questions).await;
         if hashes.is_none() {
-            // The others have waited as long.
+            // The queued questions have waited for the silent replicator too, so they are answered without a hash as well.
             questions.extend(std::iter::from_fn(|| queue.try_recv().ok()));
         }
         for (id, index) in questions.drain(..) {

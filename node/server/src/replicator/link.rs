@@ -168,13 +168,13 @@ impl ReplicatorLink {
         self.pump(messages, requests, responses, backoff).await
     }
 
-    /// Whether this node's replicator answers, as far as the port tells that.
+    /// Whether the server at `channel` may be this node's replicator.
     async fn is_own(&self, channel: Channel) -> bool {
         let mut client = OperationLogClient::new(channel);
         let asking = client.get_log_status(v1::GetLogStatusRequest {});
         match tokio::time::timeout(TIMEOUT, asking).await {
             Ok(Ok(status)) => status.get_ref().node == self.config.node,
-            // A port of its own serves only nodes.
+            // A replicator with a separate port for its node does not serve `OperationLog` there, so it cannot be identified.
             Ok(Err(status)) => status.code() == Code::Unimplemented,
             Err(_) => false,
         }
@@ -299,7 +299,7 @@ impl ReplicatorLink {
             }
             FromReplicator::Executor(ref status) => {
                 self.results.set_outcomes(status.outcomes.clone());
-                self.results.has_results();
+                self.results.set_has_results();
             }
             FromReplicator::Position(position) => {
                 self.executed.send_replace(position.executed.index);

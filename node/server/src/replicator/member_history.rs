@@ -23,9 +23,10 @@ use crate::peers::connect::Dialer;
 use crate::peers::connections::Connections;
 use crate::replicator::history::Connected;
 
-/// Maximum number of requests of the replicator at a time. It has fewer, apart from those that it has given up.
+/// Maximum number of the replicator's requests in progress. The replicator waits for fewer, but those that it has given up count here too.
 const REQUESTS_MAX: usize = 32;
-/// A member that takes longer counts as one that keeps nothing, so that it cannot hide for ever that operations are gone.
+/// A member that takes longer to answer counts as keeping no operations. Otherwise a silent member would forever delay the verdict that
+/// operations are gone.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The outcome that is assumed for a member without an answer.
 const KEEPS_NOTHING: Outcome = Outcome::FirstIndex(0);
@@ -160,7 +161,8 @@ impl MemberHistory {
     }
 }
 
-/// Operations count as gone only if no member has them, and none is too busy to tell.
+/// Combines the outcomes of two members. `None` stands for a member that is too busy to tell. Operations count as gone only if no member
+/// has them, and none is too busy.
 fn better(one: Option<Outcome>, other: Option<Outcome>) -> Option<Outcome> {
     match (one, other) {
         (Some(Outcome::Part(part)), _) | (_, Some(Outcome::Part(part))) => Some(Outcome::Part(part)),

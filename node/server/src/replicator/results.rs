@@ -25,14 +25,14 @@ const REQUESTED_MAX: usize = 4_096;
 
 type OutcomeSender = oneshot::Sender<Outcome>;
 
-/// What became of an operation that the replicator is done with.
+/// The outcome of an operation that the replicator is done with.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
     /// `None` without a known result.
     pub(crate) result: Option<Bytes>,
     /// Whether it was given up instead of executed; `None` if that is unknown.
     pub(crate) skipped: Option<bool>,
-    /// `None` if it was executed, and from a replicator of an old version.
+    /// Why the operation was not executed. It is `None` if it was, and also if the replicator is of an old version.
     pub(crate) not_executed: Option<Cause>,
 }
 
@@ -147,8 +147,8 @@ impl Results {
         self.publish(&waiting);
     }
 
-    /// The replicator on the current stream supports results.
-    pub(crate) fn has_results(&self) {
+    /// Records that the replicator on the current stream supports results.
+    pub(crate) fn set_has_results(&self) {
         self.waiting().has_results = true;
         self.wanted.notify_one();
     }
@@ -240,7 +240,7 @@ mod tests {
             results.take_unrequested().is_empty(),
             "it is not known yet whether the replicator supports results"
         );
-        results.has_results();
+        results.set_has_results();
         let mut second = results.wait_for(OperationIndex(5)).unwrap();
         let mut third = results.wait_for(OperationIndex(3)).unwrap();
         assert_eq!(results.take_unrequested(), [OperationIndex(3), OperationIndex(5)]);
@@ -263,7 +263,7 @@ mod tests {
         }
         // Outstanding results are requested again on the next stream.
         results.begin();
-        results.has_results();
+        results.set_has_results();
         assert_eq!(results.take_unrequested(), [OperationIndex(3)]);
         results.answer(OperationIndex(3), &Outcome::default());
         assert_eq!(third.try_recv(), Ok(Outcome::default()));
@@ -295,7 +295,7 @@ mod tests {
     fn number_of_waiting_clients_is_limited_and_disconnected_clients_free_space() {
         let results = results();
         results.begin();
-        results.has_results();
+        results.set_has_results();
         let last = OperationIndex(u64::try_from(WAITING_MAX).unwrap());
         let mut waiting: Vec<_> = (1..=last.0)
             .map(|index| results.wait_for(OperationIndex(index)).unwrap())
@@ -316,7 +316,7 @@ mod tests {
     fn requested_results_count_towards_the_limit_after_their_clients_disconnect() {
         let results = results();
         results.begin();
-        results.has_results();
+        results.set_has_results();
         let most = OperationIndex(u64::try_from(OUTSTANDING_MAX).unwrap());
         let mut requested = 0;
         for index in 1..=most.0 {
@@ -336,7 +336,7 @@ mod tests {
         assert_eq!(results.take_unrequested(), [most + 1]);
         // A new stream requests only the results for which clients still wait.
         results.begin();
-        results.has_results();
+        results.set_has_results();
         assert_eq!(results.take_unrequested(), [most + 1]);
         results.answer(most + 1, &Outcome::default());
         assert_eq!(waiting.try_recv(), Ok(Outcome::default()));

@@ -8,7 +8,7 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use tokio::fs;
 use tokio::io::AsyncWriteExt as _;
 
-/// It has the cluster's ID and the index of the operation, both in decimal.
+/// The name of the file. It contains the cluster's ID and the index of the operation whose result differs, both in decimal.
 const NAME: &str = "minority-result";
 
 pub(crate) struct VerdictFile(PathBuf);

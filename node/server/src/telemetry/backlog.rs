@@ -20,43 +20,60 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of samples. Beyond it, every second sample is dropped.
 const SAMPLES_MAX: usize = 256;
 
+/// An index, and the time at which it was observed.
+#[derive(Debug, Clone, Copy, Default)]
+struct Sample {
+    index: OperationIndex,
+    at: Time,
+}
+
 /// The operations that wait for the replicator.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    /// The operations up to an index were committed at a time. Empty while nothing waits.
-    commits: VecDeque<(OperationIndex, Time)>,
+    /// Samples of the commit index, oldest first. There are none while nothing waits.
+    commits: VecDeque<Sample>,
     committed: OperationIndex,
     /// The executed index, and since when operations have waited at it.
-    executed: (OperationIndex, Time),
+    executed: Sample,
     /// Two earlier values of `executed`, the older first.
-    earlier: [(OperationIndex, Time); 2],
+    earlier: [Sample; 2],
 }
 
 impl Backlog {
     /// `executed` is `None` while the replicator is not connected.
     pub(crate) fn observe(&mut self, committed: OperationIndex, executed: Option<OperationIndex>, now: Time) {
         let Some(executed) = executed.filter(|executed| *executed < committed) else {
-            return self.commits.clear();
+            self.commits.clear();
+            return;
         };
         self.committed = committed;
-        if self.commits.is_empty() || executed < self.executed.0 {
-            self.executed = (executed, now);
+        if self.commits.is_empty() || executed < self.executed.index {
+            self.executed = Sample {
+                index: executed,
+                at: now,
+            };
             self.earlier = [self.executed; 2];
-        } else if executed > self.executed.0 {
-            self.executed = (executed, now);
+        } else if executed > self.executed.index {
+            self.executed = Sample {
+                index: executed,
+                at: now,
+            };
             let [_, newer] = self.earlier;
-            if now - newer.1 >= RATE_SPAN {
+            if now - newer.at >= RATE_SPAN {
                 self.earlier = [newer, self.executed];
             }
         }
         while self
             .commits
-            .pop_front_if(|(index, _)| *index <= executed)
+            .pop_front_if(|sample| sample.index <= executed)
             .is_some()
         {}
-        let is_due = |&(index, at): &(OperationIndex, Time)| committed > index && now - at >= SAMPLE_INTERVAL;
+        let is_due = |last: &Sample| committed > last.index && now - last.at >= SAMPLE_INTERVAL;
         if self.commits.back().is_none_or(is_due) {
-            self.commits.push_back((committed, now));
+            self.commits.push_back(Sample {
+                index: committed,
+                at: now,
+            });
         }
         if self.commits.len() > SAMPLES_MAX {
             self.commits = self.commits.iter().copied().step_by(2).collect();
@@ -65,8 +82,8 @@ impl Backlog {
 
     /// `None` while nothing waits.
     pub(crate) fn report(&self, now: Time) -> Option<ExecutionBacklog> {
-        let waited = now - self.commits.front()?.1;
-        let stalled = now - self.executed.1;
+        let waited = now - self.commits.front()?.at;
+        let stalled = now - self.executed.at;
         let remaining = self.remaining().unwrap_or_default();
         let pace = if stalled >= STALLED_MAX {
             ExecutionPace::Stalled
@@ -86,13 +103,13 @@ impl Backlog {
 
     /// The time that the waiting operations take at the recent rate, if there is any.
     fn remaining(&self) -> Option<Duration> {
-        let [(first, since), _] = self.earlier;
-        let (executed, at) = self.executed;
-        let span = Some(at - since).filter(|span| *span >= RATE_SPAN)?;
+        let [older, _] = self.earlier;
+        let executed = self.executed.index;
+        let span = Some(self.executed.at - older.at).filter(|span| *span >= RATE_SPAN)?;
         let all = span
             .as_millis()
             .saturating_mul(self.committed.since(executed).into());
-        let milliseconds = all.checked_div(executed.since(first).into())?;
+        let milliseconds = all.checked_div(executed.since(older.index).into())?;
         Some(Duration::from_millis(milliseconds.try_into().unwrap_or(u64::MAX)))
     }
 }

@@ -11,7 +11,7 @@ use raftlog_core::{Node, Outline, Role};
 
 use super::timings::CommitTimes;
 
-/// Observes uncommitted operations. The leader's limit for those also bounds the queues here.
+/// Follows operations from their append to their commit. The leader's limit on uncommitted operations also bounds the queues here.
 #[derive(Default)]
 pub(crate) struct Commits {
     /// The last operation of each batch, and the time of its append.

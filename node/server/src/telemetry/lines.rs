@@ -43,7 +43,7 @@ impl fmt::Display for MemberName {
     }
 }
 
-/// The lines that a token bucket limits.
+/// The lines that are printed for each request. Each kind is a [`Story`], which limits its rate.
 #[derive(Debug, Clone)]
 pub(crate) struct Stories {
     pub(crate) submit: Story<Submit>,

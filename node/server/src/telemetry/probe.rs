@@ -62,7 +62,7 @@ impl NodeProbe {
         status
     }
 
-    /// With `is_hidden`, it lacks the error that a state machine may have given for a snapshot.
+    /// The published status. With `is_hidden`, it lacks the message of a failed snapshot, which may quote operations.
     fn published(&self, is_hidden: bool) -> Status {
         let mut status = Status::clone(&self.core.published());
         if let Some(failure) = status.snapshot_failure.as_mut().filter(|_| is_hidden) {

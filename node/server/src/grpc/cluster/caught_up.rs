@@ -1,5 +1,8 @@
-//! Finds the consumers that need none of the last operations of a snapshot. A checkpoint follows the operations that its positions have
-//! passed, so while clients append, the positions in a snapshot are always before its end.
+//! Finds the consumers that are *caught up* with a snapshot: their position is before the snapshot's end, but no operation in between
+//! matches their filter.
+//!
+//! A checkpoint of positions is appended after the operations that they have passed. So while clients append, the positions in a snapshot
+//! are always before its end.
 
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::replicator::member_history::MemberHistory;
 
-/// A snapshot is worth more than these positions, so the search for all consumers ends after this time.
+/// The search for all consumers ends after this time, so that the caller still gets its snapshot.
 const SEARCH_MAX: Duration = Duration::from_secs(5);
 
 /// The value of `TakeSnapshotResponse.caught_up_consumers`.

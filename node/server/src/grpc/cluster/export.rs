@@ -10,7 +10,7 @@ use super::ClusterService;
 use crate::grpc::refusal;
 use crate::handle::Command;
 
-/// With this much, a response stays below the default limit of gRPC clients.
+/// Maximum size of the consumers in a page. It keeps a response below the 4 MiB that gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 3 << 20;
 
 impl ClusterService {

@@ -22,7 +22,7 @@ use crate::grpc::deadline;
 use crate::grpc::forward::{self, Forwarder, Hop, Needed};
 use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
-use crate::handle::Handle;
+use crate::handle::{Handle, PLACEHOLDER_ID};
 use crate::lifecycle::Lifecycle;
 use crate::peers::addresses::Addresses;
 use crate::peers::reach;
@@ -87,8 +87,8 @@ impl ClusterService {
         let status = self.core.published();
         match (&status.leader, status.role) {
             (_, Role::Leader) => {
-                let change =
-                    wire::membership_change_from_wire(0, request).map_err(refusal::invalid_change)?;
+                let change = wire::membership_change_from_wire(PLACEHOLDER_ID, request)
+                    .map_err(refusal::invalid_change)?;
                 let changed = self.core.change_membership(change).await;
                 let configuration = changed.map_err(refusal::membership)?;
                 Ok(v1::ChangeMembershipResponse {

@@ -13,7 +13,7 @@ use crate::wire;
 
 /// The interval if the caller sets none.
 const DEFAULT_INTERVAL: Duration = Duration::from_millis(250);
-/// Time between two looks at a backlog, which gets older without any change of the node.
+/// How often the status is compared while operations wait for execution: their waiting time grows without any change of the node.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the status is compared while the core reports nothing: certificates and access rules change without it.

@@ -10,6 +10,7 @@ use super::permit::Proposals;
 use super::{Call, Permit};
 use crate::grpc::limits::Reservation;
 use crate::grpc::{operation, refusal};
+use crate::handle::PLACEHOLDER_ID;
 
 /// Maximum number of operations in a message.
 const OPERATIONS_MAX: usize = 1_024;
@@ -45,7 +46,7 @@ impl Call for v1::SubmitManyRequest {
             ..v1::SubmitManyResponse::default()
         };
         let mut proposals = Proposals::with_capacity(count);
-        // The log keeps one copy of all, and not the message, which may have more.
+        // The operations are copied into one buffer. Otherwise the log would keep the whole message in memory, which may be longer.
         let mut all = Bytes::from(self.operations.concat());
         let mut each = self
             .operations
@@ -53,10 +54,16 @@ impl Call for v1::SubmitManyRequest {
             .map(move |data| all.split_to(data.len()));
         self.sequences.retain(|&sequence| {
             let data = each.next().expect("each sequence has an operation");
-            operation::checked(data, &client_id, sequence, self.acknowledged_through)
-                .map(|operation| proposals.push(Proposal::plain(0, operation)))
-                .map_err(|status| response.refused.push(refused_operation(sequence, &status)))
-                .is_ok()
+            match operation::checked(data, &client_id, sequence, self.acknowledged_through) {
+                Ok(operation) => {
+                    proposals.push(Proposal::plain(PLACEHOLDER_ID, operation));
+                    true
+                }
+                Err(status) => {
+                    response.refused.push(refused_operation(sequence, &status));
+                    false
+                }
+            }
         });
         drop(each);
         let answers = permit.submit::<Self>(proposals, reservation).await?;

@@ -1,4 +1,4 @@
-//! The way of every client's call into the log.
+//! The common path of all calls that append to the log.
 //!
 //! A call is an adapter: it translates its message into [`Proposal`](raftlog_core::Proposal)s, and their answers back. Everything else
 //! is here. [`OperationsService::submit`] applies the limits and the client's prefixes, and forwards the call unless this node leads.
@@ -36,11 +36,11 @@ pub(crate) type Refused = Vec<(usize, Status)>;
 /// The message of a call that appends to the log.
 pub(crate) trait Call: Sized {
     type Response;
-    /// For log lines.
+    /// The name of the method in log lines.
     const METHOD: &'static str;
-    /// It is refused below feature level 3.
+    /// Whether the call is refused below feature level 3.
     const NEEDS_ATTRIBUTES: bool = false;
-    /// It waits while the queue of the core is full, instead of being refused.
+    /// Whether the call waits while the queue of the core is full, instead of being refused.
     const WAITS_FOR_QUEUE: bool = false;
 
     /// Checks the message as a whole. Returns the number and the bytes of its submissions, for the limit on requests in progress.
@@ -60,15 +60,15 @@ pub(crate) trait Call: Sized {
         None
     }
 
-    /// Its session; empty for none.
+    /// The session of the call, or the empty string if it has none.
     fn client_id(&self) -> &str;
 
-    /// What the leader has to know about the client.
+    /// The facts about the client that the leader needs if the call is forwarded.
     fn needed(&self) -> Needed {
         Needed::to_submit(self.client_id())
     }
 
-    /// The error once its deadline has passed.
+    /// The error for a call whose deadline has passed.
     fn timed_out() -> Status {
         refusal::timed_out()
     }

@@ -27,7 +27,8 @@ pub(super) type Proposals = SmallVec<[Proposal; 1]>;
 pub(crate) struct Permit<'a> {
     pub(super) service: &'a OperationsService,
     pub(super) origin: &'a Origin,
-    /// The session with the client that uses it, unless that client may use every session.
+    /// The session's ID joined with the client that uses it, which the core compares with the session's owner. It is `None` without a
+    /// session, and for a client that may use every session.
     claim: Option<Arc<str>>,
 }
 
@@ -53,7 +54,8 @@ impl<'a> Permit<'a> {
         Ok(permit)
     }
 
-    /// Passes proposals to the core, and waits for the answers. Fails at the deadline of the call; the refusal is that of all proposals.
+    /// Passes proposals to the core, and waits for the answers. The outer error means that the deadline of the call has passed. The inner
+    /// error is a refusal that applies to all proposals.
     pub(super) async fn submit<C: Call>(
         &self,
         proposals: Proposals,

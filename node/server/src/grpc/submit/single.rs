@@ -10,7 +10,7 @@ use super::{Call, Permit, Refused};
 use crate::grpc::forward::Needed;
 use crate::grpc::limits::Reservation;
 use crate::grpc::{operation, refusal};
-use crate::handle::Answers;
+use crate::handle::{Answers, PLACEHOLDER_ID};
 use crate::replicator::results::Outcome;
 
 impl Call for v1::SubmitClientRequestRequest {
@@ -34,7 +34,7 @@ impl Call for v1::SubmitClientRequestRequest {
         let data = self.operation.clone();
         let client_id = self.client_id.as_str().into();
         let operation = operation::checked(data, &client_id, self.sequence, self.acknowledged_through)?;
-        let answers = permit.submit::<Self>([Proposal::plain(0, operation)].into(), reservation);
+        let answers = permit.submit::<Self>([Proposal::plain(PLACEHOLDER_ID, operation)].into(), reservation);
         let committed = match answers.await?.and_then(only) {
             Ok(committed) => committed,
             Err(Refusal::NotLeader { leader: Some(leader) }) if !origin.is_forwarded => {
@@ -94,7 +94,7 @@ impl Call for v1::OpenSessionRequest {
     }
 
     async fn propose(self, permit: Permit<'_>, reservation: Reservation) -> Result<Self::Response, Status> {
-        let answers = permit.submit::<Self>([Proposal::open_session(0)].into(), reservation);
+        let answers = permit.submit::<Self>([Proposal::open_session(PLACEHOLDER_ID)].into(), reservation);
         match answers.await?.and_then(only) {
             Ok(opened) => {
                 let client_id = opened.session_id();

@@ -17,7 +17,7 @@ use crate::grpc::operation::{self, invalid, unshared};
 
 /// The memory that an operation, a header or a condition takes in addition to its texts, approximately.
 const PART_BYTES: usize = 96;
-/// The first node of an operation's map of headers.
+/// The memory of the first node of the B-tree that holds the headers of an operation.
 const MAP_BYTES: usize = 544;
 /// The parts of a request count as at most half of the limit on requests in progress, so that a busy node still admits the largest.
 const PARTS_BYTES_MAX: usize = 32 << 20;
@@ -63,13 +63,13 @@ pub(crate) fn request(request: &v1::AppendRequest) -> Result<usize, Status> {
     Ok(bytes + further.min(PARTS_BYTES_MAX))
 }
 
-/// What the submissions of a request have in common.
+/// The client and the session of a request. It checks the request's submissions one by one, and turns them into proposals.
 #[derive(Default)]
 pub(crate) struct Sender<'a> {
     /// The ID of the session, and the sequence through which it is acknowledged.
     session: Option<(Arc<str>, u64)>,
     identity: Option<&'a Identity>,
-    /// Computed for the first idempotency key.
+    /// The scope of the client's idempotency keys. It is computed when the first key needs it.
     scope: Option<String>,
     /// The operations of the current submission.
     parts: Vec<(Envelope, Bytes)>,
@@ -114,7 +114,8 @@ impl<'a> Sender<'a> {
         })
     }
 
-    /// A key or a sequence that would be ignored must not let a client believe that it can retry.
+    /// Checks the idempotency key and the sequence. It refuses one that would be ignored, because the client would believe that a retry is
+    /// safe.
     fn check_repetition(&self, submission: &v1::AppendSubmission) -> Result<(), Status> {
         let key_bytes = submission.idempotency_key.len();
         let why = if self.session.is_some() && key_bytes > 0 {
@@ -153,7 +154,7 @@ impl<'a> Sender<'a> {
             }
             let headers = operation.headers.iter().map(|(name, value)| (&**name, &**value));
             let envelope = Envelope::new(&operation.subject, headers).map_err(|why| fault(&why))?;
-            // All others are copied into their encoding.
+            // Only a plain operation keeps its own buffer in the log. `Operations::new` copies all others into their encoding.
             let is_plain = count == 1 && envelope.is_empty();
             let data = if is_plain {
                 unshared(&operation.data)

@@ -17,9 +17,9 @@ use crate::replicator::results::Outcome;
 const AWAITED_MAX: usize = 4_096;
 /// Maximum bytes of encoded results in a response, which gRPC libraries limit to 4 MiB by default. Further results are not available.
 const RESULT_BYTES_MAX: usize = 3 << 20;
-/// An `ExecutionResult` takes at most this many bytes of a response without a result,
+/// An `ExecutionResult` without a result takes at most this many bytes of a response.
 const EMPTY_BYTES: usize = 6;
-/// and at most this many for the tag and the lengths that a result adds.
+/// A result adds at most this many bytes for its tag and lengths.
 const FRAMING_BYTES: usize = 6;
 
 /// The operations of a submission, each with what [`Results::wait_for`](crate::replicator::results::Results::wait_for) has returned.
@@ -35,7 +35,7 @@ pub(super) fn space_for_results(operations: usize) -> Result<usize, Status> {
     })
 }
 
-/// The result, if there is space for it, which it then takes.
+/// Returns the result if it fits into `space`, and subtracts its size from that.
 fn fitting(result: Bytes, space: &mut usize) -> Option<Bytes> {
     if !result.is_empty() {
         *space = space.checked_sub(result.len() + FRAMING_BYTES)?;
@@ -74,7 +74,8 @@ impl OperationsService {
     }
 
     fn ask_for_results(&self, outcome: &v1::SubmissionOutcome, count: usize) -> Awaited {
-        // A first copy that was not compared may have fewer operations, and the log may end with it.
+        // If the submission is a repeat that was not compared with its original, the original may have fewer operations. Then the log may
+        // end before `count` operations, and the request must not wait for indexes beyond the commit index.
         let last = if outcome.not_compared {
             self.core.published().commit_index.0.max(outcome.first_index)
         } else {
@@ -99,7 +100,7 @@ impl OperationsService {
         let mut first_not_executed = None;
         for (index, result) in awaited {
             let executed = self.awaited(index, result, deadline).await?;
-            // The later operations could be those of another client.
+            // Without the comparison, only the first operation is known to be this client's. The results of the others stay hidden.
             let is_own = !outcome.not_compared || results.is_empty();
             let Outcome {
                 result,

@@ -8,7 +8,7 @@ use ring::digest::{Context, SHA256};
 
 /// The scope of a client's keys: the text that stands for it as the owner of sessions, which covers all its names.
 pub(super) fn scope(identity: Option<&Identity>) -> String {
-    // An owner is empty or has 22 characters.
+    // No client can have this scope, because an owner is empty or has 22 characters.
     let member = || "member".to_owned();
     identity.map_or_else(String::new, |identity| identity.as_owner().unwrap_or_else(member))
 }

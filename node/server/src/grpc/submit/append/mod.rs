@@ -44,7 +44,7 @@ impl Call for v1::AppendRequest {
         for (at, status) in refused {
             let mut outcome = v1::SubmissionOutcome::default();
             fail(&mut outcome, &status);
-            // The response may be that of another node.
+            // The response may come from another node, so its number of outcomes is not trusted.
             response.outcomes.insert(at.min(response.outcomes.len()), outcome);
         }
     }
@@ -89,7 +89,7 @@ impl Call for v1::AppendRequest {
                 Err(status) => fail(outcome, &status),
             }
         }
-        // It shares the buffer of the message, which must not wait for the execution.
+        // The sender refers to the buffer of the message, which should not stay in memory while the request waits.
         drop(sender);
         let answers = permit.submit::<Self>(proposals, reservation).await?;
         let answers = answers

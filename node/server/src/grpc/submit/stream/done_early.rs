@@ -1,4 +1,7 @@
-//! Lets a stream answer operations that are done while an earlier operation of another subject holds the executed index back.
+//! Waits until the replicator is done with the operations of a stream.
+//!
+//! Usually the executed index shows that. But an executor that works on several subjects at a time can be done with an operation *early*,
+//! while an operation of another subject holds the executed index back. The stream then asks for the outcome of each operation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +12,7 @@ use tonic::Status;
 use super::runs::Ready;
 use crate::grpc::operations::OperationsService;
 
-/// The executed index usually arrives within this time, and costs nothing for each operation.
+/// The stream waits this long for the executed index before it asks for outcomes. The index usually arrives in time, and is far cheaper.
 const INDEX_WAIT: Duration = Duration::from_millis(50);
 /// A stream asks for this many outcomes at a time, so that it leaves slots for other clients.
 const AWAITED_MAX: usize = 256;
@@ -27,11 +30,12 @@ impl OperationsService {
         }
     }
 
-    /// `None` if too many clients wait.
+    /// Asks for the outcome of each operation. Returns `None` if too many clients wait for outcomes, and never returns if the executor
+    /// works in log order.
     async fn done_early(&self, ready: &Ready) -> Option<Skipped> {
         loop {
             tokio::time::sleep(INDEX_WAIT).await;
-            // An executor that works in log order does not count its operations.
+            // Only an executor that can be done early reports `completed_operations`.
             let executor = &self.core.published().replicator.executor;
             if executor
                 .as_ref()

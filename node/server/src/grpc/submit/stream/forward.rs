@@ -80,7 +80,8 @@ impl OperationsService {
     }
 }
 
-/// Whatever has credit is polled all the time, so that it can be evicted.
+/// Sends the client's messages to the leader in pieces. While it holds credit, it always waits by [`Credit::kept_for`], so that it can lose
+/// the credit to other streams.
 async fn send(
     first: (SubmitStreamRequest, Credit),
     mut later: Arriving,

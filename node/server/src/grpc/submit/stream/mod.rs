@@ -27,15 +27,19 @@ use crate::grpc::intake::{Credit, Messages};
 use crate::grpc::operations::{OperationsService, Route};
 use crate::grpc::origin::Origin;
 use crate::grpc::{operation, refusal};
-use crate::handle::{Handle, Recipient, StreamResults};
+use crate::handle::{Handle, PLACEHOLDER_ID, Recipient, StreamResults};
 use crate::http2::Demand;
 use done_early::Skipped;
 use runs::{Ready, Reorder, split_at};
 
 /// Maximum number of operations of a stream in progress.
 const WINDOW_OPERATIONS: u32 = 4_096;
-/// A message goes to the core in batches of at most this many operations, which end once they have this many bytes.
+/// A stream reads its next message only when half of its window is free. A message holds credit from then on, so only a very long message
+/// waits for the window with credit.
+const FREE_BEFORE_READ: u32 = WINDOW_OPERATIONS / 2;
+/// A message goes to the core in batches of at most this many operations.
 const BATCH_OPERATIONS_MAX: u32 = 1_024;
+/// A batch also ends once it has this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 /// Maximum bytes of operations in a message.
 const MESSAGE_OPERATION_BYTES_MAX: usize = 4 << 20;
@@ -50,7 +54,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
 
 type Arriving = BoxStream<'static, Result<(v1::SubmitStreamRequest, Credit), Status>>;
-/// Boxed, because a channel allocates memory for 32 at a time, and there may be thousands of streams.
+/// The responses are boxed, because a channel allocates memory for 32 items at a time, and there may be thousands of streams.
 type Responses = mpsc::Sender<Result<Box<v1::SubmitStreamResponse>, Status>>;
 pub(crate) type Outgoing = BoxStream<'static, Result<v1::SubmitStreamResponse, Status>>;
 
@@ -139,7 +143,8 @@ fn without_header(request: &v1::SubmitStreamRequest) -> Result<(), Status> {
     }
 }
 
-/// Waits for something before a stream of that connection reads on.
+/// Waits for `waiting`, during which the stream reads no requests. After [`STALLED_AFTER`], tells the connection that the stream is
+/// blocked.
 async fn not_reading<T>(connection: Option<&Demand>, waiting: impl Future<Output = T>) -> T {
     let mut waiting = std::pin::pin!(waiting);
     if let Ok(done) = tokio::time::timeout(STALLED_AFTER, &mut waiting).await {
@@ -276,9 +281,10 @@ impl LocalStream<'_> {
         read?;
         // The core has ended if answers are missing.
         let is_complete = self.window.available_permits() == WINDOW_OPERATIONS as usize;
-        is_complete
-            .then_some(())
-            .ok_or_else(|| refusal::proposal(Refusal::LeadershipLost))
+        if !is_complete {
+            return Err(refusal::proposal(Refusal::LeadershipLost));
+        }
+        Ok(())
     }
 
     async fn read(
@@ -291,8 +297,7 @@ impl LocalStream<'_> {
         let mut next = Some(first);
         while let Some((request, credit)) = next {
             self.submit(request, credit, &mut requests, &answers).await?;
-            // So that only a very long message waits for the window while it has credit.
-            let free = self.window.acquire_many(WINDOW_OPERATIONS / 2);
+            let free = self.window.acquire_many(FREE_BEFORE_READ);
             drop(not_reading(self.demand.as_deref(), free).await);
             next = later.try_next().await?;
         }
@@ -313,16 +318,22 @@ impl LocalStream<'_> {
         while left > 0 {
             let mut count = 0;
             let mut bytes = 0;
-            let mut invalid = Ok(());
+            let mut invalid = None;
             let mut proposals = Proposals::with_capacity(left.min(BATCH_OPERATIONS_MAX as usize));
             while count < BATCH_OPERATIONS_MAX
                 && bytes < BATCH_BYTES
                 && let Some(operation) = each.next()
-                && let Ok(operation) = operation.map_err(|status| invalid = Err(status))
             {
-                count = count + 1;
-                bytes = bytes + operation.data.len();
-                proposals.push(Proposal::plain(0, operation));
+                let operation = match operation {
+                    Ok(operation) => operation,
+                    Err(status) => {
+                        invalid = Some(status);
+                        break;
+                    }
+                };
+                count += 1;
+                bytes += operation.data.len();
+                proposals.push(Proposal::plain(PLACEHOLDER_ID, operation));
             }
             if count > 0 {
                 let window = credit.while_patient(self.window.acquire_many(count)).await?;
@@ -335,7 +346,10 @@ impl LocalStream<'_> {
                     .await;
                 position += u64::from(count);
             }
-            invalid?;
+            // The valid operations before an invalid one are submitted.
+            if let Some(status) = invalid {
+                return Err(status);
+            }
         }
         Ok(())
     }
@@ -360,7 +374,7 @@ impl LocalStream<'_> {
                     .ask_for_outcomes(&ready, outcomes.as_deref(), &mut told)
                     .await
                 {
-                    // The operations before it are answered, and the others are only committed.
+                    // The operations before `index` are answered as executed. The others are only reported as committed.
                     let committed = answers.reorder.committed_from(&ready);
                     response.committed = split_at(&committed, index).1;
                     status.message().clone_into(&mut response.not_executed_because);
@@ -379,15 +393,19 @@ impl LocalStream<'_> {
             response.runs = ready.runs;
             response.not_compared = ready.not_compared;
             send(response, responses).await?;
-            parked.map_or(Ok(()), Err)?;
+            if let Some(status) = parked {
+                return Err(status);
+            }
         }
         ready
             .failed
             .map_or(Ok(()), |refused| Err(self.permit.refused(refused)))
     }
 
-    /// Asks the replicator, which is done with all the operations, for those that its latest `outcomes` leave in doubt: it also knows what
-    /// earlier processes and leaders have done. Fails at the first operation that is or may have been parked.
+    /// Asks the replicator about each operation that its latest `outcomes` leave in doubt, and adds the answers to `told`. The replicator
+    /// must be done with all operations of `ready`. It also knows what earlier processes and leaders have done.
+    ///
+    /// Fails at the first operation that is or may have been parked.
     async fn ask_for_outcomes(
         &self,
         ready: &Ready,

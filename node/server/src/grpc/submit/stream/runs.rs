@@ -22,8 +22,9 @@ pub(crate) struct Ready {
     pub(crate) runs: Vec<IndexRun>,
     /// The indexes in `runs` whose operations were not compared with those of the stream.
     pub(crate) not_compared: Vec<u64>,
-    /// Highest index in `runs`, and the term of the last result.
+    /// The highest index in `runs`.
     pub(crate) highest: OperationIndex,
+    /// The term of the last result.
     pub(crate) term: Term,
     /// Why the first operation failed; no results follow it.
     pub(crate) failed: Option<Refusal>,
@@ -67,7 +68,10 @@ impl Ready {
         for result in results {
             match result {
                 Ok(committed) => self.add(committed),
-                Err(refusal) => return self.failed = Some(refusal.clone()),
+                Err(refusal) => {
+                    self.failed = Some(refusal.clone());
+                    return;
+                }
             }
         }
     }
