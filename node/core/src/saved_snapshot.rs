@@ -16,7 +16,7 @@ use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::identity::{Binary, Identity, RecoveredFrom};
-use raftlog_storage::snapshots::{FileError, Refused, SnapshotFile, Snapshots};
+use raftlog_storage::snapshots::{DataLength, FileError, Refused, SnapshotFile, Snapshots};
 use raftlog_storage::{Append, Disk, OpenError, Wal, WalOptions};
 use raftlog_time::UnixMicros;
 
@@ -167,7 +167,7 @@ impl SavedSnapshot {
         let failed = |refused: Refused| unusable(&self.file, refused.to_string());
         let manifest = self.file.manifest();
         let (mut snapshots, _) = Snapshots::open(disk)?;
-        let begun = snapshots.begin(manifest.clone(), true);
+        let begun = snapshots.begin(manifest.clone(), DataLength::Announced);
         let mut offset = begun.map_err(failed)?;
         while offset < manifest.whole.bytes {
             let data = self.file.read(offset)?;

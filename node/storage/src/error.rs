@@ -88,7 +88,7 @@ impl OpenError {
 /// Why the caller of [`crate::Wal::open`] refuses what the log contains. Its text is a phrase.
 pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
 
-/// What is wrong at an offset of the log. It becomes a phrase of [`OpenError::Corrupt`] or [`Fatal::Corrupt`].
+/// A problem at an offset of the log. It becomes a phrase of [`OpenError::Corrupt`] or [`Fatal::Corrupt`].
 #[derive(Debug, Error)]
 pub(crate) enum Problem {
     #[error("the file ends here, but was longer")]
@@ -160,7 +160,8 @@ pub enum Fatal {
         /// The problem at that offset.
         problem: String,
     },
-    /// The same in a log whose next start may skip that offset, and so would not say what to do.
+    /// Like [`Fatal::Corrupt`], for a log with checkpoints. Its next start may skip the corrupt offset, so this error already gives the
+    /// advice that a start would give.
     #[error(transparent)]
     CorruptHistory(OpenError),
 }

@@ -11,7 +11,7 @@ use crate::error::{Problem, Refusal};
 
 /// A record with a consecutive index and an encoding for the disk.
 pub trait Record: Clone {
-    /// What its index counts. A node numbers entries and a replicator operations, and a log takes only its own kind.
+    /// The type of its index. A node's log counts entries and a replicator's log counts operations, so the two cannot be mixed up.
     type Index: Copy + Debug + Ord + From<u64> + Into<u64>;
     /// Why bytes are not such a record: a phrase such as `unknown entry kind 9`.
     type Error: Debug + Into<Refusal>;

@@ -16,7 +16,7 @@ pub struct RetainAll {
     is_remembered: bool,
 }
 
-/// What the user has to know about the setting. Its text follows the name of the process.
+/// A warning about the setting. Its text is printed after the name of the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Warning {
     /// Only the data directory has the setting.

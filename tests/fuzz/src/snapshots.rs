@@ -12,7 +12,7 @@ use bytes::{Buf, Bytes};
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::fuzzing::{incoming_name, snapshot_file, snapshot_name};
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{Manifest, SnapshotEvent, Snapshots, Whole};
+use raftlog_storage::snapshots::{DataLength, Manifest, SnapshotEvent, Snapshots, Whole};
 use raftlog_storage::{Disk, FileName};
 
 use crate::chunks;
@@ -104,7 +104,7 @@ fn save_next(snapshots: &mut Snapshots, disk: &mut MemoryDisk, index: u64) {
         },
     };
     let there = snapshots
-        .begin(manifest.clone(), true)
+        .begin(manifest.clone(), DataLength::Announced)
         .expect("it is newer than all others");
     let rest = usize::try_from(there).ok().and_then(|there| DATA.get(there..));
     let rest = rest.expect("no more was received than the snapshot has");

@@ -9,7 +9,7 @@ use raftlog_raft::message::LogPosition;
 use raftlog_storage::{
     Append, Disk, Op, OpenError, Outcome, Wal, WalOptions,
     identity::{Binary, Identity, RecoveredFrom},
-    snapshots::{CHUNK_BYTES, Manifest, Refused, Snapshots, Whole},
+    snapshots::{CHUNK_BYTES, DataLength, Manifest, Refused, Snapshots, Whole},
 };
 
 use super::{Restored, buffered::BUFFER_BYTES};
@@ -58,7 +58,7 @@ impl<'a> Directory<'a> {
 
     /// Begins a snapshot, after which the log continues.
     pub(super) fn receive(&mut self, manifest: Manifest) -> Result<Receiving<'_, 'a>, Error> {
-        self.begin(manifest, true)
+        self.begin(manifest, DataLength::Announced)
     }
 
     /// Begins a snapshot that ends with an entry of the log. It ends by [`Receiving::save`].
@@ -67,16 +67,16 @@ impl<'a> Directory<'a> {
         last: LogPosition,
         metadata: Bytes,
     ) -> Result<Receiving<'_, 'a>, Error> {
-        self.begin(manifest(last, metadata, 0, 0), false)
+        self.begin(manifest(last, metadata, 0, 0), DataLength::Unknown)
     }
 
-    fn begin(&mut self, manifest: Manifest, is_length_known: bool) -> Result<Receiving<'_, 'a>, Error> {
+    fn begin(&mut self, manifest: Manifest, length: DataLength) -> Result<Receiving<'_, 'a>, Error> {
         let (mut snapshots, _) = Snapshots::open(self.disk).map_err(|error| failed(&error))?;
         let last = LogPosition {
             index: manifest.index,
             term: manifest.term,
         };
-        snapshots.begin(manifest, is_length_known).map_err(refused)?;
+        snapshots.begin(manifest, length).map_err(refused)?;
         Ok(Receiving {
             directory: self,
             snapshots,

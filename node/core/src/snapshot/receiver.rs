@@ -12,7 +12,7 @@ use raftlog_raft::RoleName;
 use raftlog_raft::durability::Ticket;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_storage::snapshots::{Manifest, Refused, SnapshotEvent, Snapshots};
+use raftlog_storage::snapshots::{DataLength, Manifest, Refused, SnapshotEvent, Snapshots};
 use raftlog_time::Time;
 
 use super::contents::{self, Contents};
@@ -156,7 +156,7 @@ impl SnapshotReceiver {
         if let Err(why) = Contents::of(&manifest).and_then(|contents| check(&manifest, &contents, raft)) {
             return refused(why.to_string());
         }
-        match snapshots.begin(manifest.clone(), true) {
+        match snapshots.begin(manifest.clone(), DataLength::Announced) {
             Ok(offset) => {
                 let stage = Stage::Receiving;
                 self.incoming = Some(Incoming {

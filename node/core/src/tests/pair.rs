@@ -12,7 +12,7 @@ use raftlog_raft::membership::Member;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{Manifest, Whole};
+use raftlog_storage::snapshots::{DataLength, Manifest, Whole};
 use raftlog_time::Time;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -117,7 +117,11 @@ pub(super) fn take_snapshot(node: &mut TestNode, byte: u8) -> LogPosition {
     let mut data = vec![byte; STATE_BYTES];
     replicated_state.encode(&mut data);
     let manifest = manifest(node, last, &replicated_state, Whole::default());
-    parts(node).1.snapshots.begin(manifest, false).unwrap();
+    parts(node)
+        .1
+        .snapshots
+        .begin(manifest, DataLength::Unknown)
+        .unwrap();
     let mut offset = 0;
     for chunk in data.chunks(1 << 20) {
         parts(node).1.snapshots.receive(offset, chunk).unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{Manifest, Whole};
+use raftlog_storage::snapshots::{DataLength, Manifest, Whole};
 use raftlog_storage::{Disk as _, Op};
 use rand::RngExt as _;
 
@@ -53,7 +53,7 @@ fn own_snapshot_that_is_saved_during_the_transfer_of_the_same_entry_is_installed
     let mut data = vec![9; 2];
     replicated_state.encode(&mut data);
     let snapshots = &mut parts(&mut pair.learner).1.snapshots;
-    snapshots.begin(own, false).unwrap();
+    snapshots.begin(own, DataLength::Unknown).unwrap();
     snapshots.receive(0, &data).unwrap();
     snapshots.finish().unwrap();
     let learner = &mut pair.learner;

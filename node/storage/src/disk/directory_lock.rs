@@ -16,6 +16,9 @@ pub const IN_USE_MAX: Duration = Duration::from_secs(20);
 /// Interval between attempts to take the lock.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
+/// At most this much of the lock file is read. It contains only a process ID.
+const LOCK_FILE_BYTES_MAX: u64 = 32;
+
 /// Keeps other processes out of the directory until it is dropped. Clones share the lock.
 #[derive(Debug, Clone)]
 pub struct DirectoryLock(
@@ -26,7 +29,7 @@ pub struct DirectoryLock(
 struct Locked(File);
 
 impl Drop for Locked {
-    /// Closing the file is not enough: a child process has a copy of the descriptor between `fork` and `exec`.
+    /// Unlocks the file. Closing it is not enough, because a child process has a copy of the descriptor between `fork` and `exec`.
     fn drop(&mut self) {
         // If this fails, the lock ends with the last descriptor.
         let _ = self.0.unlock();
@@ -99,7 +102,7 @@ fn take_lock(directory: &Path) -> Result<File, OpenError> {
 fn name_of_holder(lock: &mut File) -> String {
     let mut text = String::new();
     // A file that is unreadable or contains no process ID identifies no process.
-    let read = lock.take(32).read_to_string(&mut text);
+    let read = lock.take(LOCK_FILE_BYTES_MAX).read_to_string(&mut text);
     match (read, text.trim().parse::<u32>()) {
         (Ok(_), Ok(pid)) => format!("process {pid}"),
         _ => "another process".to_owned(),

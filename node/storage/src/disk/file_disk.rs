@@ -27,8 +27,11 @@ const COPY_BYTES: usize = 256 * 1024;
 const SLICES_MAX: usize = 1024;
 /// Time between two sweeps, which check that files still exist.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
-/// From this size of a write on, zeros in advance take longer than the metadata that its fsync has to write without them.
+/// While writes are this long on average, new space is allocated instead of filled with zeros. Writing the zeros would take longer than the
+/// metadata that each fsync has to write without them.
 const LONG_WRITE_BYTES: u64 = 128 << 10;
+/// The moving average of the size of writes covers about this many writes, so that a single long write changes little.
+const AVERAGED_WRITES: u64 = 8;
 
 /// A data directory, which stays locked until this value is dropped. A single I/O thread should own it.
 #[derive(Debug)]
@@ -37,13 +40,13 @@ pub struct FileDisk {
     handle: File,
     files: BTreeMap<FileName, File>,
     zeros: Zeros,
-    /// New space is allocated, however short the writes are.
+    /// Whether new space is always allocated instead of filled with zeros: see [`FileDisk::allocating`].
     always_allocates: bool,
     /// The size of recent writes, as a moving average.
     write_bytes: u64,
     /// `None` if the kernel alone decides about cached pages.
     page_cache: Option<PageCache>,
-    /// Files are only overwritten in place with an attribute.
+    /// Whether the file system overwrites a file in place only if it has an attribute: see [`in_place`].
     needs_attribute: bool,
     reserve: Reserve,
     presence: Presence,
@@ -139,7 +142,9 @@ impl FileDisk {
             let now = Instant::now();
             if now >= self.check_at {
                 self.check_at = now + PRESENCE_INTERVAL;
-                self.sweep().unwrap_or_else(&mut lost);
+                if let Err(files) = self.sweep() {
+                    lost(files);
+                }
             }
             match queue.recv_timeout(self.check_at - now) {
                 Err(RecvTimeoutError::Timeout) => {}
@@ -172,7 +177,7 @@ impl FileDisk {
         };
         self.presence
             .check_changed(file, |file| self.files.contains_key(&file))?;
-        // A loss explains a failure best.
+        // After a failure, more files are checked: if any have vanished, that is the more useful error.
         if is_done { Ok(()) } else { self.sweep() }
     }
 
@@ -215,13 +220,13 @@ impl FileDisk {
 
     fn write(&mut self, name: FileName, offset: u64, data: &[Bytes]) -> Result<(), Failure> {
         let bytes = data.iter().map(|piece| piece.len() as u64).sum();
-        self.write_bytes = (self.write_bytes * 7 + bytes) / 8;
+        self.write_bytes = (self.write_bytes * (AVERAGED_WRITES - 1) + bytes) / AVERAGED_WRITES;
         let unread = self
             .page_cache
             .as_mut()
             .and_then(|cache| cache.written(offset, bytes));
-        let file = self.file(name).map_err(Failure::before)?;
-        write_all(file, offset, data).map_err(Failure::before)?;
+        let file = self.file(name).map_err(Failure::other)?;
+        write_all(file, offset, data).map_err(Failure::other)?;
         // After a failed fsync, the system may have discarded the data, regardless of the error.
         file.sync_data().map_err(Failure::fsync)?;
         if let Some((offset, length)) = unread {
@@ -233,7 +238,7 @@ impl FileDisk {
     fn create(&mut self, name: FileName, head: &Bytes, length: u64) -> Result<(), Failure> {
         let path = self.path(name);
         self.files.remove(&name);
-        let file = self.empty_file(&path).map_err(Failure::before)?;
+        let file = self.empty_file(&path).map_err(Failure::other)?;
         let filled = write_all(&file, 0, std::slice::from_ref(head))
             .and_then(|()| {
                 self.zeros
@@ -243,9 +248,9 @@ impl FileDisk {
         if let Err(error) = filled {
             // Frees the space on a full disk. Only the first error is reported.
             let _ = file.set_len(0);
-            return Err(Failure::before(error));
+            return Err(Failure::other(error));
         }
-        // A map may vanish, and must not take the place of an open segment.
+        // A map is not kept open: the log works without it if it vanishes, and it would displace the handle of a segment.
         if !name.is_map() {
             self.keep(name, file);
         }
@@ -255,15 +260,15 @@ impl FileDisk {
     fn fill(&mut self, name: FileName, from: u64, to: u64) -> Result<(), Failure> {
         let zeros = self.zeros.clone();
         let allocates = self.allocates(name);
-        let file = self.file(name).map_err(Failure::before)?;
-        let length = file.metadata().map_err(Failure::before)?.len();
+        let file = self.file(name).map_err(Failure::other)?;
+        let length = file.metadata().map_err(Failure::other)?.len();
         let filled = zeros
             .fill(file, from, to, allocates)
             .and_then(|()| file.sync_all());
         filled.map_err(|error| {
             // As in `create`, but the previous length must remain: batches refer to it.
             let _ = file.set_len(length);
-            Failure::before(error)
+            Failure::other(error)
         })
     }
 
@@ -276,7 +281,7 @@ impl FileDisk {
         } else {
             self.file(name).and_then(|file| read_at(file, offset, length))
         };
-        read.map_err(Failure::before)
+        read.map_err(Failure::other)
     }
 
     fn replace(&mut self, name: FileName, data: &Bytes) -> Result<(), Failure> {
@@ -305,16 +310,16 @@ impl FileDisk {
         if let Err(error) = written {
             // The old file still exists. Only the first error is reported.
             let _ = fs::remove_file(&aside);
-            return Err(Failure::before(error));
+            return Err(Failure::other(error));
         }
-        fs::rename(&aside, path).map_err(Failure::before)?;
+        fs::rename(&aside, path).map_err(Failure::other)?;
         self.presence.expect(name);
         self.handle.sync_all().map_err(Failure::fsync)
     }
 
     /// Replaces a file by a copy that is overwritten in place.
     fn copy(&mut self, name: FileName) -> Result<(), Failure> {
-        let mut old = File::open(self.path(name)).map_err(Failure::before)?;
+        let mut old = File::open(self.path(name)).map_err(Failure::other)?;
         // `io::copy` may let both files share their blocks, and then neither is overwritten in place.
         self.replace_from(name, |file| {
             let mut buffer = vec![0; COPY_BYTES];
@@ -331,10 +336,10 @@ impl FileDisk {
     fn rename(&mut self, name: FileName, head: &Bytes, to: FileName) -> Result<(), Failure> {
         let path = self.path(name);
         let new_path = self.path(to);
-        let file = self.file(name).map_err(Failure::before)?;
-        write_all(file, 0, std::slice::from_ref(head)).map_err(Failure::before)?;
+        let file = self.file(name).map_err(Failure::other)?;
+        write_all(file, 0, std::slice::from_ref(head)).map_err(Failure::other)?;
         file.sync_all().map_err(Failure::fsync)?;
-        fs::rename(path, new_path).map_err(Failure::before)?;
+        fs::rename(path, new_path).map_err(Failure::other)?;
         // An open handle of the replaced file would still refer to its old content.
         self.files.remove(&to);
         self.presence.forget(name);
@@ -350,7 +355,7 @@ impl FileDisk {
         match fs::remove_file(self.path(name)) {
             Ok(()) => self.handle.sync_all().map_err(Failure::fsync),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(Failure::before(error)),
+            Err(error) => Err(Failure::other(error)),
         }
     }
 
@@ -359,8 +364,10 @@ impl FileDisk {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             let metadata = entry.metadata()?;
-            if let (true, Ok(name)) = (metadata.is_file(), entry.file_name().into_string()) {
-                // A start skips the segments before a checkpoint.
+            if metadata.is_file()
+                && let Ok(name) = entry.file_name().into_string()
+            {
+                // The segments before a checkpoint are not opened at a start, but their loss must be noticed too.
                 if let Some(sequence) = FileName::parse_segment(&name) {
                     self.presence.expect_listed(FileName::segment(sequence));
                 }
@@ -383,7 +390,7 @@ impl FileDisk {
         let what = match op {
             Op::Write { file, offset, data } => {
                 let bytes: usize = data.iter().map(Bytes::len).sum();
-                let verb = if failure.in_sync { "fsync" } else { "write" };
+                let verb = if failure.is_of_fsync { "fsync" } else { "write" };
                 format!("cannot {verb} {bytes} bytes at offset {offset} of {directory}/{file}")
             }
             Op::Create { file, length, .. } => {
@@ -421,8 +428,8 @@ impl Disk for FileDisk {
             Op::Replace { file, data } => self.replace(*file, data).map(done),
             Op::Rename { file, head, to } => self.rename(*file, head, *to).map(done),
             Op::Remove { file } => self.remove(*file).map(done),
-            Op::List => self.list().map(Outcome::Files).map_err(Failure::before),
-            Op::Volume => self.volume().map(Outcome::Volume).map_err(Failure::before),
+            Op::List => self.list().map(Outcome::Files).map_err(Failure::other),
+            Op::Volume => self.volume().map(Outcome::Volume).map_err(Failure::other),
         };
         self.check_files(op, result.is_ok()).map_err(|lost| DiskError {
             kind: DiskErrorKind::Lost,
@@ -454,27 +461,30 @@ impl Disk for FileDisk {
     }
 }
 
-/// An error, and whether an fsync failed, which is final.
+/// An error of the system. The error of an fsync is final, because the content of the disk is then unknown.
 struct Failure {
     error: io::Error,
-    in_sync: bool,
+    is_of_fsync: bool,
 }
 
 impl Failure {
-    fn before(error: io::Error) -> Self {
+    fn other(error: io::Error) -> Self {
         Self {
             error,
-            in_sync: false,
+            is_of_fsync: false,
         }
     }
 
     fn fsync(error: io::Error) -> Self {
-        Self { error, in_sync: true }
+        Self {
+            error,
+            is_of_fsync: true,
+        }
     }
 
     fn kind(&self) -> DiskErrorKind {
         match self.error.kind() {
-            _ if self.in_sync => DiskErrorKind::Failed,
+            _ if self.is_of_fsync => DiskErrorKind::Failed,
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskErrorKind::Full,
             io::ErrorKind::NotFound => DiskErrorKind::Missing,
             _ => DiskErrorKind::Failed,

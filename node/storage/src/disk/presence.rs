@@ -1,7 +1,8 @@
 //! Notices that files have vanished from a data directory in use. Writes and fsyncs of an open file still succeed after it was deleted,
 //! but the next start does not find them.
 //!
-//! No check takes longer with more files: it looks at a few, and the next check continues after these.
+//! The cost of a check does not grow with the number of files. It looks at a few files *in turn*, and the next check continues after them.
+//! A *sweep* is the larger check that the disk makes every second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -42,17 +43,17 @@ impl Presence {
         }
     }
 
-    /// The file exists, and has to stay.
+    /// Records that the file exists, and has to stay.
     pub(super) fn expect(&mut self, file: FileName) {
         self.files.insert(file, self.inode(file).ok());
     }
 
-    /// The file was listed, and has to stay although it may never be opened.
+    /// Records a file that was found in a listing. It has to stay, although it may never be opened.
     pub(super) fn expect_listed(&mut self, file: FileName) {
         self.files.entry(file).or_default();
     }
 
-    /// The process removes the file itself.
+    /// Stops checking a file that the process removes itself.
     pub(super) fn forget(&mut self, file: FileName) {
         self.files.remove(&file);
     }
@@ -60,7 +61,8 @@ impl Presence {
     /// Checks that the name still leads to an open file.
     pub(super) fn check(&mut self, file: FileName) -> Result<(), FilesLost> {
         if self.lost.is_none() {
-            self.lost = self.loss(file, true);
+            let is_open = true;
+            self.lost = self.loss(file, is_open);
         }
         self.lost.clone().map_or(Ok(()), Err)
     }
@@ -119,7 +121,8 @@ impl Presence {
         })
     }
 
-    /// Does not ask for timestamps: after that, Linux updates them at the next write, however soon it follows.
+    /// The inode of a file. This does not ask for timestamps, because after such a query Linux updates them at the next write, however soon
+    /// it follows.
     fn inode(&self, file: FileName) -> Result<u64, Errno> {
         let path = self.directory.join(file.to_string());
         #[cfg(target_os = "linux")]

@@ -16,38 +16,39 @@ const BYTES: usize = 128 << 10;
 #[derive(Debug)]
 pub(super) struct Reserve {
     file: PathBuf,
-    is_full: bool,
+    is_reserved: bool,
 }
 
 impl Reserve {
     /// Finds the reserve of a directory, which may not have one yet.
     pub(super) fn of(directory: &Path) -> Self {
         let file = directory.join(FILE);
-        let is_full = file.metadata().is_ok_and(|found| found.len() >= BYTES as u64);
-        Self { file, is_full }
+        let is_reserved = file.metadata().is_ok_and(|found| found.len() >= BYTES as u64);
+        Self { file, is_reserved }
     }
 
     /// Reserves the space if the volume has it.
     pub(super) fn fill(&mut self) {
-        if self.is_full {
+        if self.is_reserved {
             return;
         }
-        self.is_full = write(&self.file).is_ok();
-        if !self.is_full {
-            // A part of a reserve only takes space from others.
+        self.is_reserved = write(&self.file).is_ok();
+        if !self.is_reserved {
+            // An incomplete reserve is useless, and would only take space from other files.
             let _ = fs::remove_file(&self.file);
         }
     }
 
     /// Frees the space. Returns whether there was any.
     pub(super) fn release(&mut self) -> bool {
-        std::mem::take(&mut self.is_full) && fs::remove_file(&self.file).is_ok()
+        let was_reserved = std::mem::take(&mut self.is_reserved);
+        was_reserved && fs::remove_file(&self.file).is_ok()
     }
 }
 
 fn write(file: &Path) -> io::Result<()> {
     let mut file = File::create(file)?;
     file.write_all(&vec![0; BYTES])?;
-    // Some file systems only look for space now.
+    // Some file systems allocate the space only at the fsync, and may fail then.
     file.sync_all()
 }

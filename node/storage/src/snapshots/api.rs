@@ -12,6 +12,16 @@ pub struct Whole {
     pub crc: u32,
 }
 
+/// Whether the length of a snapshot's data is known when the snapshot begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DataLength {
+    /// [`Manifest::whole`] has the length and the CRC, as for a snapshot that is received. The data are checked against them, and an
+    /// incomplete snapshot survives a restart.
+    Announced,
+    /// Length and CRC follow from the data, as for a snapshot that is being taken.
+    Unknown,
+}
+
 /// The description of a snapshot, without its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {

@@ -5,7 +5,7 @@ use crc32fast::Hasher;
 
 use super::chunk::chunk_id;
 use super::format::{self, CHUNK_BYTES};
-use super::{DATA_BYTES_MAX, INCOMING, Manifest, PENDING_BYTES_MAX, Refused, Whole};
+use super::{DATA_BYTES_MAX, DataLength, INCOMING, Manifest, PENDING_BYTES_MAX, Refused, Whole};
 use crate::disk::{FileName, Op};
 
 /// The next step of writing the snapshot.
@@ -40,7 +40,8 @@ pub(super) struct Incoming {
 
 impl Incoming {
     /// A snapshot of which no data were received.
-    pub(super) fn new(manifest: Manifest, announced: bool) -> Self {
+    pub(super) fn new(manifest: Manifest, length: DataLength) -> Self {
+        let announced = length == DataLength::Announced;
         let whole = if announced {
             manifest.whole
         } else {
@@ -69,7 +70,7 @@ impl Incoming {
             received_bytes: bytes,
             fsynced: hasher,
             fsynced_bytes: bytes,
-            ..Self::new(manifest, true)
+            ..Self::new(manifest, DataLength::Announced)
         }
     }
 
@@ -83,8 +84,8 @@ impl Incoming {
     }
 
     /// Whether this snapshot can continue as the snapshot with that manifest. Only announced snapshots can be compared.
-    pub(super) fn is(&self, manifest: &Manifest, announced: bool) -> bool {
-        announced && self.announced && self.manifest == *manifest
+    pub(super) fn is(&self, manifest: &Manifest, length: DataLength) -> bool {
+        length == DataLength::Announced && self.announced && self.manifest == *manifest
     }
 
     pub(super) fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), Refused> {
@@ -135,8 +136,14 @@ impl Incoming {
         if !self.created {
             let head = format::encode_start(&self.manifest, announced);
             let length = head.len() as u64;
-            let file = INCOMING;
-            return Some((Step::Create, Op::Create { file, head, length }));
+            return Some((
+                Step::Create,
+                Op::Create {
+                    file: INCOMING,
+                    head,
+                    length,
+                },
+            ));
         }
         if let Some(chunk) = self.next_chunk() {
             let op = self.write(&chunk);

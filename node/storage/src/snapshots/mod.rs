@@ -53,7 +53,7 @@ use raftlog_raft::ids::LogIndex;
 use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
 use crate::error::{Fatal, OpenError};
 use crate::wal::OpId;
-pub use api::{Corruption, Manifest, Refused, SnapshotEvent, Whole};
+pub use api::{Corruption, DataLength, Manifest, Refused, SnapshotEvent, Whole};
 use chunk::{data_of, read_op};
 pub use file::{FileError, SnapshotFile};
 pub use format::CHUNK_BYTES;
@@ -111,7 +111,9 @@ pub struct Snapshots {
     in_flight: BTreeMap<OpId, Purpose>,
     /// An operation that changes files is in flight. There is at most one.
     changing: bool,
+    /// The disk had no space for the last step of the incoming snapshot.
     full: bool,
+    /// [`Snapshots::retry`] has allowed another attempt although the disk was full.
     trying: bool,
     last_op: u64,
 }
@@ -174,7 +176,8 @@ impl Snapshots {
         self.kept.values().skip(earlier)
     }
 
-    /// No later snapshot displaces the oldest snapshot at or after this index. A log that keeps all its entries begins there.
+    /// Keeps the oldest snapshot at or after this index, however many later snapshots there are. A log that keeps all its entries begins at
+    /// that snapshot.
     pub fn keep_first(&mut self, from: LogIndex) {
         self.first_from = Some(from);
     }
@@ -204,10 +207,9 @@ impl Snapshots {
         Some((incoming.manifest().index, incoming.received()))
     }
 
-    /// Begins to receive a snapshot, which replaces any incomplete snapshot. Returns the offset from which data are
-    /// needed: above 0 only if the same snapshot was already begun. If `announced` is set, `manifest.whole` contains
-    /// the length and CRC of the data.
-    pub fn begin(&mut self, manifest: Manifest, announced: bool) -> Result<u64, Refused> {
+    /// Begins to receive a snapshot, which replaces any incomplete snapshot. Returns the offset from which data are needed: above 0 only if
+    /// the same snapshot was already begun.
+    pub fn begin(&mut self, manifest: Manifest, length: DataLength) -> Result<u64, Refused> {
         if let Some(newest) = self.newest().filter(|newest| newest.index >= manifest.index) {
             return Err(Refused::Old { newest: newest.index });
         }
@@ -215,11 +217,11 @@ impl Snapshots {
             return Err(Refused::Long);
         }
         let same = self.incoming.as_ref();
-        if let Some(same) = same.filter(|incoming| incoming.is(&manifest, announced)) {
+        if let Some(same) = same.filter(|incoming| incoming.is(&manifest, length)) {
             return Ok(same.received());
         }
         self.begun += 1;
-        self.incoming = Some(Incoming::new(manifest, announced));
+        self.incoming = Some(Incoming::new(manifest, length));
         Ok(0)
     }
 
@@ -328,7 +330,7 @@ impl Snapshots {
         let reading = self.reads.pop_front()?;
         let op = match self.kept.get(&reading.index) {
             Some(manifest) => read_op(manifest, reading.offset),
-            // An answer can only be returned with the result of an operation.
+            // The snapshot is gone. An event can only be returned with the result of an operation, so any harmless one will do.
             None => Op::List,
         };
         Some(self.hand_out(Purpose::Read(reading), op))
@@ -344,9 +346,12 @@ impl Snapshots {
             .in_flight
             .remove(&id)
             .unwrap_or_else(|| panic!("{id:?} is not in flight"));
-        self.changing &= matches!(purpose, Purpose::Read(_));
+        if !matches!(purpose, Purpose::Read(_)) {
+            self.changing = false;
+        }
         match (purpose, result) {
-            (Purpose::Remove, Ok(_)) => Ok(self.disk_has_space(self.full)),
+            (Purpose::Remove, Ok(_)) if self.full => Ok(self.disk_has_space()),
+            (Purpose::Remove, Ok(_)) => Ok(Vec::new()),
             (Purpose::Incoming(begun, step), Ok(_)) => Ok(self.step_done(begun, step)),
             (Purpose::Incoming(..), Err(error)) if error.kind == DiskErrorKind::Full => {
                 // The same step is executed again.
@@ -361,7 +366,11 @@ impl Snapshots {
     }
 
     fn step_done(&mut self, begun: u64, step: Step) -> Vec<SnapshotEvent> {
-        let mut events = self.disk_has_space(self.trying);
+        let mut events = if self.trying {
+            self.disk_has_space()
+        } else {
+            Vec::new()
+        };
         if let Step::Rename(manifest) = step {
             // It exists, even if it was abandoned in the meantime.
             events.push(SnapshotEvent::Saved(manifest.index));
@@ -394,10 +403,7 @@ impl Snapshots {
         }
     }
 
-    fn disk_has_space(&mut self, has_changed: bool) -> Vec<SnapshotEvent> {
-        if !has_changed {
-            return Vec::new();
-        }
+    fn disk_has_space(&mut self) -> Vec<SnapshotEvent> {
         self.trying = false;
         self.full = false;
         vec![SnapshotEvent::Full(false)]
@@ -405,9 +411,10 @@ impl Snapshots {
 
     fn disk_is_full(&mut self) -> Vec<SnapshotEvent> {
         self.trying = false;
-        if std::mem::replace(&mut self.full, true) {
+        if self.full {
             return Vec::new();
         }
+        self.full = true;
         vec![SnapshotEvent::Full(true)]
     }
 

@@ -186,9 +186,10 @@ impl Files<'_> {
         Ok(incoming)
     }
 
-    /// `None` if no data are known to be on disk. The last complete chunk is written again, and a file with fewer than
-    /// two chunks is started again: if a write has failed before, the chunk is visible, but no later fsync writes it. A
-    /// chunk is only written after the previous chunk was fsynced. Fsynced chunks are checked when they are read.
+    /// Finds the offset at which an incomplete snapshot continues. Returns `None` if no data are known to be on disk.
+    ///
+    /// The last valid chunk does not count: if its write has failed, it is visible, but no later fsync writes it. The chunks before it are
+    /// on disk, because a chunk is only written after the previous chunk was fsynced. They are checked when they are read.
     fn resume_at(
         &mut self,
         manifest: Manifest,

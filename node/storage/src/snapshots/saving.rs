@@ -20,7 +20,7 @@ const TEMPORARY_SUFFIX: &str = "part";
 pub struct SaveError {
     /// The file.
     pub path: PathBuf,
-    /// Why.
+    /// The reason.
     pub source: SaveFailure,
 }
 
@@ -33,7 +33,7 @@ pub enum SaveFailure {
     /// The directory of the file is missing.
     #[error("there is no directory {}; make it first", .0.display())]
     NoDirectory(PathBuf),
-    /// This process saves to the same file.
+    /// Another process, which is named, is saving to the same file.
     #[error("it is being saved by {0}: wait for it, or choose another name")]
     InUse(String),
     /// The temporary directory cannot be created.
@@ -167,7 +167,7 @@ fn begin(disk: &mut FileDisk, manifest: &Manifest) -> Result<(Snapshots, u64), O
     }
     let (mut snapshots, _) = Snapshots::open(disk)?;
     let offset = snapshots
-        .begin(manifest.clone(), true)
+        .begin(manifest.clone(), super::DataLength::Announced)
         .map_err(|refused| OpenError::Identity(refused.to_string()))?;
     Ok((snapshots, offset))
 }

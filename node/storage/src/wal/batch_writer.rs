@@ -29,7 +29,9 @@ pub(super) struct BatchWrite {
     pub(super) was_held: bool,
     /// Its position in the log.
     pub(super) at: Position,
+    /// All appends up to this one are complete with this batch.
     pub(super) done: Option<Ticket>,
+    /// The number of its last record, as the queue counts them.
     pub(super) through: u64,
 }
 

@@ -76,7 +76,9 @@ impl Compaction {
 
     /// The caller requests a compaction of a log that ends at `last`.
     pub(crate) fn request(&mut self, through: u64, last: u64) {
-        self.gap |= through > last;
+        if through > last {
+            self.gap = true;
+        }
         self.through = self.through.max(through);
         self.request = Request::Pending;
     }
@@ -115,7 +117,9 @@ impl Compaction {
     /// The log start is on disk. Returns the first segment of the log.
     pub(crate) fn written(&mut self) -> u64 {
         self.log_start = self.writing.take().expect("a log start was being written");
-        self.gap &= self.log_start.through < self.through;
+        if self.log_start.through >= self.through {
+            self.gap = false;
+        }
         self.summaries.drop_before(self.log_start.segment);
         self.log_start.segment
     }

@@ -13,8 +13,10 @@ pub(crate) const FILE: FileName = FileName::named("log-start");
 const MAGIC: [u8; 8] = *b"raftlogs";
 /// The number of bytes before the state.
 const FIXED_BYTES: usize = 65;
+/// The length of the CRC at the end of the file.
+const CRC_BYTES: usize = 4;
 /// The maximum length of the file: the fields, a state, and the CRC.
-const FILE_BYTES_MAX: usize = FIXED_BYTES + STATE_BYTES_MAX + 4;
+const FILE_BYTES_MAX: usize = FIXED_BYTES + STATE_BYTES_MAX + CRC_BYTES;
 
 /// The state of the log before its first segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +106,7 @@ impl LogStart {
     }
 
     fn encode(&self, owner: u64) -> Bytes {
-        let mut out = Vec::with_capacity(FIXED_BYTES + 4);
+        let mut out = Vec::with_capacity(FIXED_BYTES + CRC_BYTES);
         out.put_slice(&MAGIC);
         out.put_u32_le(FORMAT_VERSION);
         out.put_u64_le(owner);
@@ -125,7 +127,7 @@ impl LogStart {
     /// Magic bytes and version are checked before the CRC, because another version may store its CRC elsewhere.
     fn decode(from: &Bytes, owner: u64) -> Result<Self, Problem> {
         let short = Problem::Bad("it is cut short");
-        let covered = from.len().checked_sub(4).ok_or(short)?;
+        let covered = from.len().checked_sub(CRC_BYTES).ok_or(short)?;
         let mut fields = from.slice(..covered);
         let crc = crc32fast::hash(&fields);
         if !fields.starts_with(&MAGIC) {

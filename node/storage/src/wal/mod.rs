@@ -44,7 +44,7 @@ use segment_allocator::{Method, Preallocation, SegmentAllocator};
 use sparse_index::SparseIndex;
 use verification::Verification;
 
-/// The purpose of an operation in write.
+/// The purpose of an operation in flight.
 #[derive(Debug)]
 enum Purpose {
     Write,
@@ -76,7 +76,7 @@ enum DiskSpace {
     Retrying,
 }
 
-/// Whether the write of a file that only saves time lets the log continue.
+/// Whether an operation has succeeded or has only found the disk full. The log continues in both cases if the file merely saves time.
 fn is_done_or_full(result: &Result<Outcome, DiskError>) -> bool {
     result
         .as_ref()
@@ -105,6 +105,7 @@ pub struct Wal<R> {
     reads: Reads<R>,
     in_flight: BTreeMap<OpId, Purpose>,
     disk_space: DiskSpace,
+    /// The file that marks a suspect tail exists: see [`Recovery::suspect_tail`].
     suspect: bool,
     /// [`Wal::repaired`] was called, and its operation was not returned yet.
     repairing: bool,
@@ -411,7 +412,7 @@ impl<R: Record> Wal<R> {
             let file = FileName::segment(segment);
             return Some(self.start_op(Purpose::Remove, Op::Remove { file }));
         }
-        // Even on a full disk, because it frees space.
+        // The log start is written even on a full disk, because it frees space.
         let log_start = self
             .compaction
             .next_log_start(self.fsynced, self.allocator.first_in_use())?;
@@ -448,11 +449,13 @@ impl<R: Record> Wal<R> {
             (Purpose::Read(read), Err(_)) if self.reads.is_stale(read) => self.data_read(read, &Bytes::new()),
             (Purpose::StoreLogStart, Ok(_)) => Ok(self.log_start_stored()),
             (Purpose::StoreCheckpoint, result) if is_done_or_full(&result) => {
-                self.checkpoints.iter_mut().for_each(Checkpoints::written);
+                if let Some(checkpoints) = &mut self.checkpoints {
+                    checkpoints.written();
+                }
                 Ok(Vec::new())
             }
             (Purpose::ReadMap { read, segment, block }, result) => {
-                // Without its map, a segment is read all the same. That also reports a disk that fails.
+                // An error is ignored, because a segment can be read without its map. If the disk fails, that read reports it.
                 let data = match result {
                     Ok(Outcome::Data(data)) => data,
                     _ => Bytes::new(),
@@ -461,7 +464,10 @@ impl<R: Record> Wal<R> {
                 Ok(Vec::new())
             }
             (Purpose::StoreMap(segment), result) if is_done_or_full(&result) => {
-                self.maps.stored(segment, result.is_ok());
+                match result {
+                    Ok(_) => self.maps.stored(segment),
+                    Err(_) => self.maps.not_stored(segment),
+                }
                 Ok(Vec::new())
             }
             (Purpose::RemoveMap, Ok(_)) => {
@@ -490,7 +496,7 @@ impl<R: Record> Wal<R> {
                 Ok(self.disk_is_full())
             }
             (Purpose::Preallocate(preallocation), Err(error)) if error.kind == DiskErrorKind::Full => {
-                self.allocator.preallocated(preallocation, false);
+                self.allocator.preallocation_failed(preallocation);
                 if preallocation.method == Method::Reserve {
                     self.reserve = ReserveSegment::Held(preallocation.to);
                 }
@@ -509,7 +515,7 @@ impl<R: Record> Wal<R> {
     }
 
     fn preallocated(&mut self, preallocation: Preallocation) -> Vec<WalEvent<R>> {
-        self.allocator.preallocated(preallocation, true);
+        self.allocator.preallocated(preallocation);
         if preallocation.method == Method::Reserve {
             self.reserve = ReserveSegment::Missing;
         }

@@ -24,7 +24,9 @@ const SEGMENT_BYTES_MIN: u64 = 2 << 20;
 const SEGMENTS_PER_VOLUME: u64 = 16;
 /// This much space is preallocated after the end of the log.
 const FILL_AHEAD_BYTES: u64 = 4 << 20;
-/// The reserve is for at most this fraction of the volume.
+/// At most a quarter of a segment is preallocated after the end of the log, so that a small volume is not filled with zeros.
+const FILL_AHEADS_PER_SEGMENT: u64 = 4;
+/// The reserve is for at most a 32nd of the volume.
 const RESERVES_PER_VOLUME: u64 = 32;
 
 /// The options of a log.
@@ -92,7 +94,12 @@ impl Sizes {
             payload_capacity(segment_bytes - SECTOR_BYTES).expect("a segment is longer than its header");
         Self {
             segment: segment_bytes,
-            fill_ahead: sectors(options.fill_ahead_bytes.min(segment_bytes / 4)).max(SECTOR_BYTES),
+            fill_ahead: sectors(
+                options
+                    .fill_ahead_bytes
+                    .min(segment_bytes / FILL_AHEADS_PER_SEGMENT),
+            )
+            .max(SECTOR_BYTES),
             reserved: options.reserved_bytes_max.min(volume_bytes / RESERVES_PER_VOLUME),
             batch: BATCH_BYTES_MAX.min(space),
         }

@@ -78,7 +78,8 @@ impl Queue {
         let mut items = VecDeque::with_capacity(append.records.len() + 2);
         let mut end = 0;
         let mut added = |change, buffer: &[u8]| {
-            let bytes = buffer.len() - std::mem::replace(&mut end, buffer.len());
+            let bytes = buffer.len() - end;
+            end = buffer.len();
             items.push_back(Encoded { change, bytes });
         };
         if let Some(from) = append.truncate_from.map(Into::into) {

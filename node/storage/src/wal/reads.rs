@@ -15,8 +15,8 @@ use crate::record::{Record, decode_stored};
 
 /// The number of bytes to read at a time from a segment without a map, unless a batch is longer.
 const READ_BYTES: usize = 256 << 10;
-/// Without a map, a read of fewer records than this maps its long batch, because others like it may follow. So does a read that is full
-/// within a batch.
+/// A read of fewer records than this is *narrow*. If a narrow read has to read a long batch without a map, it caches the parts of that
+/// batch, because similar reads may follow. So does a read that reaches its `max_bytes` within the batch.
 const FEW_RECORDS: u64 = 256;
 /// Maximum number of reads with an operation in flight. Other reads wait.
 const READS_IN_FLIGHT_MAX: usize = 4;
@@ -28,7 +28,7 @@ pub(crate) struct LogView<'a> {
     pub(crate) allocator: &'a SegmentAllocator,
 }
 
-/// What a read needs from the disk next.
+/// The next disk operation of a read.
 #[derive(Debug)]
 pub(crate) enum Step {
     Segment(Op),
@@ -71,7 +71,7 @@ struct Reading<R> {
     requested: Option<usize>,
     /// The file of the operation in flight was dropped, so the result must be ignored.
     stale: bool,
-    /// It is for few records.
+    /// The read is for fewer than [`FEW_RECORDS`].
     is_narrow: bool,
     /// The operation in flight reads this, instead of whole batches.
     excerpt: Option<Excerpt>,

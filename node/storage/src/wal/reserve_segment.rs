@@ -14,7 +14,7 @@ use crate::record::Record;
 
 /// Space for votes and for the first entries of terms. An election writes about 2 KiB.
 const ELECTIONS_BYTES: u64 = 444 << 10;
-/// Stamps, headers and padding add at most about this fraction to the records.
+/// Stamps, headers and padding add at most about one byte for this many bytes of records.
 const RECORD_BYTES_PER_OVERHEAD: u64 = 16;
 
 /// The state of the file. Lengths are in bytes, and multiples of the sector size.
@@ -85,7 +85,8 @@ impl<R: Record> Wal<R> {
         self.disk_has_space().into_iter().collect()
     }
 
-    /// The disk had no space for the reserve segment. Dropped segments give up theirs, or a log that only reuses them would stay full.
+    /// Handles a full disk at the creation of the reserve segment. The dropped segments that were kept for reuse are removed to free space.
+    /// Otherwise a log that only reuses them would never get its reserve back.
     pub(super) fn reserve_refused(&mut self) -> Vec<WalEvent<R>> {
         self.reserve = ReserveSegment::Missing;
         self.compaction.remove(self.allocator.take_spares());

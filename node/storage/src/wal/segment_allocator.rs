@@ -274,15 +274,17 @@ impl SegmentAllocator {
         is_due.then(|| (filled + self.step_bytes()).max(needed).min(capacity))
     }
 
-    /// A preallocation has succeeded or failed.
-    pub(crate) fn preallocated(&mut self, preallocation: Preallocation, done: bool) {
+    /// The disk had no space for a preallocation.
+    pub(crate) fn preallocation_failed(&mut self, preallocation: Preallocation) {
         self.in_progress = None;
-        if !done {
-            if let Method::Reuse(spare) = preallocation.method {
-                self.spares.insert(spare, preallocation.to);
-            }
-            return;
+        if let Method::Reuse(spare) = preallocation.method {
+            self.spares.insert(spare, preallocation.to);
         }
+    }
+
+    /// A preallocation has succeeded.
+    pub(crate) fn preallocated(&mut self, preallocation: Preallocation) {
+        self.in_progress = None;
         if preallocation.method == Method::Reserve {
             let replaced = self.segments.remove(&preallocation.segment);
             self.filled_bytes -= replaced.map_or(0, |segment| segment.filled);
@@ -296,7 +298,8 @@ impl SegmentAllocator {
             capacity: self.capacity(preallocation),
         };
         let segment = self.segments.entry(preallocation.segment).or_insert(fresh);
-        self.filled_bytes -= std::mem::replace(&mut segment.filled, preallocation.to);
+        self.filled_bytes -= segment.filled;
+        segment.filled = preallocation.to;
         self.filled_bytes += preallocation.to;
     }
 
@@ -373,7 +376,7 @@ impl SegmentAllocator {
         self.starts.back().map_or(0, |(_, start)| *start) + self.segment(self.current).used
     }
 
-    /// The same with the header of the next segment, if that is prepared.
+    /// Like [`Self::end_of_current`], but with the header of the next segment, if that is prepared.
     fn end(&self) -> u64 {
         self.end_of_current() + self.segment(self.current + 1).used
     }
@@ -414,7 +417,7 @@ mod tests {
             None,
             "only one preallocation is in progress at a time"
         );
-        allocator.preallocated(preallocation, true);
+        allocator.preallocated(preallocation);
         preallocation
     }
 
@@ -461,7 +464,7 @@ mod tests {
                 None => waits += 1,
             }
             if let Some(preallocation) = allocator.next_preallocation(512) {
-                allocator.preallocated(preallocation, true);
+                allocator.preallocated(preallocation);
             }
         }
         assert_eq!(waits, 1, "only before the first segment existed");
@@ -498,7 +501,7 @@ mod tests {
     fn failed_preallocation_is_repeated() {
         let mut allocator = allocator();
         let preallocation = allocator.next_preallocation(512).unwrap();
-        allocator.preallocated(preallocation, false);
+        allocator.preallocation_failed(preallocation);
         assert_eq!(
             (allocator.slot(512), allocator.next_preallocation(512)),
             (None, Some(preallocation))
@@ -517,7 +520,7 @@ mod tests {
                 if let Method::Reuse(spare) = preallocation.method {
                     reused.push((spare, preallocation.segment));
                 }
-                allocator.preallocated(preallocation, true);
+                allocator.preallocated(preallocation);
             }
             let removed = allocator.drop_before(allocator.first_in_use());
             assert!(
@@ -574,7 +577,7 @@ mod tests {
             (preallocation.segment, preallocation.method, preallocation.to),
             (7, Method::Reuse(5), CAPACITY)
         );
-        allocator.preallocated(preallocation, false);
+        allocator.preallocation_failed(preallocation);
         assert_eq!(
             allocator.next_preallocation(512),
             Some(preallocation),

@@ -3,6 +3,14 @@
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, Op, Outcome};
 
+/// The way in which a process ends without warning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Crash {
+    /// The host keeps running, and may still write what was not fsynced.
+    Kill,
+    PowerFailure,
+}
+
 /// A disk whose process dies at the given operation that changes a file.
 pub(crate) struct DyingDisk<'a> {
     pub(crate) disk: &'a mut MemoryDisk,

@@ -5,7 +5,7 @@ use std::io::{self, Stdout, Write};
 use anyhow::anyhow;
 use raftlog_storage::{
     Disk, DiskError, DiskErrorKind, Op, Outcome,
-    snapshots::{Manifest, Snapshots},
+    snapshots::{DataLength, Manifest, Snapshots},
 };
 
 /// A snapshot that is being written.
@@ -25,7 +25,9 @@ impl<W: Write> Printing<W> {
         let mut pipe = Pipe { output, written: 0 };
         let (mut snapshots, _) = Snapshots::open(&mut pipe).map_err(incomplete)?;
         // The header contains the announced length and CRC, so that it needs no change at the end.
-        snapshots.begin(manifest.clone(), true).map_err(incomplete)?;
+        snapshots
+            .begin(manifest.clone(), DataLength::Announced)
+            .map_err(incomplete)?;
         Ok(Self { snapshots, pipe })
     }
 

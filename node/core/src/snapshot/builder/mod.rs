@@ -23,7 +23,7 @@ use raftlog_application::table::Table;
 use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId};
 use raftlog_raft::message::LogPosition;
-use raftlog_storage::snapshots::{Manifest, Snapshots, Whole};
+use raftlog_storage::snapshots::{DataLength, Manifest, Snapshots, Whole};
 use raftlog_time::{Time, UnixMicros};
 
 use super::contents::{Contents, Origin};
@@ -428,7 +428,7 @@ impl SnapshotBuilder {
             metadata: contents.encode(),
             whole: Whole::default(),
         };
-        if let Err(refused) = snapshots.begin(manifest, false) {
+        if let Err(refused) = snapshots.begin(manifest, DataLength::Unknown) {
             bail!("its snapshot of {} bytes is refused: {refused}", state.size);
         }
         self.state = State::Writing(Box::new(SnapshotWriter::new(order, last, contents, now)));

@@ -83,7 +83,8 @@ impl MemoryFile {
         } else {
             self.shown.len()
         };
-        // It is as likely that no sector or all but one are written as any number between.
+        // Each sector survives with a probability of 0, 1/4, 1/2, 3/4 or 31/32, which is chosen once for the file. So the extremes, that
+        // all sectors or a single one are lost, occur often.
         let keeps = below(random, 5);
         let given_up = std::mem::take(&mut self.given_up);
         for (sector, before) in std::mem::take(&mut self.volatile) {

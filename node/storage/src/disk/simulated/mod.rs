@@ -75,9 +75,11 @@ impl MemoryDisk {
     pub fn power_failure(&mut self, in_flight: &[Op], random: &mut dyn Rng) -> bool {
         self.kill(in_flight, random);
         self.files.retain(|_, file| file.linked || coin(random));
-        self.files
-            .values_mut()
-            .fold(false, |disordered, file| file.lose(random) | disordered)
+        let mut disordered = false;
+        for file in self.files.values_mut() {
+            disordered |= file.lose(random);
+        }
+        disordered
     }
 
     /// Limits the total size of the files from now on. Existing files remain. The size of the volume does not change,
@@ -185,7 +187,7 @@ impl MemoryDisk {
                     file.write(0, part);
                 }
                 if coin(random) {
-                    // As below.
+                    // The rename can only fail as a whole, and then it has no effect.
                     let _ = self.change(op);
                 }
             }

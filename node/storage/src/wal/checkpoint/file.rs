@@ -28,7 +28,7 @@ pub(crate) struct Resumption {
     pub(crate) state: Option<Bytes>,
 }
 
-/// A segment up to that of the resumption.
+/// A segment that a start skips, or the segment in which it begins to read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SealedSegment {
     /// The size of the header and the batches.
@@ -53,7 +53,8 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Reads the file. `None` if it is missing, corrupt, or of a log with another start: the log itself has everything that it says.
+    /// Reads the file. Returns `None` if it is missing, corrupt, or belongs to a log with another start. That is no error, because
+    /// everything in the file can also be found by reading the log.
     pub(crate) fn load(
         disk: &mut dyn Disk,
         owner: u64,
@@ -185,7 +186,7 @@ fn numbers<const N: usize>(from: &mut &[u8]) -> Option<[u64; N]> {
     Some(numbers)
 }
 
-/// Appends the batch and the state before a offset.
+/// Appends the link of the batch that precedes a position in the log, and the last state before that position.
 fn put_before(link: Link, state: Option<&Bytes>, out: &mut Vec<u8>) {
     out.put_u64_le(link.sequence);
     out.put_u32_le(link.crc);

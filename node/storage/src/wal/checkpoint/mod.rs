@@ -1,4 +1,7 @@
-//! Checkpoints, by which a log that keeps all its records is opened without reading them. This module decides when one is written.
+//! Decides when a checkpoint is written. A checkpoint lets a log that keeps all its records be opened without reading them.
+//!
+//! At regular distances, a batch becomes a *candidate*: a position at which a start could begin to read. A checkpoint uses the last
+//! candidate before which the caller needs no records.
 
 mod file;
 
@@ -12,7 +15,7 @@ use crate::disk::Op;
 use crate::record::Record;
 pub(crate) use file::{Checkpoint, FILE, Resumption, SealedSegment};
 
-/// Candidates for a checkpoint in a segment.
+/// A segment has this many candidates. So a start reads little more than the caller needs, and few candidates are in memory.
 const CANDIDATES_PER_SEGMENT: u64 = 16;
 /// Between two checkpoints, the log grows by at least this multiple of their size.
 const LOG_BYTES_PER_FILE_BYTE: u64 = 16;

@@ -9,6 +9,9 @@ const ITEM_STATE: u8 = 1;
 const ITEM_TRUNCATE: u8 = 2;
 const ITEM_RECORD: u8 = 3;
 
+/// The kind, the index and the length, which precede the body of a record.
+const RECORD_HEADER_BYTES: usize = 1 + 8 + 4;
+
 /// An item in the payload of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Item {
@@ -57,8 +60,7 @@ pub(crate) struct RecordSpan {
 
 impl RecordSpan {
     pub(crate) fn body_bytes(self) -> usize {
-        // Kind, index and length precede the body.
-        self.end - self.start - (1 + 8 + 4)
+        self.end - self.start - RECORD_HEADER_BYTES
     }
 }
 

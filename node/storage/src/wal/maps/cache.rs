@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Values by segment and first record. If they take too much memory, those go that were added first.
+/// Values by segment and first record. If they take too much memory, the oldest are removed.
 #[derive(Debug)]
 pub(super) struct Cache<V> {
     values: BTreeMap<(u64, u64), V>,

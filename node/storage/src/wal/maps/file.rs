@@ -1,4 +1,7 @@
-//! The file with the map of a sealed segment. It is read a block at a time. Its table is in the documentation of the crate.
+//! The file with the map of a sealed segment. Its table is in the documentation of the crate.
+//!
+//! The file consists of *blocks*, which are read and checked one at a time: a *root*, which lists the first record of each page, and
+//! *pages*, which list the parts of the segment.
 
 use bytes::{Buf, BufMut, Bytes};
 

@@ -50,7 +50,7 @@ impl CurrentMap {
     }
 }
 
-/// What is known about the position of a record.
+/// The result of looking for a record in the maps.
 #[derive(Debug)]
 pub(crate) enum Located<'a> {
     /// The record is in one of these parts, unless it is not mapped.
@@ -68,7 +68,8 @@ pub(crate) struct Maps {
     unstored: BTreeMap<u64, SegmentMap>,
     /// Segments whose map has to be built or completed.
     missing: BTreeSet<u64>,
-    /// Segments whose map the disk did not take. They are missing once it has taken another.
+    /// Segments whose map was discarded, because the disk was full or too slow. They become `missing`, and so are built again, once another
+    /// map has been stored.
     postponed: BTreeSet<u64>,
     /// Dropped segments whose files may still exist.
     removals: VecDeque<u64>,
@@ -176,7 +177,8 @@ impl Maps {
         }
     }
 
-    /// Whether the map of a single batch in this segment is of use. Its records can then only be replaced in later segments.
+    /// Whether it is worth caching the parts of a single batch in this segment: the segment is sealed, and has no map. Its records can then
+    /// only be replaced in later segments.
     pub(crate) fn takes_batches_of(&self, segment: u64) -> bool {
         segment < self.current.segment && !self.has_file(segment) && !self.unstored.contains_key(&segment)
     }
@@ -208,13 +210,17 @@ impl Maps {
         }
     }
 
-    /// The write of a file has succeeded, or has found no space.
-    pub(crate) fn stored(&mut self, segment: u64, is_done: bool) {
+    /// The file with the map of this segment is written.
+    pub(crate) fn stored(&mut self, segment: u64) {
         self.is_changing = false;
-        let is_held = self.unstored.remove(&segment).is_some();
-        if is_done {
-            self.missing.append(&mut self.postponed);
-        } else if is_held {
+        self.unstored.remove(&segment);
+        self.missing.append(&mut self.postponed);
+    }
+
+    /// The disk had no space for the map of this segment.
+    pub(crate) fn not_stored(&mut self, segment: u64) {
+        self.is_changing = false;
+        if self.unstored.remove(&segment).is_some() {
             self.postponed.insert(segment);
         }
     }
@@ -241,9 +247,11 @@ impl<R: Record> Wal<R> {
     /// `None` for a segment that is not sealed.
     fn seal(&self, sequence: u64) -> Option<Seal> {
         let next = self.compaction.summaries.by_segment.get(&(sequence + 1))?;
-        let owner = self.owner;
         Some(Seal {
-            segment_id: SegmentId { owner, sequence },
+            segment_id: SegmentId {
+                owner: self.owner,
+                sequence,
+            },
             link: next.link,
         })
     }

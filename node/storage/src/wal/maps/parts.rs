@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use crate::wal::format::{RecordSpan, offset_in_batch};
 
-/// Shorter batches are read as a whole.
+/// From this size on, a batch is divided into parts. A shorter batch is always read as a whole.
 pub(crate) const LONG_BATCH_BYTES: usize = 32 << 10;
-/// Only a part of a single record or a single short batch is longer.
+/// Maximum length of a part, unless it consists of a single record or a single short batch.
 const PART_BYTES: u64 = 8 << 10;
-/// An excerpt ends with the part that reaches this size. A write may have to wait for it.
+/// An excerpt ends with the part that reaches this size. It is limited because a write may have to wait until it is read.
 const EXCERPT_BYTES: u64 = 1 << 20;
 
 /// How the bytes of a part are checked.
@@ -45,7 +45,7 @@ impl Part {
         self.offset.saturating_add(self.length.into())
     }
 
-    /// Takes in a later part, if that continues the records and both together are short.
+    /// Extends this part by a later one, if that continues its records and both together are short. Returns whether it has.
     fn join(&mut self, later: &Self) -> bool {
         let length = later.end() - self.offset;
         let fits = self.content == later.content && self.next_index() == later.first && length <= PART_BYTES;
@@ -122,7 +122,7 @@ impl SegmentMap {
                 last.index.checked_add(1) == Some(next.index) && (next.end - first.start) as u64 <= PART_BYTES
             }) {
                 last = next;
-                body_bytes = body_bytes + next.body_bytes();
+                body_bytes += next.body_bytes();
             }
             let range = range_of(first.start, last.end);
             self.push(Part {
@@ -144,7 +144,7 @@ impl SegmentMap {
         }
     }
 
-    /// A record replaces all records from its index on.
+    /// Adds a part. Its first record replaces all earlier records from that index on.
     fn push(&mut self, part: Part) {
         while self.parts.pop_if(|last| last.first >= part.first).is_some() {}
         if let Some(last) = self.parts.last_mut()
@@ -164,7 +164,7 @@ pub(crate) fn parts_from(parts: &[Part], index: u64) -> Option<&[Part]> {
     (from.first()?.first <= index).then_some(from)
 }
 
-/// Consecutive parts, for a single operation.
+/// Consecutive parts that are read by a single disk operation.
 #[derive(Debug)]
 pub(crate) struct Excerpt {
     pub(crate) segment: u64,
@@ -188,8 +188,12 @@ impl Excerpt {
             bound: records.end,
             fills: false,
         };
-        // At most the length of the bodies that will be taken.
-        let mut bytes = u64::from(first.body_bytes) * u64::from(first.first == records.start);
+        // A lower bound of the bytes that the read will take. The first part only counts if all its records are wanted.
+        let mut bytes = if first.first == records.start {
+            u64::from(first.body_bytes)
+        } else {
+            0
+        };
         let mut next_index = first.next_index();
         for part in later {
             let is_near = part.offset.saturating_sub(excerpt.range.end) <= PART_BYTES

@@ -26,7 +26,8 @@ pub(super) struct LogReader<'a, R: Record> {
     pub(super) sparse_index: SparseIndex,
     pub(super) summaries: SegmentSummaries,
     pub(super) checkpoints: Option<Checkpoints>,
-    /// The map of the last segment that was mapped. Only the last two files are, because no other is likely to be the current segment.
+    /// The map of the last segment that was mapped. Only the last two files are mapped, because the current segment is almost always one of
+    /// them.
     pub(super) current_map: CurrentMap,
     pub(super) recovery: Recovery,
     /// The position and size of the last batch.
@@ -67,7 +68,7 @@ impl<'a, R: Record> LogReader<'a, R> {
         }
     }
 
-    /// Takes over what reading the batches before a checkpoint would find out. Returns the skipped bytes of each segment.
+    /// Takes the state from a checkpoint, instead of reading the batches before it. Returns the skipped bytes of each segment.
     pub(super) fn skip(
         &mut self,
         files: &SegmentFiles<'_>,
@@ -95,13 +96,12 @@ impl<'a, R: Record> LogReader<'a, R> {
                 return Err(files.corrupt(sequence, bytes.unwrap_or(0), problem));
             };
             let filled = bytes / SECTOR_BYTES * SECTOR_BYTES;
-            let capacity = filled;
             self.segments.insert(
                 sequence,
                 Segment {
                     used,
                     filled,
-                    capacity,
+                    capacity: filled,
                 },
             );
             skipped.insert(sequence, used);

@@ -128,7 +128,7 @@ pub(crate) fn recover<R: Record>(
         files.execute(&LogStart::make_durable())?;
     }
     let spares = files.spares(&found)?;
-    // After the removal of other files, which may free the space for this.
+    // This comes after the removal of other files, which may free the space that it needs.
     files.overwrite_in_place(end.current..=end.current.max(fsynced.last_segment))?;
     plant!(options.planted, NoSyncAfterRecovery, let last = None);
     if let Some((at, bytes)) = last {

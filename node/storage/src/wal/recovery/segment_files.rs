@@ -92,7 +92,7 @@ impl SegmentFiles<'_> {
             segments,
             dropped,
             suspect: length_of(SUSPECT_TAIL_FILE).is_some(),
-            // A write that has found no space leaves an empty file.
+            // An empty file is no map: a write that has found no space leaves it. It still has to be removed if its segment is dropped.
             maps: files
                 .iter()
                 .filter_map(|file| {
@@ -132,7 +132,7 @@ impl SegmentFiles<'_> {
         Ok(())
     }
 
-    /// Those of these segments that need space when they are overwritten.
+    /// Selects the segments that need space when they are overwritten.
     pub(super) fn not_overwritten_in_place(&mut self, segments: impl Iterator<Item = u64>) -> BTreeSet<u64> {
         segments
             .filter(|&segment| !self.disk.is_overwritten_in_place(FileName::segment(segment)))

@@ -1,5 +1,5 @@
-//! Reads segments in the background, one at a time. This checks the batches that were skipped when the log was opened, and builds
-//! missing maps.
+//! Reads segments in the background, one at a time. This checks the batches that were skipped when the log was opened, and builds missing
+//! maps. In a long log, a *bookmark* on disk records how far the check has come, so that the next start continues there.
 
 pub(crate) mod bookmark;
 mod scan;
@@ -20,13 +20,13 @@ const BOOKMARKS_PER_SHORT_LOG: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct Verification {
-    /// The caller has asked for it.
+    /// The caller has called [`Wal::verify_in_background`].
     has_begun: bool,
     /// The segments that were skipped and are not checked yet, with their skipped bytes.
     unverified: BTreeMap<u64, u64>,
     /// The sum of these bytes.
     unverified_bytes: u64,
-    /// `None` while an operation is in flight: its segment was dropped.
+    /// The scan in progress. If it is `None` although its read is in flight, its segment was dropped and the result is ignored.
     scan: Option<Scan>,
     /// An operation is in flight, for the scan or for the bookmark.
     is_busy: bool,
@@ -72,7 +72,13 @@ impl Verification {
         while let Some(dropped) = self.unverified.first_entry().filter(|entry| *entry.key() < first) {
             self.unverified_bytes -= dropped.remove();
         }
-        self.scan.take_if(|scan| scan.segment_id.sequence < first);
+        if self
+            .scan
+            .as_ref()
+            .is_some_and(|scan| scan.segment_id.sequence < first)
+        {
+            self.scan = None;
+        }
     }
 
     /// The change of the bookmark that is due. Without a bookmark, the next start begins with the first segment.
@@ -123,7 +129,7 @@ impl<R: Record> Wal<R> {
         Some(self.start_op(Purpose::Verify, op))
     }
 
-    /// Missing maps come first, because reads are slow without them.
+    /// The next segment to scan. Segments with missing maps come first, because reads are slow without them.
     fn next_scan(&self) -> Option<Scan> {
         let unverified = || self.verification.unverified.keys().next().copied();
         let sequence = self.maps.last_missing().or_else(unverified)?;

@@ -13,7 +13,7 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{Content, Opened, append, four_segments, numbered, open};
-use crate::dying_disk::DyingDisk;
+use crate::dying_disk::{Crash, DyingDisk};
 use crate::log::{VOLUME_BYTES, drive};
 use crate::numbered::Numbered;
 use crate::seeds::{Replay, seeds};
@@ -93,8 +93,8 @@ impl Run {
                 self.complete_an_operation();
             }
             980..985 => self.fill_up(),
-            985..992 => self.restart(false),
-            _ => self.restart(true),
+            985..992 => self.restart(Crash::Kill),
+            _ => self.restart(Crash::PowerFailure),
         }
     }
 
@@ -287,13 +287,13 @@ impl Run {
             .sum()
     }
 
-    fn restart(&mut self, power: bool) {
+    fn restart(&mut self, crash: Crash) {
         let mut in_flight: Vec<Op> = self.in_flight.drain(..).map(|(_, op)| op).collect();
         if !in_flight.is_empty() {
             let first = self.random.random_range(0..in_flight.len());
             in_flight.swap(0, first);
         }
-        if power {
+        if crash == Crash::PowerFailure {
             self.disk.power_failure(&in_flight, &mut self.random);
         } else {
             self.disk.kill(&in_flight, &mut self.random);
@@ -351,7 +351,7 @@ fn remaining_records_survive_crashes() {
             run.step();
         }
         run.settle();
-        run.restart(true);
+        run.restart(Crash::PowerFailure);
         reused += run.reused;
     }
     assert!(reused > 0 || seeds(60).count() < 60, "segments are reused");

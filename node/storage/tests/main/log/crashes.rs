@@ -12,6 +12,7 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{VOLUME_BYTES, die_while_opening, log_with_a_prepared_segment, open, segments, used_bytes_of};
+use crate::dying_disk::Crash;
 use crate::numbered::Numbered;
 use crate::seeds::{Replay, seeds};
 
@@ -105,8 +106,8 @@ impl Run {
             300..400 => self.read(),
             400..980 => self.complete_an_operation(),
             980..985 => self.fill_up(),
-            985..992 => self.restart(false),
-            _ => self.restart(true),
+            985..992 => self.restart(Crash::Kill),
+            _ => self.restart(Crash::PowerFailure),
         }
     }
 
@@ -280,13 +281,13 @@ impl Run {
         assert_eq!(self.wal.pending_bytes(), 0);
     }
 
-    fn restart(&mut self, power: bool) {
+    fn restart(&mut self, crash: Crash) {
         let mut in_flight: Vec<Op> = self.in_flight.drain(..).map(|(_, op)| op).collect();
         if !in_flight.is_empty() {
             let first = self.random.random_range(0..in_flight.len());
             in_flight.swap(0, first);
         }
-        if power {
+        if crash == Crash::PowerFailure {
             self.disk.power_failure(&in_flight, &mut self.random);
         } else {
             self.disk.kill(&in_flight, &mut self.random);
@@ -304,7 +305,7 @@ impl Run {
         self.full = false;
         // The next start must find the same content, even if nothing was written in between.
         if self.random.random_bool(0.3) {
-            self.restart(true);
+            self.restart(Crash::PowerFailure);
         }
     }
 
@@ -347,7 +348,7 @@ fn persisted_records_survive_crashes() {
             run.step();
         }
         run.settle();
-        run.restart(true);
+        run.restart(Crash::PowerFailure);
     }
 }
 

@@ -11,7 +11,7 @@ use super::{VOLUME_BYTES, drive, open, options};
 use crate::numbered::Numbered;
 use crate::seeds::{Replay, seeds};
 
-/// What a small record may cost.
+/// Maximum number of bytes that are read from the disk for a small record.
 const READ_BYTES_MAX: usize = 48 << 10;
 const RECORDS: u64 = 24_000;
 

@@ -2,7 +2,9 @@
 
 use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{CHUNK_BYTES, DATA_BYTES_MAX, Manifest, Refused, SnapshotEvent, Whole};
+use raftlog_storage::snapshots::{
+    CHUNK_BYTES, DATA_BYTES_MAX, DataLength, Manifest, Refused, SnapshotEvent, Whole,
+};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
@@ -14,8 +16,8 @@ fn corruption_is_reported_with_file_and_offset() {
     let mut random = ChaCha8Rng::seed_from_u64(4);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
-    let old = made(5, 1_000, false, &mut random);
-    let new = made(9, 3 * CHUNK_BYTES, false, &mut random);
+    let old = made(5, 1_000, DataLength::Unknown, &mut random);
+    let new = made(9, 3 * CHUNK_BYTES, DataLength::Unknown, &mut random);
     save(&mut snapshots, &mut disk, &old);
     save(&mut snapshots, &mut disk, &new);
     let file = *disk.names().last().unwrap();
@@ -64,7 +66,11 @@ fn corruption_is_reported_with_file_and_offset() {
         }
         // A newer snapshot replaces the corrupt snapshot.
         let (mut snapshots, _) = open(&mut rotten).unwrap();
-        save(&mut snapshots, &mut rotten, &made(11, 10, false, &mut random));
+        save(
+            &mut snapshots,
+            &mut rotten,
+            &made(11, 10, DataLength::Unknown, &mut random),
+        );
         let (snapshots, corruptions) = open(&mut rotten).unwrap();
         assert_eq!((corruptions, snapshots.manifests().count()), (Vec::new(), 2));
         assert_eq!(rotten.names().len(), 2);
@@ -88,15 +94,21 @@ fn length_beyond_the_file_is_corruption() {
     let mut random = ChaCha8Rng::seed_from_u64(10);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
-    let mut huge = made(9, 1_000, true, &mut random);
+    let mut huge = made(9, 1_000, DataLength::Announced, &mut random);
     huge.manifest.whole.bytes = DATA_BYTES_MAX;
-    assert_eq!(snapshots.begin(huge.manifest.clone(), true), Ok(0));
+    assert_eq!(
+        snapshots.begin(huge.manifest.clone(), DataLength::Announced),
+        Ok(0)
+    );
     drive(&mut snapshots, &mut disk);
     let head = disk.content(INCOMING).unwrap().to_vec();
     // The incomplete snapshot is begun again, because none of its data are on disk. A complete file with this header is
     // corrupt.
     let (mut snapshots, _) = open(&mut disk).unwrap();
-    assert_eq!(snapshots.begin(huge.manifest.clone(), true), Ok(0));
+    assert_eq!(
+        snapshots.begin(huge.manifest.clone(), DataLength::Announced),
+        Ok(0)
+    );
     let over = Manifest {
         whole: Whole {
             bytes: DATA_BYTES_MAX + 1,
@@ -104,9 +116,13 @@ fn length_beyond_the_file_is_corruption() {
         },
         ..huge.manifest.clone()
     };
-    assert_eq!(snapshots.begin(over, true), Err(Refused::Long));
+    assert_eq!(snapshots.begin(over, DataLength::Announced), Err(Refused::Long));
     snapshots.abandon();
-    save(&mut snapshots, &mut disk, &made(9, 10, false, &mut random));
+    save(
+        &mut snapshots,
+        &mut disk,
+        &made(9, 10, DataLength::Unknown, &mut random),
+    );
     disk.overwrite(disk.names()[0], 0, &head);
     let (snapshots, corruptions) = open(&mut disk).unwrap();
     assert!(
@@ -121,7 +137,7 @@ fn corrupt_snapshot_can_be_received_again() {
     let mut random = ChaCha8Rng::seed_from_u64(5);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
-    let made = made(9, 1_000, true, &mut random);
+    let made = made(9, 1_000, DataLength::Announced, &mut random);
     save(&mut snapshots, &mut disk, &made);
     assert!(disk.rot(disk.names()[0], 30));
     let (mut snapshots, corruptions) = open(&mut disk).unwrap();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, Manifest, READS_MAX, Refused, SNAPSHOTS_MAX, SnapshotEvent, Snapshots,
+    CHUNK_BYTES, DataLength, Manifest, READS_MAX, Refused, SNAPSHOTS_MAX, SnapshotEvent, Snapshots,
 };
 use raftlog_storage::{Disk, Op, OpId};
 use rand::{RngExt, SeedableRng};
@@ -109,14 +109,18 @@ impl Run {
             2 => 2 * CHUNK_BYTES,
             _ => self.random.random_range(1..4 * CHUNK_BYTES),
         };
-        let announced = self.random.random_bool(0.7);
+        let length = if self.random.random_bool(0.7) {
+            DataLength::Announced
+        } else {
+            DataLength::Unknown
+        };
         let made = made(
             last + self.random.random_range(1..5),
             bytes,
-            announced,
+            length,
             &mut self.random,
         );
-        assert_eq!(self.snapshots.begin(made.manifest.clone(), announced), Ok(0));
+        assert_eq!(self.snapshots.begin(made.manifest.clone(), length), Ok(0));
         self.made.insert(made.manifest.index.0, made.clone());
         self.incoming = Some(made);
         self.fsynced = 0;
@@ -317,25 +321,25 @@ impl Run {
                 let chunk = CHUNK_BYTES as u64;
                 assert!(received > 0 && received % chunk == 0 && received + chunk >= self.fsynced);
                 assert!(
-                    made.announced || self.finished,
+                    made.length == DataLength::Announced || self.finished,
                     "only announced snapshots continue"
                 );
                 self.resumed += 1;
             }
             None => assert!(
-                !made.announced || self.fsynced <= CHUNK_BYTES as u64,
+                made.length == DataLength::Unknown || self.fsynced <= CHUNK_BYTES as u64,
                 "{} of {made:?}",
                 self.fsynced
             ),
         }
         // A sender offers the snapshot again.
-        let announced = true;
-        let at = self.snapshots.begin(made.manifest.clone(), announced);
+        let length = DataLength::Announced;
+        let at = self.snapshots.begin(made.manifest.clone(), length);
         let received = incoming.filter(|(index, _)| *index == made.manifest.index);
         assert_eq!(at, Ok(received.map_or(0, |(_, received)| received)));
         self.fsynced = at.unwrap_or(0);
         self.finished = false;
-        self.incoming = Some(Made { announced, ..made });
+        self.incoming = Some(Made { length, ..made });
     }
 }
 
@@ -365,9 +369,9 @@ fn saved_snapshots_survive_crashes() {
 #[test_support::test]
 fn snapshots_survive_a_crash_at_each_operation() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
-    let old = made(5, 1_000, false, &mut random);
-    let new = made(9, 3 * CHUNK_BYTES + 7, true, &mut random);
-    let older = made(2, 10, false, &mut random);
+    let old = made(5, 1_000, DataLength::Unknown, &mut random);
+    let new = made(9, 3 * CHUNK_BYTES + 7, DataLength::Announced, &mut random);
+    let older = made(2, 10, DataLength::Unknown, &mut random);
     let mut outcomes = [0, 0];
     for at in 0..8 {
         for round in 0..20 {
@@ -375,7 +379,9 @@ fn snapshots_survive_a_crash_at_each_operation() {
             let (mut snapshots, _) = open(&mut disk).unwrap();
             save(&mut snapshots, &mut disk, &older);
             save(&mut snapshots, &mut disk, &old);
-            snapshots.begin(new.manifest.clone(), true).unwrap();
+            snapshots
+                .begin(new.manifest.clone(), DataLength::Announced)
+                .unwrap();
             snapshots.receive(0, &new.data).unwrap();
             snapshots.finish().unwrap();
             for _ in 0..at {
@@ -397,7 +403,9 @@ fn snapshots_survive_a_crash_at_each_operation() {
             assert!(at < 6 || is_new, "it was saved");
             outcomes[usize::from(is_new)] += 1;
             if !is_new {
-                let start = snapshots.begin(new.manifest.clone(), true).unwrap();
+                let start = snapshots
+                    .begin(new.manifest.clone(), DataLength::Announced)
+                    .unwrap();
                 // The last chunk, which is short after 5 operations, may not have been fsynced.
                 assert!(start >= (at.clamp(2, 5) - 2) * CHUNK_BYTES as u64);
                 let rest = usize::try_from(start).unwrap();
@@ -417,12 +425,14 @@ fn snapshots_survive_a_crash_at_each_operation() {
 #[test_support::test]
 fn chunk_whose_write_failed_is_written_again() {
     let mut random = ChaCha8Rng::seed_from_u64(13);
-    let new = made(9, 2 * CHUNK_BYTES + 7, true, &mut random);
+    let new = made(9, 2 * CHUNK_BYTES + 7, DataLength::Announced, &mut random);
     for failing in 0..5 {
         for _ in 0..40 {
             let mut disk = MemoryDisk::new(VOLUME_BYTES);
             let (mut snapshots, _) = open(&mut disk).unwrap();
-            snapshots.begin(new.manifest.clone(), true).unwrap();
+            snapshots
+                .begin(new.manifest.clone(), DataLength::Announced)
+                .unwrap();
             snapshots.receive(0, &new.data).unwrap();
             snapshots.finish().unwrap();
             for _ in 0..failing {
@@ -432,7 +442,7 @@ fn chunk_whose_write_failed_is_written_again() {
             let (_, op) = snapshots.next_op().unwrap();
             disk.fail(&op, &mut random);
             let (mut snapshots, _) = open(&mut disk).unwrap();
-            if let Ok(start) = snapshots.begin(new.manifest.clone(), true) {
+            if let Ok(start) = snapshots.begin(new.manifest.clone(), DataLength::Announced) {
                 let rest = usize::try_from(start).unwrap();
                 snapshots.receive(start, &new.data[rest..]).unwrap();
                 snapshots.finish().unwrap();

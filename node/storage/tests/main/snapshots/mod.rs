@@ -7,7 +7,9 @@ mod requests;
 use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{CHUNK_BYTES, Corruption, Manifest, SnapshotEvent, Snapshots, Whole};
+use raftlog_storage::snapshots::{
+    CHUNK_BYTES, Corruption, DataLength, Manifest, SnapshotEvent, Snapshots, Whole,
+};
 use raftlog_storage::{Disk, FileName};
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
@@ -23,10 +25,10 @@ fn open(disk: &mut dyn Disk) -> Result<(Snapshots, Vec<Corruption>), String> {
 struct Made {
     manifest: Manifest,
     data: Bytes,
-    announced: bool,
+    length: DataLength,
 }
 
-fn made(index: u64, bytes: usize, announced: bool, random: &mut ChaCha8Rng) -> Made {
+fn made(index: u64, bytes: usize, length: DataLength, random: &mut ChaCha8Rng) -> Made {
     let mut data = vec![0; bytes];
     random.fill_bytes(&mut data);
     let mut metadata = vec![0; random.random_range(0..2_000)];
@@ -44,7 +46,7 @@ fn made(index: u64, bytes: usize, announced: bool, random: &mut ChaCha8Rng) -> M
     Made {
         manifest,
         data: data.into(),
-        announced,
+        length,
     }
 }
 
@@ -72,7 +74,7 @@ fn drive(snapshots: &mut Snapshots, disk: &mut dyn Disk) -> Vec<SnapshotEvent> {
 }
 
 fn save(snapshots: &mut Snapshots, disk: &mut MemoryDisk, made: &Made) {
-    assert_eq!(snapshots.begin(made.manifest.clone(), made.announced), Ok(0));
+    assert_eq!(snapshots.begin(made.manifest.clone(), made.length), Ok(0));
     for (number, piece) in made.data.chunks(100_000).enumerate() {
         snapshots
             .receive(number as u64 * 100_000, piece)

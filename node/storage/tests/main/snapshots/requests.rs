@@ -3,7 +3,7 @@
 use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
-    CHUNK_BYTES, METADATA_BYTES_MAX, Manifest, PENDING_BYTES_MAX, Refused, SnapshotEvent,
+    CHUNK_BYTES, DataLength, METADATA_BYTES_MAX, Manifest, PENDING_BYTES_MAX, Refused, SnapshotEvent,
 };
 use raftlog_storage::{Disk, DiskErrorKind, FileDisk, Op};
 use rand::SeedableRng;
@@ -18,16 +18,23 @@ fn old_snapshot_is_removed_after_a_newer_snapshot_is_durable() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
     for index in [3, 6, 9] {
-        save(&mut snapshots, &mut disk, &made(index, 5_000, false, &mut random));
+        save(
+            &mut snapshots,
+            &mut disk,
+            &made(index, 5_000, DataLength::Unknown, &mut random),
+        );
     }
     let kept: Vec<u64> = snapshots.manifests().map(|manifest| manifest.index.0).collect();
     assert_eq!((kept, disk.names().len()), (vec![6, 9], 2));
     for index in [6, 9] {
-        let refused = snapshots.begin(made(index, 10, true, &mut random).manifest, true);
+        let refused = snapshots.begin(
+            made(index, 10, DataLength::Announced, &mut random).manifest,
+            DataLength::Announced,
+        );
         assert_eq!(refused, Err(Refused::Old { newest: LogIndex(9) }));
     }
-    let twelve = made(12, 5_000, false, &mut random);
-    snapshots.begin(twelve.manifest, false).unwrap();
+    let twelve = made(12, 5_000, DataLength::Unknown, &mut random);
+    snapshots.begin(twelve.manifest, DataLength::Unknown).unwrap();
     snapshots.receive(0, &twelve.data).unwrap();
     snapshots.finish().unwrap();
     let mut ops = Vec::new();
@@ -57,13 +64,15 @@ fn invalid_requests_are_refused() {
     assert_eq!(snapshots.receive(0, b"x"), Err(Refused::NotBegun));
     assert_eq!(snapshots.finish(), Err(Refused::NotBegun));
     assert_eq!(snapshots.read(1, LogIndex(7), 0), Err(Refused::Missing));
-    let made = made(7, 3_000, true, &mut random);
+    let made = made(7, 3_000, DataLength::Announced, &mut random);
     let long = Manifest {
         metadata: vec![0; METADATA_BYTES_MAX + 1].into(),
         ..made.manifest.clone()
     };
-    assert_eq!(snapshots.begin(long, false), Err(Refused::Long));
-    snapshots.begin(made.manifest.clone(), true).unwrap();
+    assert_eq!(snapshots.begin(long, DataLength::Unknown), Err(Refused::Long));
+    snapshots
+        .begin(made.manifest.clone(), DataLength::Announced)
+        .unwrap();
     assert_eq!(
         snapshots.receive(1, b"x"),
         Err(Refused::OutOfOrder { expected: 0 })
@@ -84,7 +93,7 @@ fn invalid_requests_are_refused() {
         "the received data are removed"
     );
     // If the length is not announced, the amount of data waiting for the disk is limited.
-    snapshots.begin(made.manifest, false).unwrap();
+    snapshots.begin(made.manifest, DataLength::Unknown).unwrap();
     let mut offset = 0;
     let piece = vec![1; 100_000];
     while snapshots.receive(offset, &piece) == Ok(()) {
@@ -102,7 +111,10 @@ fn failed_write_is_fatal_and_names_the_file() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
     snapshots
-        .begin(made(1, 10, false, &mut random).manifest, false)
+        .begin(
+            made(1, 10, DataLength::Unknown, &mut random).manifest,
+            DataLength::Unknown,
+        )
         .unwrap();
     let (id, op) = snapshots.next_op().unwrap();
     disk.fail_next(DiskErrorKind::Failed);
@@ -114,14 +126,14 @@ fn failed_write_is_fatal_and_names_the_file() {
 fn incomplete_snapshot_that_cannot_continue_is_removed() {
     let mut random = ChaCha8Rng::seed_from_u64(7);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
-    for announced in [false, true] {
+    for length in [DataLength::Unknown, DataLength::Announced] {
         let (mut snapshots, _) = open(&mut disk).unwrap();
-        let made = made(4, CHUNK_BYTES + 9, announced, &mut random);
-        snapshots.begin(made.manifest, announced).unwrap();
+        let made = made(4, CHUNK_BYTES + 9, length, &mut random);
+        snapshots.begin(made.manifest, length).unwrap();
         snapshots.receive(0, &made.data).unwrap();
         drive(&mut snapshots, &mut disk);
         assert!(disk.content(INCOMING).is_some());
-        if announced {
+        if length == DataLength::Announced {
             assert!(disk.rot(INCOMING, 10));
         }
         let (snapshots, _) = open(&mut disk).unwrap();
@@ -133,12 +145,14 @@ fn incomplete_snapshot_that_cannot_continue_is_removed() {
 fn snapshots_are_stored_in_real_files() {
     let directory = tempfile::tempdir().unwrap();
     let mut random = ChaCha8Rng::seed_from_u64(8);
-    let made = made(0xabc, 3 * CHUNK_BYTES + 5, true, &mut random);
+    let made = made(0xabc, 3 * CHUNK_BYTES + 5, DataLength::Announced, &mut random);
     let part = 2 * CHUNK_BYTES + 3;
     {
         let mut disk = FileDisk::open(directory.path()).unwrap();
         let (mut snapshots, _) = open(&mut disk).unwrap();
-        snapshots.begin(made.manifest.clone(), true).unwrap();
+        snapshots
+            .begin(made.manifest.clone(), DataLength::Announced)
+            .unwrap();
         snapshots.receive(0, &made.data[..part]).unwrap();
         let fsynced = [1, 2].map(|chunks| SnapshotEvent::Fsynced(chunks * CHUNK_BYTES as u64));
         assert_eq!(drive(&mut snapshots, &mut disk), fsynced);
@@ -146,7 +160,7 @@ fn snapshots_are_stored_in_real_files() {
     let mut disk = FileDisk::open(directory.path()).unwrap();
     let (mut snapshots, _) = open(&mut disk).unwrap();
     assert_eq!(
-        snapshots.begin(made.manifest.clone(), true),
+        snapshots.begin(made.manifest.clone(), DataLength::Announced),
         Ok(CHUNK_BYTES as u64)
     );
     snapshots
