@@ -1,13 +1,18 @@
-//! Counts the parts of an encoded `AppendRequest`. Decoded, a part takes up to 150 times its bytes, so the limits apply before that.
+//! Counts the *parts* of an encoded `AppendRequest`: its submissions, operations, conditions and headers. A decoded part takes up to 150
+//! times its encoded size, so the limits are checked before decoding.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tonic::{Code, Status};
 
 use crate::{APPEND_HEADERS_MAX, SUBMISSIONS_MAX, error, reason};
 
-/// What all submissions may have, and one more: a submission that exceeds its own limit gets an outcome of its own.
+/// Maximum number of operations in a request: 1,024 for each submission, and for one submission more. So a single submission that exceeds
+/// its limit gets an outcome of its own, instead of failing the request.
 const OPERATIONS_MAX: usize = (SUBMISSIONS_MAX + 1) * 1_024;
+/// Maximum number of conditions in a request, by the same rule with 64 for each submission.
 const CONDITIONS_MAX: usize = (SUBMISSIONS_MAX + 1) * 64;
+/// An encoded part has at least a tag and a length.
+const PART_BYTES_MIN: usize = 2;
 
 #[derive(Clone, Copy)]
 enum Within {
@@ -56,12 +61,13 @@ impl Parts {
 
 /// Refuses a request with too many parts.
 pub(crate) fn check(request: &[u8]) -> Result<(), Status> {
-    // A part has at least two bytes.
-    if request.len() <= 2 * SUBMISSIONS_MAX {
+    // A request this short cannot exceed even the lowest limit.
+    if request.len() <= PART_BYTES_MIN * SUBMISSIONS_MAX {
         return Ok(());
     }
     let mut parts = Parts::default();
-    // The decoder would read a field that overruns its message before it fails. This is the code that it fails with.
+    // A malformed message must not reach the decoder, which would allocate its parts before it fails. The decoder would also fail with the
+    // code INTERNAL.
     parts.count(request, Within::Request).ok_or_else(|| {
         Status::internal("failed to decode Protobuf message: the AppendRequest is malformed")
     })?;

@@ -76,7 +76,8 @@ fn is_grpc(content_type: &[u8]) -> bool {
         .is_some_and(|name| name.trim_ascii().eq_ignore_ascii_case(b"application/grpc"))
 }
 
-/// It has an HTTP error too, because other clients than those of gRPC would take 200 for success.
+/// The refusal of a request that is no gRPC call. It has an HTTP error status too, because other clients than those of gRPC would take 200
+/// for success.
 fn refusal(code: StatusCode) -> Response<Body> {
     let message =
         "this port serves only gRPC, which is POST with the content type application/grpc: use a gRPC client";

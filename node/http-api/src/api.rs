@@ -1,4 +1,4 @@
-//! The steps of every request, and the routes.
+//! The routes of the API, and the checks and response headers that apply to every request.
 
 use std::sync::Arc;
 
@@ -31,7 +31,8 @@ const CLOUD_EVENTS: &str = "/v1/cloudevents";
 const SUBJECTS: &str = "/v1/subjects";
 const GET_STATUS: &str = "/raftlog.v1.Operations/GetStatus";
 
-/// When this timeout has passed, the gRPC server answers any request of HTTP/2 with an empty 200, which looks like success.
+/// The API refuses this header. When its timeout has passed, the gRPC server answers any request of HTTP/2 with an empty 200, which looks
+/// like success.
 pub(crate) static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 const OPENAPI: &str = include_str!("openapi.json");
@@ -149,7 +150,7 @@ impl Api {
         }
         if [Method::POST, Method::PUT, Method::DELETE].contains(request.method()) {
             refuse_preconditions(request.headers())?;
-            // The most frequent request passes by the router, as it does for gRPC.
+            // The most frequent request bypasses the router, which saves time.
             if request.method() == Method::POST && request.uri().path() == OPERATIONS {
                 return submit::operation(State(Arc::clone(&self.0.shared)), request).await;
             }
@@ -159,7 +160,7 @@ impl Api {
     }
 }
 
-/// A client that sends a precondition of HTTP relies on it, so its request must not take effect without one.
+/// Refuses the preconditions of HTTP, which the API does not support. A client that sends one relies on it, so it must not be ignored.
 fn refuse_preconditions(headers: &HeaderMap) -> Result<(), Problem> {
     let is_precondition = |name: &&HeaderName| [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE].contains(name);
     headers.keys().find(is_precondition).map_or(Ok(()), |name| {
@@ -203,7 +204,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .with_state(shared)
 }
 
-/// The requests that need no permission.
+/// Answers the requests that need no permission: the index, the OpenAPI document and the status.
 async fn describe(State(shared): State<Arc<Shared>>, request: Parts) -> Result<Response, Problem> {
     let pass = shared.admit(GET_STATUS, &request).await?;
     Parameters::of(&request.uri, &[])?;

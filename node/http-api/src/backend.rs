@@ -27,7 +27,8 @@ pub trait Backend: Send + Sync {
     /// Queries the executor, as `Query` does.
     async fn query(&self, request: v1::QueryRequest, timeout: Duration) -> Result<v1::QueryResponse, Status>;
 
-    /// Makes a call of the service `Consumers`. The share stands for the memory of the answer, until that is in a budget of the API.
+    /// Makes a call of the service `Consumers`. The share accounts for the memory of the answer. The caller keeps it until a budget of the
+    /// API has taken over.
     async fn consumers(
         &self,
         client: Client<'_>,
@@ -38,7 +39,7 @@ pub trait Backend: Send + Sync {
     /// The node's status, as far as this client may see it.
     fn status(&self, client: Option<&Identity>) -> serde_json::Value;
 
-    /// The way to the operations.
+    /// The node's replicator, from which operations are read.
     fn replicator(&self) -> Arc<dyn Replicator>;
 }
 

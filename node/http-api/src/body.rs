@@ -21,7 +21,7 @@ pub(crate) const BUDGET_BYTES: usize = 64 << 20;
 const ARRIVAL_MAX: Duration = Duration::from_secs(30);
 /// While the budget is used up, a body that has taken longer than this gives up its share.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// A body waits this long for its share: until all slow bodies have given theirs up.
+/// A body waits this long for its share of the budget. That is longer than [`PATIENCE`], so all slow bodies have given theirs up by then.
 const WAIT_MAX: Duration = Duration::from_millis(600);
 
 /// The whole body, of at most `max` bytes.
@@ -63,7 +63,7 @@ async fn collect(mut body: Body, max: usize, budget: &Arc<Budget>) -> Result<Byt
         if bytes.len() + data.len() > max {
             return Err(too_long(max));
         }
-        // The last part is not kept waiting, so a short body is accepted whatever slow clients hold.
+        // The last part of a body needs no share. So a short body is accepted even if slow clients hold the whole budget.
         if body.is_end_stream() {
             if bytes.is_empty() {
                 return Ok(data);
@@ -77,11 +77,11 @@ async fn collect(mut body: Body, max: usize, budget: &Arc<Budget>) -> Result<Byt
         patient_until += asked.elapsed();
         bytes.extend_from_slice(&data);
     }
-    // The log may keep the buffer.
+    // The spare capacity is freed, because the log may keep this buffer in memory.
     Ok(bytes.into_boxed_slice().into())
 }
 
-/// Encoded bytes must not be taken for the operation.
+/// Refuses a compressed body, whose bytes would otherwise be taken for the operation.
 fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     for (name, plain) in [(CONTENT_ENCODING, "identity"), (TRANSFER_ENCODING, "chunked")] {
         let mut values = headers.get_all(&name).iter();

@@ -1,5 +1,5 @@
-//! Requests of HTTP/2. A response that precedes the end of the request's body is followed by `RST_STREAM(NO_ERROR)`, for which curl 7 drops
-//! the response.
+//! Answers requests of HTTP/2, and reads the rest of a request's body before a refusal is sent. A response that precedes the end of the
+//! body is followed by `RST_STREAM(NO_ERROR)`, for which curl 7 drops the response.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -21,13 +21,13 @@ use crate::api::{Api, GRPC_TIMEOUT};
 const DISCARD_MAX: Duration = Duration::from_secs(2);
 
 /// A body that can be read to its end after the API has dropped it.
-struct Whole {
+struct RecoverableBody {
     body: Body,
     /// Gets the body if it is dropped before its end.
     unread: Option<oneshot::Sender<Body>>,
 }
 
-impl http_body::Body for Whole {
+impl http_body::Body for RecoverableBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -47,7 +47,7 @@ impl http_body::Body for Whole {
     }
 }
 
-impl Drop for Whole {
+impl Drop for RecoverableBody {
     fn drop(&mut self) {
         if let Some(unread) = self.unread.take().filter(|_| !self.body.is_end_stream()) {
             // This fails if the request was cancelled.
@@ -58,9 +58,9 @@ impl Drop for Whole {
 
 pub(crate) async fn answer(api: Api, request: Request<Body>) -> Response {
     let (sender, mut receiver) = oneshot::channel();
-    // The gRPC server would replace a refusal that waits beyond this timeout.
+    // A request with this header is refused at once. If the refusal waited beyond that timeout, the gRPC server would replace it.
     let unread = (!request.headers().contains_key(&GRPC_TIMEOUT)).then_some(sender);
-    let request = request.map(|body| axum::body::Body::new(Whole { body, unread }));
+    let request = request.map(|body| axum::body::Body::new(RecoverableBody { body, unread }));
     let mut response = api.answer(request).await;
     if let Ok(mut body) = receiver.try_recv() {
         let discarding = async { while let Some(Ok(_)) = body.frame().await {} };

@@ -17,6 +17,8 @@ use serde_json::ser::Formatter;
 /// The end of the year 9999, beyond which RFC 3339 has no times.
 const MICROS_MAX: u64 = 253_402_300_799_999_999;
 
+const NANOS_PER_MICRO: u16 = 1_000;
+
 /// Unix time in microseconds. It appears as RFC 3339 with six decimals, and 0 as null.
 pub(crate) struct Time(pub(crate) u64);
 
@@ -50,13 +52,15 @@ impl GivenTime {
 
     /// Unix time in microseconds, rounded up: a range that starts here has no earlier operation.
     pub fn start_micros(self) -> u64 {
-        let micros = u128::try_from(self.unix_nanos).unwrap_or(0).div_ceil(1_000);
+        let micros = u128::try_from(self.unix_nanos)
+            .unwrap_or(0)
+            .div_ceil(NANOS_PER_MICRO.into());
         u64::try_from(micros).unwrap_or(u64::MAX)
     }
 
     /// Unix time in microseconds, rounded down: a range that ends here has no later operation.
     pub fn end_micros(self) -> i64 {
-        i64::try_from(self.unix_nanos.div_euclid(1_000)).unwrap_or(i64::MAX)
+        i64::try_from(self.unix_nanos.div_euclid(NANOS_PER_MICRO.into())).unwrap_or(i64::MAX)
     }
 }
 

@@ -57,7 +57,8 @@ where
     }
 }
 
-/// The gRPC server checks the method and the content type of what it gets. The API ignores content types.
+/// Whether a request is for the gRPC server. The path decides wherever it can, because the gRPC server checks the content type itself, and
+/// the API accepts any content type.
 fn is_grpc(request: &Request<Body>) -> bool {
     let path = request.uri().path();
     let has_type = || {

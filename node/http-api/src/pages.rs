@@ -75,7 +75,8 @@ fn forbidden(detail: String) -> Problem {
     Problem::new(StatusCode::FORBIDDEN, reason::FORBIDDEN, detail)
 }
 
-/// The answer, if a listed page asks whether it may send a request. It may send any header, as `Raftlog-Header-NAME` has no end of names.
+/// The answer to a preflight request, by which a listed page asks whether it may send a request. Every header is allowed, because the names
+/// of `Raftlog-Header-NAME` cannot be listed.
 pub(crate) fn preflight<B>(request: &Request<B>) -> Option<Response> {
     let asked = request.headers();
     if request.method() != Method::OPTIONS || !asked.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD) {

@@ -9,7 +9,7 @@ use percent_encoding::percent_decode;
 use crate::problem::{Problem, quoted};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// Shorter timeouts count as this: it has to leave time for the answer of the leader to a node that forwards.
+/// A shorter timeout is raised to this, which leaves a forwarding node time for the leader's answer.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_DIGITS_MAX: usize = 6;
 

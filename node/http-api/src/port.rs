@@ -22,10 +22,10 @@ use crate::api::Api;
 
 /// Maximum size of a request line with its headers, and so of each of the two buffers of a connection.
 const HEADER_BYTES_MAX: usize = 32 << 10;
-/// Closing a connection with unread bytes resets it, and a client that is still sending would lose its refusal. So bytes are discarded
-/// for this long,
+/// Maximum time for which a closing connection discards what still arrives. Closing it with unread bytes would reset it, and a client that
+/// is still sending would lose its refusal.
 const LINGER_MAX: Duration = Duration::from_secs(2);
-/// and up to this many.
+/// Maximum number of bytes that a closing connection discards.
 const LINGER_BYTES_MAX: u64 = 64 << 20;
 
 impl Api {
@@ -40,7 +40,7 @@ impl Api {
         let mut listener = listener.with_http1();
         let (open, mut closed) = mpsc::channel::<Infallible>(1);
         while let Some(mut connection) = drain.run_until_cancelled(listener.accept()).await {
-            // A token of its own, so that connections share no lock.
+            // Each connection gets its own child of `drain`, so that connections share no lock.
             let api = self.clone();
             let http2 = http2.clone();
             let drain = drain.child_token();
@@ -60,7 +60,7 @@ impl Api {
     }
 
     async fn serve_http1(self, mut connection: Connection, drain: CancellationToken) {
-        // A response that follows the log may write nothing for hours.
+        // A response that follows the log may write nothing for hours, so only probes notice a client that has vanished.
         connection.probe_when_idle();
         let caller = connection.connect_info();
         let lacks_chunks = Arc::new(AtomicBool::new(false));

@@ -83,7 +83,8 @@ impl Problem {
         }
     }
 
-    /// The problem of a request that changes a consumer. 503 would promise that it has changed nothing.
+    /// Adapts the problem to a request that changes a consumer. If the outcome is unknown, the status becomes 504, because 503 would
+    /// promise that nothing has changed.
     pub(crate) fn of_change(mut self) -> Self {
         if self.is_uncertain {
             self.status = StatusCode::GATEWAY_TIMEOUT;
@@ -91,7 +92,8 @@ impl Problem {
         self
     }
 
-    /// The status for this kind of request, which an event stream hides if it is temporary.
+    /// The status of the problem for this kind of request. An event stream reports a temporary problem as an event with the status 200
+    /// instead.
     pub(crate) fn status_for(&self, asked: &Asked) -> StatusCode {
         if *asked == Asked::Submission && self.is_uncertain {
             StatusCode::GATEWAY_TIMEOUT
@@ -181,7 +183,7 @@ impl From<Status> for Problem {
     }
 }
 
-/// Only carries the problem through the router, to where the kind of request is known.
+/// This response only carries the problem through the router. `Api::answer`, which knows the kind of request, replaces it by the real one.
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let mut response = self.status.into_response();

@@ -1,4 +1,4 @@
-//! What the routes share.
+//! The state that all routes share: the services of the node, the guard, and the budgets for the memory of requests and responses.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,18 +17,21 @@ use crate::problem::Problem;
 pub(crate) const SHORT_BUDGET_BYTES: usize = 16 << 20;
 /// The budget for short pages of subjects, so that they do not wait for long pages.
 const SHORT_PAGES_BUDGET_BYTES: usize = 8 << 20;
-/// The budget for all others, and for long results.
+/// The budget for all other messages of the replicator, and for long results.
 const LONG_BUDGET_BYTES: usize = 48 << 20;
+
+/// The budget for the bodies of requests about consumers. They are mostly short, so a quarter of the budget of other requests is enough.
+const CONSUMERS_BODIES_BYTES: usize = body::BUDGET_BYTES / 4;
 
 /// The services and budgets of the API.
 pub(crate) struct Shared {
     pub(crate) replicator: Arc<dyn Replicator>,
     pub(crate) backend: Box<dyn Backend>,
     guard: Guard,
-    /// For the bodies of requests.
+    /// The budget for the bodies of requests that are still arriving.
     pub(crate) arriving: Arc<Budget>,
     pub(crate) budgets: Budgets,
-    /// The same for consumers, so that slow workers hold up no writer.
+    /// Requests about consumers have their own budgets, so that slow workers hold up no writer.
     pub(crate) consumers_arriving: Arc<Budget>,
     pub(crate) consumers_budgets: Budgets,
     pub(crate) metrics: Metrics,
@@ -60,7 +63,7 @@ impl Shared {
             guard,
             arriving: metrics.budget(body::BUDGET_BYTES),
             budgets: Budgets::new(&metrics),
-            consumers_arriving: metrics.budget(body::BUDGET_BYTES / 4),
+            consumers_arriving: metrics.budget(CONSUMERS_BODIES_BYTES),
             consumers_budgets: Budgets::new(&metrics),
             metrics,
         }

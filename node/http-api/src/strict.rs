@@ -27,7 +27,7 @@ pub(crate) fn parse<T: DeserializeOwned>(mut body: Bytes, expected: &str) -> Res
     }
 }
 
-/// A struct, which serde would also take from an array of its fields.
+/// A struct that must be given as a JSON object. Serde alone would also accept an array of its fields.
 pub(crate) struct Object<T>(pub(crate) T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {

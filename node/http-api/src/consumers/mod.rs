@@ -29,6 +29,7 @@ pub use answers::{ConsumerJson, QueueJson};
 const SHORT_BYTES_MAX: usize = 256 << 10;
 /// A pull has no parameter `timeout`. This is more than its longest wait.
 const PULL_TIMEOUT: Duration = Duration::from_secs(70);
+/// The path of a single consumer.
 const ONE: &str = "/v1/consumers/{name}";
 
 /// A kind of request.

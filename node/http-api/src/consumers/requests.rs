@@ -14,7 +14,8 @@ use crate::strict::{self, List, Object};
 const ACKS_MAX: usize = 4_096;
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;
-/// The size of an answer for the service, so that it has at most 4 MiB in JSON, where a byte takes up to six.
+/// Maximum size of the answer to a pull, so that it has at most 4 MiB in JSON. There a byte takes up to six, and 64 bytes are left as a
+/// margin.
 const PULLED_BYTES_MAX: u32 = (4 << 20) / 6 - 64;
 
 type Parsed = Result<Call, Problem>;
@@ -89,7 +90,7 @@ pub(super) fn pull(name: String, parameters: &Parameters<'_>, body: Bytes) -> Pa
     }))
 }
 
-/// A parameter from 1 on, or 0 for its default.
+/// The value of a parameter that is at least 1. Without the parameter it is 0, for which the service uses its default.
 fn count(parameters: &Parameters<'_>, name: &str) -> Result<u32, Problem> {
     let count = parameters.number(name, 1)?.unwrap_or(0);
     Ok(u32::try_from(count).unwrap_or(u32::MAX))

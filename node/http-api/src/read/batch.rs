@@ -68,7 +68,7 @@ impl TailBatch for Batch {
 }
 
 impl Batch {
-    /// Keeps as much of the share as it needs.
+    /// Encodes a message. `share` must cover the result, and shrinks to its size.
     pub(super) fn encode(message: WatchResponse, format: Format, mut share: Share) -> Self {
         let mut text = Vec::new();
         let mut starts = Vec::with_capacity(message.operations.len());

@@ -1,8 +1,11 @@
-//! Responses at the end of the log share one watch and one encoding if they have the same view.
+//! Lets responses that follow the end of the log share one watch at the replicator, and one encoding of its messages.
 //!
-//! Each response begins with a watch of its own. When a group has several, the first that nears the end of the log turns its watch into the
-//! feed of the group, which fills a tail. The others subscribe, and never watch again: one that is late finds its batches in the tail, and
-//! what the tail has dropped is read by one of them at a time, for all. The feed waits for nobody.
+//! The responses with the same [`View`] are the members of a *group*. Each begins with a watch of its own. When a group has several
+//! members, the first that nears the end of the log turns its watch into the group's *feed*. The feed puts its batches into a *tail*, a
+//! cache of the latest batches, and never waits for a member.
+//!
+//! The other members then subscribe to the feed, and end their own watches. A member that falls behind finds its batches in the tail. If
+//! the tail has dropped them, one member at a time reads them again for all.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -16,7 +19,8 @@ use super::selection::View;
 use super::upstream::{Calls, Upstream, broken};
 use crate::shared::SHORT_BUDGET_BYTES;
 
-/// The tails of all groups leave half of the smaller budget to others. The longest batch fits.
+/// Maximum size of the tails of all groups. It leaves half of the budget for short messages to other responses, and the longest batch still
+/// fits.
 const TAILS_BYTES: usize = SHORT_BUDGET_BYTES / 2;
 
 /// The groups that have members.
@@ -38,7 +42,7 @@ struct Feed {
     head: watch::Receiver<Arc<Head>>,
 }
 
-/// The latest news of a feed.
+/// The state of a feed after its latest message.
 #[derive(Default)]
 struct Head {
     /// The tail has got all batches up to this index.
@@ -98,8 +102,8 @@ impl Drop for Group {
 }
 
 impl Group {
-    /// Subscribes a member whose own watch has sent `last`, and takes that watch. A member keeps it while it is alone, or further
-    /// behind than the tail: reading its history would push the latest batches of all groups out of their tails.
+    /// Subscribes a member whose `own` watch has just sent `last`, and takes that watch. Returns `None` and leaves the watch if the member
+    /// is alone, or further behind than the tail. Reading its history through the tail would push out the latest batches of all groups.
     pub(super) fn subscribe(
         self: &Arc<Self>,
         own: &mut Option<Upstream>,

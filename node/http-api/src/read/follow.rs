@@ -109,7 +109,8 @@ impl Follower {
             let is_done = self.limit == 0 || self.after >= self.to;
             let is_idle =
                 batch.last_index().is_none() && self.group.view.format == Format::Events && !is_done;
-            // A read that catches up has the token of the feed. Without a token of its own, the last ID is the better position.
+            // A batch that was read to catch up carries the feed's token, which may be ahead of this client. Then no position is sent, and
+            // the client keeps its last ID.
             let is_idle = is_idle && !id::is_ahead(&batch.token, self.after);
             let idle = is_idle.then(|| position_event(&id::of_idle(&batch.token, self.after)));
             write_held(outlet, idle.as_ref().map_or(text, String::as_bytes), &batch.share).await?;
@@ -122,7 +123,7 @@ impl Follower {
                 }
                 return Ok(());
             }
-            // A position beyond this log is not checked yet, which only the own watch will do.
+            // If the client has resumed beyond the end of this log, its position is not checked yet. Only its own watch can do that.
             let is_checked = batch.searched_through == self.after;
             if self.own.is_some()
                 && is_checked

@@ -1,4 +1,4 @@
-//! Responses with results. They are complete in memory, so the long ones share the budget of reads.
+//! Sends responses with results. Such a response is held in memory as a whole, so a long one needs a share of the same budget as reads.
 
 use axum::body::Body;
 use axum::http::header::CONTENT_LENGTH;

@@ -1,8 +1,9 @@
 //! The `id` of an event is a resume token, by which any replicator can tell whether its log is the same. Where there is none, as in an
 //! empty log, it is the index after which the stream goes on.
 //!
-//! Replicators of version 0.2.0 give a token only for the last operation of a message, so this knows their format: `1.`, and then the cluster, the index
-//! and the running hash, with 16 hex digits each. Those of a client that is limited to prefixes begin with `2.`, and have the time instead.
+//! Replicators of version 0.2.0 give a token only for the last operation of a message, so this file builds the others. A token is `1.`, and
+//! then the cluster, the index and the running hash, with 16 hex digits each. The tokens of a client that is limited to prefixes begin with
+//! `2.`, and have the time instead of the hash.
 
 use raftlog_proto::v1::LoggedOperation;
 
@@ -12,8 +13,10 @@ const WITH_HASH: &str = "1.";
 const WITH_TIME: &str = "2.";
 const DIGITS: usize = 16;
 const INDEX_AT: usize = WITH_HASH.len() + DIGITS;
+/// The index is followed by the hash or the time.
+const TOKEN_BYTES: usize = INDEX_AT + 2 * DIGITS;
 
-/// Where a response goes on.
+/// The position in the log after which a response continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Position {
     /// The client wants no operation up to this index.
@@ -33,7 +36,8 @@ impl Position {
         of_idle(&self.token, self.after)
     }
 
-    /// The replicator checks the rest of a token. A response may repeat it, so it has no control characters.
+    /// Parses an ID. Of a token, only the index is read here, and the replicator checks the rest. It must have no control characters,
+    /// because a response may repeat it.
     pub(super) fn parse(id: &str) -> Option<Self> {
         let is_printable = id.bytes().all(|byte| byte.is_ascii_graphic());
         let of_token = index_of(id).filter(|_| is_printable).map(|after| Self {
@@ -45,8 +49,8 @@ impl Position {
 }
 
 fn index_of(token: &str) -> Option<u64> {
-    let is_known = (token.starts_with(WITH_HASH) || token.starts_with(WITH_TIME))
-        && token.len() == INDEX_AT + 2 * DIGITS;
+    let is_known =
+        (token.starts_with(WITH_HASH) || token.starts_with(WITH_TIME)) && token.len() == TOKEN_BYTES;
     let digits = token.get(INDEX_AT..INDEX_AT + DIGITS).filter(|_| is_known)?;
     u64::from_str_radix(digits, 16).ok()
 }

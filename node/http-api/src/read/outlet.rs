@@ -47,11 +47,15 @@ pub(super) fn respond(
 ) -> Response {
     let (mut outlet, body) = Outlet::open(Some(Arc::clone(slot)));
     slot.spawn(async move {
-        let (ended, is_revoked) = tokio::select! {
+        let mut is_revoked = false;
+        let ended = tokio::select! {
             biased;
-            status = pass.revoked() => (Err(Stop::Failed(status)), true),
+            status = pass.revoked() => {
+                is_revoked = true;
+                Err(Stop::Failed(status))
+            }
             () = outlet.closed() => return,
-            ended = write(&mut outlet) => (ended, false),
+            ended = write(&mut outlet) => ended,
         };
         let ending = async {
             match ended {

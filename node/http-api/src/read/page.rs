@@ -23,7 +23,8 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// Also changes the selection to one operation more than the page takes, which shows whether another page follows.
+    /// An empty page for the selection. This sets the selection's limit to one operation more than the page takes, which shows whether
+    /// another page follows.
     pub(super) fn of(selection: &mut Selection) -> Self {
         let remaining = selection.limit.unwrap_or(u64::MAX).min(OPERATIONS_MAX);
         selection.limit = selection.last.is_none().then_some(remaining + 1);

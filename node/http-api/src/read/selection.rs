@@ -13,8 +13,8 @@ use crate::json::GivenTime;
 use crate::parameters::{Parameters, wrong};
 use crate::problem::{Asked, Problem};
 
-/// What polyfills of `EventSource` add to the URL of an event stream: the last ID under one of two names, and the size of their buffer,
-/// which is ignored.
+/// The parameters that polyfills of `EventSource` add to the URL of an event stream: the last ID under one of two names, and the size of
+/// their buffer, which is ignored.
 const POLYFILL_PARAMETERS: [&str; 3] = ["evs_last_event_id", "lastEventId", "evs_buffer_size_limit"];
 
 #[derive(Debug)]
@@ -26,11 +26,11 @@ pub(super) struct Selection {
     pub(super) since: Option<u64>,
     pub(super) to: Option<u64>,
     pub(super) limit: Option<u64>,
-    /// 0 only if the response follows.
+    /// The response begins with this many of the last operations. It can be 0 only if the response follows the log.
     pub(super) last: Option<u64>,
     pub(super) follows: bool,
     stale: bool,
-    /// From the last ID of an event stream.
+    /// The position in the last ID of an event stream that resumes.
     pub(super) resumed: Option<Position>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct View {
     subjects: Vec<String>,
     prefixes: Vec<String>,
     pub(super) format: Format,
-    /// The IDs of events differ by it, so a limited client never shares the feed of another kind of client.
+    /// The IDs of events depend on the client's sight, so a limited client never shares a feed with an unlimited one.
     sight: Sight,
 }
 
@@ -69,13 +69,14 @@ impl Selection {
             )));
         }
         let resumed = (format == Format::Events).then(|| resumed(&parameters, &request.headers));
+        let last_min = u64::from(!follows);
         let selection = Self {
             view,
             from: parameters.number("from", 0)?.unwrap_or_default().max(1),
             since: since(&parameters)?,
             to: parameters.number("to", 1)?,
             limit: parameters.number("limit", 1)?,
-            last: parameters.number("last", (!follows).into())?,
+            last: parameters.number("last", last_min)?,
             follows,
             stale: parameters.flag("stale")?,
             resumed: resumed.transpose()?.flatten(),
@@ -113,7 +114,7 @@ impl Selection {
     }
 }
 
-/// `None` also for a time that precedes all operations.
+/// The parameter `since` in microseconds. It is `None` if it is missing, and also for a time up to 1970, which precedes all operations.
 fn since(parameters: &Parameters<'_>) -> Result<Option<u64>, Problem> {
     let expected = "a time of RFC 3339, such as 2026-01-31T12:00:00Z, with %2B for +";
     let parse = |text| {
@@ -135,7 +136,7 @@ fn parameters_and_format<'a>(uri: &'a Uri, headers: &HeaderMap) -> Result<(Param
     if !parameters.flag("page")? {
         return Ok((parameters, format));
     }
-    // A page must not ignore a last ID.
+    // A page cannot resume, so the parameters of polyfills are refused instead of ignored.
     Ok((Parameters::of(uri, PARAMETERS)?, Format::Page))
 }
 

@@ -27,6 +27,7 @@ pub(super) async fn resolve(selection: &mut Selection, calls: &Calls) -> Result<
         };
         calls.watch(&watch, Format::Data).await?.next().await?
     } else {
+        // The first message tells the index, so one operation is enough. A read with `last` takes no limit.
         let limit = u64::from(read.last == 0);
         let read = v1::ReadRequest {
             since_micros,

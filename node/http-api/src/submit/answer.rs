@@ -52,7 +52,7 @@ pub(super) async fn response(
         v1::WaitFor::Committed => Execution::NotAwaited,
         v1::WaitFor::Executed => execution(&outcome),
     };
-    // Not 5xx, after which clients and proxies would submit it again.
+    // A committed submission never gets a 5xx status, because clients and proxies would submit it again.
     let status = match execution {
         Execution::NotExecuted { .. } => StatusCode::ACCEPTED,
         _ => StatusCode::OK,

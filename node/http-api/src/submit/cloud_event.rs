@@ -31,7 +31,7 @@ const TEXTS: [&str; 8] = [
     "dataschema",
     DATA_TYPE,
 ];
-/// They differ between the attempts of a sender, and a repeated key needs the same headers.
+/// These attributes are dropped. They differ between the attempts of a sender, and a repeated idempotency key needs the same headers.
 const TRACING: [&str; 2] = ["traceparent", "tracestate"];
 /// A broker of Knative sets this attribute anew each time that a sender repeats an event.
 const ARRIVAL_TIME: &str = "knativearrivaltime";
@@ -39,7 +39,7 @@ const ARRIVAL_TIME: &str = "knativearrivaltime";
 const NO_DATA: &str = "null";
 /// This header tells `raftctl deliver` that an event really has those bytes as its data. No attribute has a hyphen in its name.
 const LITERAL_NULL: &str = "literal-null";
-/// More than can become the subject, the headers and the data of an operation.
+/// Maximum number of members of a structured event. It is more than the subject, the headers and the data of an operation can take.
 const MEMBERS_MAX: usize = 64;
 
 type Attributes = BTreeMap<String, String>;
@@ -92,7 +92,8 @@ pub(super) fn expects_reply(headers: &HeaderMap) -> bool {
     preferences.any(|preference| preference.trim().eq_ignore_ascii_case("reply"))
 }
 
-/// Checks the attributes. The key has a cryptographic hash, so that no sender can take the key of another source.
+/// Checks the attributes, and returns the event's idempotency key. It is a cryptographic hash of source and ID, so that no sender can take
+/// the key of another source.
 fn key(attributes: &Attributes) -> Result<String, Problem> {
     let is_name =
         |name: &str| !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
@@ -126,7 +127,7 @@ fn wrong(attribute: &str, needed: &str) -> Problem {
     ))
 }
 
-/// Without parameters, in lower case.
+/// The media type of a content type: without parameters, and in lower case.
 fn media_type(content_type: &str) -> String {
     let name = content_type.split(';').next().unwrap_or_default();
     name.trim().to_ascii_lowercase()
@@ -151,8 +152,8 @@ fn binary(headers: &HeaderMap, content_type: &str) -> Result<Attributes, Problem
     Ok(attributes)
 }
 
-/// The binding asks for percent-encoding, but the senders for Go and JavaScript do not encode: they send a `%` as it is, and other
-/// characters in UTF-8 and in Latin-1.
+/// Decodes the value of a header. The binding asks for percent-encoding, but the senders for Go and JavaScript do not encode: they send a
+/// `%` as it is, and other characters in UTF-8 or in Latin-1.
 fn header_text(bytes: &[u8]) -> String {
     let content = quoted_content(bytes);
     let bytes = content.as_deref().unwrap_or(bytes);

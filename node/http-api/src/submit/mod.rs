@@ -21,14 +21,14 @@ use crate::problem::Problem;
 use crate::shared::{Shared, address};
 
 const RPC: &str = "/raftlog.v1.Operations/Append";
-/// The API's document has this parameter only in a description. Generated clients always send the same content type, and another
+/// The OpenAPI document mentions this parameter only in a description. Generated clients always send the same content type, and a declared
 /// parameter would change the signature of their method.
 pub(crate) const KEEP_CONTENT_TYPE: &str = "keep_content_type";
 pub(crate) const OPERATION_PARAMETERS: &[&str] =
     &["subject", "unchanged_since", "wait", "timeout", KEEP_CONTENT_TYPE];
 pub(crate) const SUBMISSION_PARAMETERS: &[&str] = &["wait", "timeout"];
 
-/// What the body of a request is.
+/// The form of a request's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// The data of one operation.
@@ -63,7 +63,7 @@ pub(crate) async fn cloud_event(
 async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Response, Problem> {
     let (request, body) = request.into_parts();
     let pass = shared.admit(RPC, &request).await?;
-    // In JSON, a byte takes up to six.
+    // A body in JSON may be longer than its operations, because a byte takes up to six there.
     let (known, body_max) = match form {
         Form::Operation => (OPERATION_PARAMETERS, OPERATION_BYTES_MAX),
         Form::Document | Form::CloudEvent => (SUBMISSION_PARAMETERS, MESSAGE_BYTES_MAX),
@@ -73,7 +73,8 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
     let timeout = parameters.timeout()?;
     let subject = parameters.text("subject")?.unwrap_or_default();
     let condition = condition(&parameters, subject)?;
-    // An event has its own key and headers. A request that `raftctl deliver` has made has these too.
+    // The key and the headers of an event come from its attributes. The HTTP headers for them are ignored, which a request from `raftctl
+    // deliver` has too.
     let (mut idempotency_key, mut headers) = match form {
         Form::CloudEvent => Default::default(),
         _ => (
@@ -166,7 +167,8 @@ fn condition(parameters: &Parameters<'_>, subject: &str) -> Result<Option<v1::Co
     }
 }
 
-/// The service checks this too, but its reason does not tell it from other faults.
+/// Refuses a submission that is too long with the status 413. The service checks this too, but its error looks like any other invalid
+/// operation.
 fn check_size(operations: &[v1::NewOperation]) -> Result<(), Problem> {
     let size = |operation: &v1::NewOperation| {
         let headers = operation
