@@ -6,6 +6,9 @@ use std::process::Command;
 const VARIABLE: &str = "RAFTLOG_COMMIT";
 const WORKSPACE: &str = "../..";
 
+/// The version shows this many digits of the commit.
+const SHOWN_DIGITS: usize = 12;
+
 fn main() {
     println!("cargo::rerun-if-env-changed={VARIABLE}");
     let given = std::env::var(VARIABLE).ok().filter(|commit| !commit.is_empty());
@@ -14,7 +17,7 @@ fn main() {
         commit.bytes().all(|byte| byte.is_ascii_hexdigit()),
         "{VARIABLE} is no commit: give the output of git rev-parse HEAD"
     );
-    let short = commit.get(..12).unwrap_or(&commit);
+    let short = commit.get(..SHOWN_DIGITS).unwrap_or(&commit);
     println!(
         "cargo::rustc-env=COMMIT={}",
         if short.is_empty() { "unknown" } else { short }

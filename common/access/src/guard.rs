@@ -68,8 +68,10 @@ pub enum LoadError {
 struct Access {
     rules: Option<Rules>,
     tokens: Option<TokenSettings>,
-    /// The modes in the access file, for members and for clients.
-    modes: [Option<Mode>; 2],
+    /// The TLS mode for members, if the access file sets it.
+    peers_mode: Option<Mode>,
+    /// The TLS mode for clients, if the access file sets it.
+    clients_mode: Option<Mode>,
     /// The hash of the file, by which an operator sees that a change is in force; `None` without a file.
     sha256: Option<String>,
 }
@@ -169,7 +171,7 @@ impl Guard {
         self.shared.security.problem()
     }
 
-    /// For the path `/status`.
+    /// Describes the access rules and TLS settings in force, for the path `/status`.
     pub fn to_json(&self) -> Value {
         let settings = self.security();
         json!({
@@ -209,7 +211,7 @@ impl Guard {
         rules.map_or_else(Vec::new, |rules| rules.names_to_consume(identity))
     }
 
-    /// Whether the log is shared by prefixes, and this client, or else an anonymous one, may not read all of it.
+    /// Whether some rules have prefixes, and this client may not read the whole log. `None` stands for an anonymous client.
     pub fn hides_operations_from(&self, identity: Option<&Identity>) -> bool {
         let access = self.shared.access.borrow();
         let identity = identity.unwrap_or(&Identity::Anonymous);
@@ -256,7 +258,8 @@ impl Guard {
         access.send_replace(Arc::new(Access {
             rules,
             tokens: file.tokens,
-            modes: [file.peers.filter(|_| files.for_member), file.clients],
+            peers_mode: file.peers.filter(|_| files.for_member),
+            clients_mode: file.clients,
             sha256,
         }));
         Ok(())
@@ -264,7 +267,11 @@ impl Guard {
 
     /// Reads certificates, keys and CAs, for the modes in the access file.
     fn load_certificates(&self) -> Result<(), LoadError> {
-        let [peers, clients] = self.shared.access.borrow().modes;
+        let access = self.shared.access.borrow();
+        let peers = access.peers_mode;
+        let clients = access.clients_mode;
+        // The lock is not held while files are read.
+        drop(access);
         Ok(self.shared.security.load(peers, clients)?)
     }
 
@@ -329,7 +336,7 @@ impl Guard {
         }
     }
 
-    /// Checks a call; the identity of its client, or the answer.
+    /// Checks a call. Returns the identity of its client, or the status with which the call is refused.
     pub(crate) async fn authorize(&self, call: &mut Call, headers: &HeaderMap) -> Result<Identity, Status> {
         let checked = match self.read_token(call, headers).await {
             Ok(identity) => {

@@ -142,7 +142,7 @@ pub(crate) enum Unidentified {
     LongNames(usize),
 }
 
-/// For log lines and messages. Names from certificates are escaped, because they may contain any characters.
+/// Shows the identity in log lines and messages. Names from certificates are escaped, because they may contain any characters.
 impl fmt::Display for Identity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -43,10 +43,14 @@ impl Limits {
         let submissions = request.submissions.iter().enumerate();
         let refused = submissions.filter_map(|(at, it)| Some((at, self.check_submission(it).err()?)));
         let refused: Vec<_> = refused.collect();
-        match refused.first().map(|(_, first)| self.audited(first.clone())) {
-            Some(first) if refused.len() == request.submissions.len() => Err(first),
-            _ => Ok(refused),
+        if let Some((_, first)) = refused.first() {
+            // A request gets one audit line, however many of its submissions are refused.
+            let first = self.audited(first.clone());
+            if refused.len() == request.submissions.len() {
+                return Err(first);
+            }
         }
+        Ok(refused)
     }
 
     fn check_submission(&self, submission: &v1::AppendSubmission) -> Result<(), Status> {

@@ -19,7 +19,8 @@ pub enum Sight {
     Full,
     /// The filter is within the client's prefixes. The answer has no hashes, which would let the client test guesses about other subjects.
     Limited,
-    /// Likewise, for one operation by its index. The request has the client's prefixes, and is refused if the operation has none of them.
+    /// As [`Sight::Limited`], but the call reads one operation by its index. The request has the client's prefixes, and is refused if the
+    /// operation has none of them.
     LimitedToOne,
 }
 
@@ -37,11 +38,10 @@ struct Reading {
 
 impl Reader {
     pub(crate) fn new(client: Client, limits: Option<Arc<Limits>>) -> Self {
-        let filter = OnceLock::new();
         Self(Some(Arc::new(Reading {
             client,
             limits,
-            filter,
+            filter: OnceLock::new(),
         })))
     }
 
@@ -65,7 +65,7 @@ impl Reader {
         self.0.as_ref()?.filter.get().map(Vec::as_slice)
     }
 
-    /// For a call that asks for no operations.
+    /// How much the client may see in a call that asks for no operations.
     pub fn sight(&self) -> Sight {
         self.limits().map_or(Sight::Full, |_| Sight::Limited)
     }

@@ -9,7 +9,7 @@ pub enum Gets {
     Nothing,
     /// The data that concerns its own subjects, without hashes. The service has to apply the [`Limits`](crate::Limits) of the request.
     OwnSubjects,
-    /// Its own consumers, while their filters are within its prefixes. The leader's replicator decides.
+    /// The client gets its own consumers, while their filters are within its prefixes. The leader's replicator decides.
     OwnConsumers,
     /// The status, without [what tells of operations](crate::status).
     PublicStatus,

@@ -1,4 +1,4 @@
-//! What an attempt has achieved, and whether another can succeed.
+//! The outcome of an attempt to deliver operations, and whether another attempt can succeed.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ pub struct Executed {
 /// The operation is not executed, as far as is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failed {
-    /// One line, for users.
+    /// The reason of the failure in one line, for users.
     pub why: String,
     /// Whether another attempt can succeed.
     pub kind: Kind,
@@ -146,14 +146,14 @@ impl Failed {
         self
     }
 
-    /// Sets what [`Failed::is_about_endpoint`] returns.
+    /// Marks the failure as one of the endpoint or command: see [`Failed::is_about_endpoint`].
     #[must_use]
-    pub(crate) fn about_endpoint(mut self, is_about_endpoint: bool) -> Self {
-        self.is_about_endpoint = is_about_endpoint;
+    pub(crate) fn about_endpoint(mut self) -> Self {
+        self.is_about_endpoint = true;
         self
     }
 
-    /// Whether it speaks of the endpoint or command and not of the operation, so that other operations would probably fail too.
+    /// Whether the cause is the endpoint or command and not the operation, so that other operations would probably fail too.
     pub fn is_about_endpoint(&self) -> bool {
         self.is_about_endpoint
     }

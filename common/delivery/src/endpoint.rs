@@ -41,7 +41,7 @@ pub enum Caller<'a> {
 pub struct Call<'a> {
     /// It decides the source of events, and the variables of commands.
     pub caller: Caller<'a>,
-    /// In log order, and never empty. There are several only if `is_batch`.
+    /// The operations to deliver, in log order. There is at least one, and there are several only if `is_batch`.
     pub operations: &'a [Operation<'a>],
     /// Whether `--batch` is given.
     pub is_batch: bool,

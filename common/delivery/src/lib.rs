@@ -1,7 +1,7 @@
 //! Delivers operations to a URL or a command, and interprets the answers.
 //!
-//! An [`Endpoint`] makes one attempt at a [`Call`], and returns an [`AttemptOutcomes`]. The caller decides what is delivered when, and what follows
-//! a failure. This crate knows no log and no cluster, so any process can use it.
+//! An [`Endpoint`] makes one attempt at a [`Call`], and returns its [`AttemptOutcomes`]. The caller decides what is delivered when, and
+//! what follows a failure. This crate knows no log and no cluster, so any process can use it.
 //!
 //! | endpoint | delivers |
 //! | --- | --- |

@@ -42,12 +42,12 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// What an operation has besides its data.
+/// The fields of an operation besides its data.
 #[derive(Debug, Serialize)]
 pub struct Fields<'a> {
     /// Empty if it has none.
     pub subject: &'a str,
-    /// From [`rfc3339`].
+    /// The time of the operation, as [`rfc3339`] formats it.
     pub time: Option<String>,
     /// The identity of its client.
     pub submitter: &'a str,
@@ -102,7 +102,12 @@ pub fn batch_bytes(data_bytes: usize, field_bytes: usize) -> usize {
     const FIXED: usize = 1_536;
     /// A quote in a header may be escaped once as an attribute, and is escaped twice among the headers.
     const ESCAPED: usize = 6;
-    FIXED + data_bytes.div_ceil(3) * 4 + field_bytes * ESCAPED
+    FIXED + base64_chars(data_bytes) + field_bytes * ESCAPED
+}
+
+/// The length of this many bytes in base64, which has four characters for each group of up to three bytes.
+pub(crate) const fn base64_chars(bytes: usize) -> usize {
+    bytes.div_ceil(3) * 4
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ impl ObservedConsumer {
         }
     }
 
-    /// Its status in one line, without any text of users.
+    /// The status of the consumer in one line, without any text of users.
     pub fn summary(&self) -> String {
         let status = self.status();
         let mut pending = match status.pending {
@@ -147,8 +147,8 @@ impl ObservedConsumer {
         parts.collect::<Vec<_>>().join("; ")
     }
 
-    /// `None` for 0, which stands for no time.
+    /// The milliseconds from this time to that of the status. It is `None` for the time 0, which stands for no time.
     fn milliseconds_since(&self, time_micros: u64) -> Option<u64> {
-        (time_micros > 0).then(|| self.time_micros.saturating_sub(time_micros) / 1_000)
+        (time_micros > 0).then(|| self.time_micros.saturating_sub(time_micros) / words::MICROS_PER_MILLI)
     }
 }

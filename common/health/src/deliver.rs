@@ -73,7 +73,7 @@ pub struct ConsumerFigures {
     pub pending: Option<u64>,
     /// The time of the oldest of them in RFC 3339; `None` if there is none, or its time is not known.
     pub oldest_pending_time: Option<String>,
-    /// Its age.
+    /// The age of the oldest pending operation.
     pub oldest_pending_seconds: Option<u64>,
     /// Queues that a worker has.
     pub leased: u32,

@@ -5,7 +5,7 @@ use raftlog_proto::v1::{
     ParkingStatus, ReplicatorStatus, Role,
 };
 
-/// Whether it takes itself for the leader.
+/// Whether the node takes itself for the leader.
 pub fn leads(status: &NodeStatus) -> bool {
     status.role() == Role::Leader
 }
@@ -15,13 +15,13 @@ pub fn leader(status: &NodeStatus) -> Option<u32> {
     status.leader.as_ref().map(|leader| leader.node)
 }
 
-/// Whether it leads with a majority, or hears from the leader. Only the reason tells, as a node that has just lost its leader still reports
-/// it.
+/// Whether the node leads with a majority, or hears from the leader. Only its reason for not being ready tells this, because a node that
+/// has just lost its leader still reports that leader.
 pub(crate) fn hears_leader(status: &NodeStatus) -> bool {
     status.leader.is_some() && !has_reason(status, NotReadyKind::NoLeader)
 }
 
-/// Whether it was removed from its cluster. Such a node remembers its last leader and configuration for ever.
+/// Whether the node was removed from its cluster. Such a node remembers its last leader and configuration for ever.
 pub fn is_removed(status: &NodeStatus) -> bool {
     has_reason(status, NotReadyKind::Removed)
 }
@@ -51,7 +51,7 @@ pub fn configuration(status: &NodeStatus) -> &[Member] {
         .map_or(&[], |configuration| &configuration.members)
 }
 
-/// Whether it says that it cannot reach a member.
+/// Whether the node says that it cannot reach a member.
 pub fn fails_to_reach(status: &NodeStatus, member_id: u64) -> bool {
     status
         .unreachable
@@ -72,9 +72,9 @@ pub fn failed_connections(status: &NodeStatus) -> impl Iterator<Item = String> {
 /// Why a node stores no new entries, the more urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lack {
-    /// Its disk is full.
+    /// The disk of the node is full.
     Disk,
-    /// Its log has reached its maximum size, as its replicator does not execute.
+    /// The log of the node has reached its maximum size, as its replicator does not execute.
     Log,
 }
 
@@ -93,7 +93,7 @@ pub fn disk_percent(status: &NodeStatus) -> Option<u8> {
     u8::try_from(percent).ok()
 }
 
-/// Its replicator, while that is connected.
+/// The status of the node's replicator, while that is connected.
 pub fn replicator(status: &NodeStatus) -> Option<&ReplicatorStatus> {
     status
         .replicator
@@ -201,7 +201,7 @@ pub fn followers(status: &NodeStatus) -> impl Iterator<Item = &MemberProgress> {
         .filter(|progress| progress.feature_level_max != 0)
 }
 
-/// Its replicator has all operations from this index on.
+/// The index from which the node's replicator has all operations.
 pub fn history_from(status: &NodeStatus) -> Option<u64> {
     Some(replicator(status)?.first_index).filter(|first| *first > 0)
 }

@@ -1,4 +1,4 @@
-//! What a caller has learned about one node: its status, or why there is none and who vouches for it.
+//! A caller's knowledge of one node: its status, or the reason why there is none and the evidence that the node works nevertheless.
 
 use raftlog_proto::v1::{Member, NodeStatus};
 use serde::Serialize;
@@ -52,7 +52,7 @@ impl Observation {
         self.unreachable.as_ref().map(|error| error.kind)
     }
 
-    /// The same in one line.
+    /// Why there is no status, as one line for users.
     pub fn error(&self) -> &str {
         self.unreachable
             .as_ref()
@@ -94,7 +94,7 @@ impl NoStatus {
     }
 }
 
-/// What is known of a member that gives no status here, and that nothing shows to be down.
+/// The evidence about a member that gives no status here, and that nothing shows to be down.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub enum Hidden {
@@ -120,7 +120,7 @@ impl Hidden {
         matches!(self, Self::Leads | Self::HeardByFollower)
     }
 
-    /// What was checked, as a clause that fits any number of members.
+    /// Describes the evidence, as a clause that fits any number of members.
     pub fn describe(self) -> &'static str {
         match self {
             Self::Leads => "only its leadership was confirmed, through a follower",

@@ -35,7 +35,7 @@ fn not_ready_reasons(line: &str, is_formed: bool) -> Vec<NotReadyReason> {
     parts.map(|part| reason(kind(part), part)).collect()
 }
 
-/// Only the kinds that change a diagnosis are told apart.
+/// The kind of one part of a reason. Only the kinds that change a diagnosis are told apart.
 fn kind(part: &str) -> NotReadyKind {
     const NO_LEADER: [&str; 3] = [
         "no leader is known",

@@ -16,7 +16,7 @@ use crate::{
 /// A member that has answered the leader within this time works, even if it cannot be reached from here.
 const CONTACT_MAX: Duration = Duration::from_secs(5);
 
-/// What becomes of a submission.
+/// Whether submissions succeed, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writes {
     /// It is committed.
@@ -172,7 +172,7 @@ impl<'a> Situation<'a> {
             .collect()
     }
 
-    /// What becomes of a submission now.
+    /// Whether submissions succeed now.
     pub fn writes(&self) -> Writes {
         let Some(leader) = self.leading() else {
             return self.leader.map_or(Writes::NoLeader, |_| Writes::Unknown);
@@ -259,7 +259,7 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// The working voters that do not.
+    /// The working voters that do not answer here.
     fn voters_elsewhere(&self) -> impl Iterator<Item = &'a Observation> {
         self.nodes.iter().filter(|node| {
             let member = node.unreachable_member.as_ref();
@@ -314,7 +314,7 @@ impl<'a> Situation<'a> {
     }
 
     /// Whether writes continue although some voters fail, as a sentence.
-    pub(crate) fn reserve(&self) -> String {
+    pub(crate) fn effect_on_writes(&self) -> String {
         let working = self.working_voters();
         let majority = self.majority();
         let obstacle = match self.writes() {

@@ -1,5 +1,8 @@
 //! Names of nodes, numbers and times in sentences.
 
+pub(crate) const MICROS_PER_MILLI: u64 = 1_000;
+const MILLIS_PER_SECOND: u64 = 1_000;
+
 /// Lists items as `a`, `a and b` or `a, b and c`.
 pub(crate) fn list(items: &[String]) -> String {
     match items {
@@ -41,7 +44,7 @@ pub fn continued(text: &str) -> String {
 
 /// A time in its largest unit of which it has at least two.
 pub fn time(milliseconds: u64) -> String {
-    let seconds = milliseconds / 1_000;
+    let seconds = milliseconds / MILLIS_PER_SECOND;
     let units = [(86_400, "day"), (3_600, "hour"), (60, "minute")];
     let (length, unit) = units
         .into_iter()

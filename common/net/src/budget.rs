@@ -27,7 +27,7 @@ impl Client {
 #[derive(Debug, Default)]
 struct Line {
     tasks: usize,
-    /// Its holder is in the queue of the budget.
+    /// Of the shares of a client, only the one that holds this lock is in the queue of the budget.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -150,10 +150,11 @@ impl Share {
 
     /// Adds bytes if they are free now, and nobody waits. A share is at most the whole budget.
     pub fn try_grow(&mut self, bytes: usize) -> bool {
-        let permit = self.budget.free.try_acquire_many(self.addable(bytes));
-        permit
-            .map(|permit| self.bytes += self.budget.take(permit))
-            .is_ok()
+        let Ok(permit) = self.budget.free.try_acquire_many(self.addable(bytes)) else {
+            return false;
+        };
+        self.bytes += self.budget.take(permit);
+        true
     }
 
     /// Adds bytes as soon as they are free, and it is the turn of this share.

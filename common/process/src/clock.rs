@@ -5,6 +5,9 @@ use std::time::SystemTime;
 use raftlog_time::{Time, UnixMicros};
 use rustix::time::{ClockId, clock_gettime};
 
+const MICROS_PER_SECOND: u64 = 1_000_000;
+const NANOS_PER_MICRO: u64 = 1_000;
+
 /// The current time of a clock that also runs while the host is suspended: after a suspension, a node must not take its lease or its
 /// leader for current. The clock starts at an arbitrary time and never goes back.
 pub fn now() -> Time {
@@ -18,8 +21,8 @@ pub fn now() -> Time {
     let nanoseconds = u64::try_from(now.tv_nsec).unwrap_or(0);
     Time(
         seconds
-            .saturating_mul(1_000_000)
-            .saturating_add(nanoseconds / 1_000),
+            .saturating_mul(MICROS_PER_SECOND)
+            .saturating_add(nanoseconds / NANOS_PER_MICRO),
     )
 }
 

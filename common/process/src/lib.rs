@@ -1,4 +1,4 @@
-//! What a process needs from its host: signals, exit codes, threads, the clock, its host name and the space on its volume.
+//! The services of the host that a process needs: signals, exit codes, threads, the clocks, the host name and the space on a volume.
 
 pub mod clock;
 pub mod embedded;

@@ -21,6 +21,8 @@ const STOPPING: &[(&str, Signal)] = &[
 ];
 /// Signals that a user sends again to end a graceful stop early.
 const URGENT: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
+/// The first urgent signal asks for a graceful stop, and the second insists.
+const URGENT_TO_INSIST: u32 = 2;
 
 /// Receives the signals that stop a process. Signals that arrive before the first call of [`Signals::next`] are not lost.
 #[derive(Debug)]
@@ -64,7 +66,7 @@ impl Signals {
     /// Waits until the user insists: until the second SIGTERM, SIGINT or SIGQUIT in all. Others do not count, because a terminal
     /// that closes and init systems send SIGHUP together with another signal, or twice.
     pub async fn insisted(&mut self) {
-        while self.urgent < 2 {
+        while self.urgent < URGENT_TO_INSIST {
             self.next().await;
         }
     }

@@ -64,6 +64,7 @@ pub fn name(registered: &str) -> Cow<'_, str> {
 pub fn encode(registry: &Registry, format: Format) -> Result<String, fmt::Error> {
     let mut encoded = String::new();
     text::encode_registry(&mut encoded, registry)?;
+    // A metric may be written twice, under two names.
     let mut out = String::with_capacity(2 * encoded.len());
     for family in families(&encoded) {
         let name = name(family.name);

@@ -1,4 +1,4 @@
-//! What a process reports: log lines and their rate limits, and health, metrics and status over HTTP.
+//! The reports of a process: log lines and their rate limits, and health, metrics and status over HTTP.
 
 pub mod exposition;
 pub mod http;

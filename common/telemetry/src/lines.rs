@@ -78,7 +78,8 @@ impl Lines {
 
     /// Writes lines to `writer`.
     pub fn to(writer: impl Write + Send + 'static) -> io::Result<Self> {
-        Self::start(writer, false)
+        let is_terminal = false;
+        Self::start(writer, is_terminal)
     }
 
     fn start(writer: impl Write + Send + 'static, is_terminal: bool) -> io::Result<Self> {

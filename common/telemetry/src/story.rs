@@ -82,7 +82,9 @@ impl<T: StoryLine + Send + 'static> Story<T> {
         let due = gate.due(now);
         drop(gate);
         // If a line was held before, its timer is already running.
-        if let (Some(due), false) = (due, held_before) {
+        if let Some(due) = due
+            && !held_before
+        {
             let gate = Arc::clone(&self.gate);
             self.runtime.spawn(release_at(gate, due - now));
         }

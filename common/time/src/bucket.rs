@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::Time;
 
-const SECOND: u64 = 1_000_000;
+/// One token, in the millionths that a bucket counts. A rate of one token a second adds one millionth each microsecond.
+const TOKEN: u64 = 1_000_000;
 
 /// A token bucket. It counts in millionths of a token, so that no time is lost to rounding.
 #[derive(Debug, Clone)]
@@ -17,9 +18,9 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Full at first: `burst` tokens, then `per_second` a second.
+    /// A bucket that holds at most `burst` tokens, is full at first, and gains `per_second` tokens a second.
     pub fn new(burst: u32, per_second: u32) -> Self {
-        let capacity = u64::from(burst) * SECOND;
+        let capacity = u64::from(burst) * TOKEN;
         Self {
             capacity,
             per_second: u64::from(per_second),
@@ -31,9 +32,9 @@ impl Bucket {
     /// Takes a token, if any.
     pub fn take(&mut self, now: Time) -> bool {
         self.fill(now);
-        let enough = self.millionths >= SECOND;
+        let enough = self.millionths >= TOKEN;
         if enough {
-            self.millionths -= SECOND;
+            self.millionths -= TOKEN;
         }
         enough
     }
@@ -41,7 +42,7 @@ impl Bucket {
     /// When the next token is available; `now` if there is a token already.
     pub fn next(&mut self, now: Time) -> Time {
         self.fill(now);
-        let missing = SECOND.saturating_sub(self.millionths);
+        let missing = TOKEN.saturating_sub(self.millionths);
         if self.per_second == 0 && missing > 0 {
             return Time::NEVER;
         }
@@ -118,6 +119,7 @@ impl<T> Gate<T> {
 mod tests {
     use super::*;
 
+    const SECOND: u64 = 1_000_000;
     const MILLISECOND: u64 = 1_000;
 
     #[test]

@@ -13,7 +13,7 @@ use crate::certificate::{self, Names, Usage, public_key};
 use crate::error::{TlsError, VERSION_1};
 use crate::files::provider;
 
-/// More CAs than a process sees replaced.
+/// The most replaced CAs that stay refused. No process sees that many CAs replaced.
 const FORMERLY_BARRED_MAX: usize = 1_024;
 
 /// Trusted certificates: those of CAs, and those that stand for themselves, such as a self-signed certificate of a server.

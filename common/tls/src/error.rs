@@ -27,7 +27,7 @@ pub enum TlsError {
     /// A file does not contain what it should.
     #[error("{0} {1}")]
     File(PathBuf, PemError),
-    /// Likewise, if only the caller knows the file.
+    /// A file does not contain what it should, and only the caller knows its name.
     #[error("it {0}")]
     Contents(PemError),
     /// The key in a file is encrypted.
@@ -89,7 +89,7 @@ pub enum TlsError {
     Unavailable(rustls::Error),
 }
 
-/// What is wrong with the contents of a PEM file. It continues the name of the file.
+/// A mistake in the contents of a PEM file. Its message follows the name of the file.
 #[derive(Debug, thiserror::Error)]
 pub enum PemError {
     /// It cannot be parsed, for this reason.

@@ -20,6 +20,22 @@ const ENCRYPTED: [&str; 2] = ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRY
 /// Maximum size of a file: a bundle of hundreds of certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// The meaning of a file that is named in the settings, but does not exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MissingFiles {
+    /// It is an error.
+    Fail,
+    /// It is as if the file were not named.
+    AreNotGiven,
+}
+
+impl MissingFiles {
+    /// Whether this file has to be read.
+    pub(crate) fn is_given(self, path: &Path) -> bool {
+        self == Self::Fail || path.exists()
+    }
+}
+
 /// The only cryptography of all binaries.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())

@@ -16,18 +16,26 @@ use crate::certificate::{self, Usage};
 #[derive(Debug)]
 pub(crate) struct Flaw {
     kind: Kind,
-    /// Continues "the certificate", and says what to do.
+    /// The rest of a sentence that begins with "the certificate". It also says what to do.
     why: String,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Kind {
-    Expired { is_own: bool },
-    NotValidYet { is_own: bool },
+    Expired(Link),
+    NotValidYet(Link),
     NotFor(Usage),
     LacksHost(String),
     OtherHosts,
     Untrusted,
+}
+
+/// The place of a certificate in its chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Link {
+    /// The certificate of this process.
+    Own,
+    Intermediate,
 }
 
 impl Flaw {
@@ -48,7 +56,7 @@ impl Flaw {
     }
 }
 
-/// What a certificate is needed for.
+/// The requirements that a certificate has to meet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Needs<'a> {
     pub(crate) usages: &'a [Usage],
@@ -66,8 +74,8 @@ impl Needs<'_> {
         };
         // Others have their own copy of a root.
         let intermediates = links.iter().filter(|link| !certificate::is_self_issued(link));
-        let mut flaws = Vec::from_iter(of_time(own, true, now));
-        flaws.extend(intermediates.filter_map(|link| of_time(link, false, now)));
+        let mut flaws = Vec::from_iter(of_time(own, Link::Own, now));
+        flaws.extend(intermediates.filter_map(|link| of_time(link, Link::Intermediate, now)));
         for &usage in self.usages {
             if !certificate::allows(own, usage) {
                 flaws.push(Flaw::not_for(usage));
@@ -108,23 +116,23 @@ pub(crate) fn added(new: Vec<Flaw>, previous: &[Flaw]) -> Option<Flaw> {
     new.find(|flaw| previous.iter().all(|known| known.kind != flaw.kind))
 }
 
-fn of_time(certificate: &CertificateDer<'_>, is_own: bool, now: UnixTime) -> Option<Flaw> {
+/// The flaw of a certificate that has expired or is not valid yet.
+fn of_time(certificate: &CertificateDer<'_>, link: Link, now: UnixTime) -> Option<Flaw> {
     let (from, until) = certificate::validity(certificate).ok()?.into_inner();
     let now = certificate::seconds(now);
-    let whose = if is_own {
-        ""
-    } else {
-        "has an intermediate CA that "
+    let whose = match link {
+        Link::Own => "",
+        Link::Intermediate => "has an intermediate CA that ",
     };
     let (kind, why) = if now > until {
         let why = format!("{whose}has expired, on {}: renew it", date(until));
-        (Kind::Expired { is_own }, why)
+        (Kind::Expired(link), why)
     } else if now < from {
         let why = format!(
             "{whose}is not valid yet, only from {}: wait, or check the clock",
             date(from)
         );
-        (Kind::NotValidYet { is_own }, why)
+        (Kind::NotValidYet(link), why)
     } else {
         return None;
     };

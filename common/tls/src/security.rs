@@ -11,6 +11,7 @@ use rustls::pki_types::UnixTime;
 
 use crate::certificate::seconds;
 use crate::error::TlsError;
+use crate::files::MissingFiles;
 use crate::mode::{Mode, Modes};
 use crate::settings::{Files, Material, Settings};
 
@@ -128,7 +129,7 @@ impl Security {
             Ok(())
         };
         let latest = self.current();
-        match Material::read(files, modes == Modes::default(), &latest.material, now) {
+        match Material::read(files, missing_files(modes), &latest.material, now) {
             Ok(material) => install(Arc::new(material)),
             Err(why) => {
                 if latest.modes != modes {
@@ -149,7 +150,7 @@ impl Security {
         if latest.problem.is_none() && !has_expired {
             return;
         }
-        let material = Material::read(files, latest.modes == Modes::default(), &latest.material, now);
+        let material = Material::read(files, missing_files(latest.modes), &latest.material, now);
         let settings =
             material.and_then(|material| Settings::new(latest.modes, Arc::new(material), files, now));
         if let Ok(settings) = settings
@@ -177,6 +178,15 @@ impl Security {
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Files may be missing while TLS is off for members and clients: Kubernetes adds them later.
+fn missing_files(modes: Modes) -> MissingFiles {
+    if modes == Modes::default() {
+        MissingFiles::AreNotGiven
+    } else {
+        MissingFiles::Fail
     }
 }
 

@@ -26,12 +26,12 @@ type Issued = (Vec<Vec<u8>>, Arc<CertifiedKey>);
 pub(crate) struct Certificates {
     /// The certificate for members of the cluster, and then those for clients.
     all: Vec<Issued>,
-    /// For clients that list no CA, or none of these.
+    /// The certificate for clients that list no CA, or no CA of these certificates.
     default: Arc<CertifiedKey>,
 }
 
 impl Certificates {
-    /// Without a certificate for clients, they see that for members; `None` without any.
+    /// If there is no certificate for clients, they get the certificate for members. Returns `None` if there is no certificate at all.
     pub(crate) fn new<'a>(
         peer: Option<Arc<CertifiedKey>>,
         mut serving: impl Iterator<Item = &'a Arc<CertifiedKey>>,

@@ -8,7 +8,7 @@ use rustls::sign::CertifiedKey;
 
 use crate::certificate::Usage;
 use crate::error::TlsError;
-use crate::files::key_pair;
+use crate::files::{MissingFiles, key_pair};
 use crate::flaws::{self, Flaw, Needs};
 
 /// The certificates for clients, in the order of preference.
@@ -21,12 +21,12 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    /// Reads the pairs. A single pair has to be usable: readable, and no worse for a server at `hosts` than its previous version. Of
-    /// several, those that are not keep their previous version or are left out, if any other is usable. Then a wrong certificate of a user
-    /// does not keep a process from starting, nor from renewing other certificates. With `may_lack`, missing files count as not given.
+    /// Reads the pairs of certificate and key. A pair is usable if it can be read, and is no worse for a server at `hosts` than its
+    /// previous version. It is an error if pairs are given and none is usable. Otherwise an unusable pair keeps its previous version or is
+    /// left out, so that a wrong certificate of a user does not keep a process from starting, nor from renewing other certificates.
     pub(crate) fn read(
         pairs: &[(&PathBuf, &PathBuf)],
-        may_lack: bool,
+        missing: MissingFiles,
         previous: &Self,
         hosts: &[String],
         now: UnixTime,
@@ -41,7 +41,7 @@ impl Serving {
             }
         };
         let read = |(slot, (certificate, key)): (usize, &(&PathBuf, &PathBuf))| {
-            let is_given = !may_lack || (certificate.exists() && key.exists());
+            let is_given = missing.is_given(certificate) && missing.is_given(key);
             is_given.then(|| verified(slot, certificate, key))
         };
         let read: Vec<Option<Result<_, TlsError>>> = pairs.iter().enumerate().map(read).collect();
@@ -108,8 +108,12 @@ mod tests {
 
     use super::*;
 
-    fn read(pairs: &[(&PathBuf, &PathBuf)], may_lack: bool, previous: &Serving) -> Result<Serving, TlsError> {
-        Serving::read(pairs, may_lack, previous, &[], UnixTime::now())
+    fn read(
+        pairs: &[(&PathBuf, &PathBuf)],
+        missing: MissingFiles,
+        previous: &Serving,
+    ) -> Result<Serving, TlsError> {
+        Serving::read(pairs, missing, previous, &[], UnixTime::now())
     }
 
     /// Writes a new certificate with its key.
@@ -131,7 +135,7 @@ mod tests {
         let [own, operators] = ["own", "operators"].map(|name| write(directory.path(), name));
         let pairs = [(&own[0], &own[1]), (&operators[0], &operators[1])];
         let first = |serving: &Serving| serving.pairs().next().unwrap().cert[0].clone();
-        let good = read(&pairs, false, &Serving::default()).unwrap();
+        let good = read(&pairs, MissingFiles::Fail, &Serving::default()).unwrap();
         assert_eq!((good.pairs().count(), good.problem.as_ref()), (2, None));
 
         let key = fs::read(&own[1]).unwrap();
@@ -141,7 +145,7 @@ mod tests {
                 "no text" => fs::write(&own[1], "x").unwrap(),
                 _ => fs::remove_file(&own[1]).unwrap(),
             }
-            let started = read(&pairs, false, &Serving::default()).unwrap();
+            let started = read(&pairs, MissingFiles::Fail, &Serving::default()).unwrap();
             assert_eq!(started.pairs().count(), 1, "{corruption}");
             assert_ne!(first(&started), first(&good), "{corruption}");
             let problem = started.problem.unwrap();
@@ -149,28 +153,28 @@ mod tests {
                 problem.contains("own.key") && problem.contains("clients get that in"),
                 "{problem}"
             );
-            let running = read(&pairs, false, &good).unwrap();
+            let running = read(&pairs, MissingFiles::Fail, &good).unwrap();
             assert_eq!(first(&running), first(&good), "{corruption}");
             let problem = running.problem.unwrap();
             assert!(problem.contains("previous version"), "{problem}");
             assert!(
-                read(&pairs[..1], false, &good).is_err(),
+                read(&pairs[..1], MissingFiles::Fail, &good).is_err(),
                 "{corruption}: a single pair"
             );
         }
         fs::write(&own[1], key).unwrap();
         let operators_key = fs::read(&operators[1]).unwrap();
         fs::write(&operators[1], "x").unwrap();
-        let with_wrong_next = read(&pairs, false, &good).unwrap();
+        let with_wrong_next = read(&pairs, MissingFiles::Fail, &good).unwrap();
         assert!(with_wrong_next.problem.unwrap().contains("operators.key"));
         fs::write(&operators[1], operators_key).unwrap();
         fs::remove_file(&operators[0]).unwrap();
-        let without_next = read(&pairs, false, &Serving::default()).unwrap();
+        let without_next = read(&pairs, MissingFiles::Fail, &Serving::default()).unwrap();
         assert_eq!(first(&without_next), first(&good));
         assert_eq!(without_next.problem, None, "the preferred pair is in use");
         fs::remove_file(&own[0]).unwrap();
-        assert!(read(&pairs, false, &Serving::default()).is_err());
-        let without_any = read(&pairs, true, &Serving::default()).unwrap();
+        assert!(read(&pairs, MissingFiles::Fail, &Serving::default()).is_err());
+        let without_any = read(&pairs, MissingFiles::AreNotGiven, &Serving::default()).unwrap();
         assert_eq!((without_any.pairs().count(), without_any.problem), (0, None));
     }
 }

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::certificate::{Usage, validity};
 use crate::client::Client;
 use crate::error::TlsError;
-use crate::files::{ca_certificates, key_pair};
+use crate::files::{MissingFiles, ca_certificates, key_pair};
 use crate::flaws::{self, Needs};
 use crate::mode::{Audience, Mode, Modes};
 use crate::server::{self, Certificates};
@@ -94,7 +94,7 @@ pub(crate) struct Material {
     trust: Trust,
     /// The earliest end of the validity of an own certificate, in seconds since 1970.
     expires: Option<i64>,
-    /// Likewise, including their chains and the trusted CAs.
+    /// The earliest end of the validity of an own certificate, a certificate in its chain, or a trusted CA.
     pub(crate) any_expires: Option<i64>,
     peer: Option<Arc<CertifiedKey>>,
     server: Option<Arc<ServerConfig>>,
@@ -105,15 +105,14 @@ pub(crate) struct Material {
 }
 
 impl Material {
-    /// Reads the files. Files that do not exist count as not given if `may_lack` says so: Kubernetes adds them later. `previous` is the
-    /// material in force: fails if others would refuse a certificate now for a new reason.
+    /// Reads the files. `previous` is the material in force: this fails if others would refuse a certificate now for a new reason.
     pub(crate) fn read(
         files: &Files,
-        may_lack: bool,
+        missing: MissingFiles,
         previous: &Self,
         now: UnixTime,
     ) -> Result<Self, TlsError> {
-        let exists = |path: &&PathBuf| !may_lack || path.exists();
+        let exists = |path: &&PathBuf| missing.is_given(path);
         let pair = |cert: &Option<PathBuf>, key: &Option<PathBuf>| {
             let cert = cert.as_ref().filter(exists);
             let key = key.as_ref().filter(exists);
@@ -126,7 +125,7 @@ impl Material {
         };
         let peer = pair(&files.peer_cert, &files.peer_key)?;
         let serving: Vec<_> = files.serving_cert.iter().zip(&files.serving_key).collect();
-        let serving = Serving::read(&serving, may_lack, &previous.serving, &files.client_hosts, now)?;
+        let serving = Serving::read(&serving, missing, &previous.serving, &files.client_hosts, now)?;
         let peer_ca = roots(&files.peer_ca)?;
         let client_ca = roots(&files.client_ca)?;
         let trust = Trust::new(peer_ca.as_deref(), client_ca.as_deref())?.after(&previous.trust);
@@ -158,7 +157,7 @@ impl Material {
         worsening.map(TlsError::Worse).map_or(Ok(material), Err)
     }
 
-    /// What the certificate of a member is needed for. Without a peer CA, it only serves clients.
+    /// The requirements for the certificate of a member. Without a peer CA, the certificate only serves clients.
     fn of_member<'a>(&'a self, files: &Files, hosts: &'a [String]) -> Needs<'a> {
         let peers = self.trust.peers.as_ref();
         let usages: &[Usage] = if peers.is_some() && files.for_dialing {

@@ -28,7 +28,7 @@ pub struct Trust {
     /// Trusts no chain through the client CA, which a common root may have signed.
     pub(crate) peers: Option<Anchors>,
     clients: Option<Anchors>,
-    /// Those of the peer CAs.
+    /// The fingerprints of the peer CAs.
     fingerprints: Vec<String>,
 }
 

@@ -202,7 +202,7 @@ impl HttpClient for Http {
     }
 }
 
-/// For `http://`, no file is read, and nothing is trusted.
+/// The TLS settings for the collector. For `http://`, no file is read, and nothing is trusted.
 fn tls(to: &Destination) -> anyhow::Result<Arc<ClientConfig>> {
     let has_tls = to.url.scheme_str() == Some("https");
     let authorities = match &to.ca_file {

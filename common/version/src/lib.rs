@@ -4,7 +4,7 @@
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The first 12 digits of the commit that was checked out, or `unknown`. Uncommitted changes do not show.
 pub const COMMIT: &str = env!("COMMIT");
-/// Both in one word, as Semantic Versioning writes them: scripts take the second or the last word of `--version`.
+/// The version and the commit in one word, as Semantic Versioning writes them: scripts take the second or the last word of `--version`.
 pub const WITH_COMMIT: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("COMMIT"));
 
 /// The line that a debug build prints when it serves or measures; `None` in an optimized build.

@@ -18,7 +18,7 @@ pub(crate) struct Granted {
     /// The name for a rule that a refusal proposes.
     pub(super) who: Option<Principal>,
     pub(crate) unlimited: Permissions,
-    /// For each name of the client that has any.
+    /// The prefixes to which permissions are limited, with an item for each name of the client that has a rule with prefixes.
     pub(super) limited: Vec<Arc<ByPermission>>,
 }
 

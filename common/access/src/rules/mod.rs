@@ -184,7 +184,7 @@ impl Principal {
     }
 }
 
-/// As in the file.
+/// Writes the principal as the access file does.
 impl fmt::Display for Principal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (field, value) = match self {
@@ -215,9 +215,9 @@ impl fmt::Display for Scalar<'_> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
     anonymous: Permissions,
-    /// From the rules without prefixes.
+    /// The permissions that rules without prefixes grant.
     principals: HashMap<Principal, Permissions>,
-    /// From the others.
+    /// The permissions that rules with prefixes grant, with those prefixes.
     limited: HashMap<Principal, Arc<ByPermission>>,
 }
 
@@ -230,7 +230,7 @@ pub(crate) enum Denied {
     Forbidden(String),
 }
 
-/// What to correct in an access file. Rules are numbered from 1.
+/// A mistake in an access file. Rules are numbered from 1.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidRules {
     /// It cannot be parsed, and may be a secret that was given by mistake.

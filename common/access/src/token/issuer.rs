@@ -44,7 +44,7 @@ fn readable<'de, D: Deserializer<'de>>(keys: D) -> Result<Vec<Jwk>, D::Error> {
 /// The issuer of tokens, with its keys by their ID.
 pub(crate) struct Issuer {
     name: String,
-    /// Its previous name, and the time until which that is accepted.
+    /// The previous name of the issuer, and the time until which that name is accepted.
     former: Option<(String, u64)>,
     keys: HashMap<String, (Algorithm, DecodingKey)>,
 }
@@ -56,7 +56,7 @@ pub(crate) enum Failure {
     UnknownKey,
     /// A key of the issuer has signed it under another name, which may be new.
     OtherIssuer,
-    /// For the client.
+    /// The token is invalid for this reason, which the client is told.
     Invalid(String),
 }
 

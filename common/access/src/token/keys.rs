@@ -161,7 +161,7 @@ impl KeySource {
                         warn_of(&why);
                     }
                     problem = Some(why);
-                    failures = failures + 1;
+                    failures += 1;
                     self.known.send_modify(|known| known.fetch = Fetch::Failed);
                     RETRIES.after(failures)
                 }

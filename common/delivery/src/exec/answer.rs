@@ -17,6 +17,8 @@ use crate::endpoint::printable_line;
 const NEVER: i32 = 65;
 /// `EX_TEMPFAIL`: a command that gets the leader's term has seen a later leader.
 const FENCED: i32 = 75;
+/// An error message quotes at most this many characters of an invalid line.
+const QUOTED_CHARS_MAX: usize = 100;
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,13 +36,15 @@ impl fmt::Display for End {
     }
 }
 
-/// The outcome of a command. `error_line` is its last line on stderr; `is_fenced`: it was given the leader's
-/// term.
-pub(super) fn of_command(end: End, stdout: Bytes, error_line: &str, is_fenced: bool) -> Outcome {
+/// The outcome of a command. `error_line` is its last line on stderr, and `leader_term` is the term that it was given, if any. Only a
+/// command that was given a term can report a later leader.
+pub(super) fn of_command(end: End, stdout: Bytes, error_line: &str, leader_term: Option<u64>) -> Outcome {
     match end {
         End::Exit(0) => Ok(Executed { result: Some(stdout) }),
         End::Exit(NEVER) => Err(Failed::never(end.to_string()).quoting(error_line)),
-        End::Exit(FENCED) if is_fenced => Err(Failed::fenced(end.to_string()).quoting(error_line)),
+        End::Exit(FENCED) if leader_term.is_some() => {
+            Err(Failed::fenced(end.to_string()).quoting(error_line))
+        }
         End::Exit(_) | End::Signal(_) => Err(Failed::later(end.to_string()).quoting(error_line)),
     }
 }
@@ -51,7 +55,7 @@ struct Line {
     index: u64,
     #[serde(default)]
     ok: bool,
-    /// In base64.
+    /// The result of the operation, in base64.
     #[serde(default)]
     result: Option<String>,
     #[serde(default)]
@@ -91,12 +95,15 @@ fn yes() -> bool {
 }
 
 /// The outcome that a process's line reports for an operation; the error describes an invalid line.
-/// `is_fenced` as in [`of_command`].
-pub(super) fn of_line(line: &[u8], index: u64, is_fenced: bool) -> anyhow::Result<Outcome> {
+/// `leader_term` is as in [`of_command`].
+pub(super) fn of_line(line: &[u8], index: u64, leader_term: Option<u64>) -> anyhow::Result<Outcome> {
     let quoted = || {
         format!(
             "it answers '{}'",
-            printable_line(line).chars().take(100).collect::<String>()
+            printable_line(line)
+                .chars()
+                .take(QUOTED_CHARS_MAX)
+                .collect::<String>()
         )
     };
     let answer: Line = serde_json::from_slice(line)
@@ -116,10 +123,12 @@ pub(super) fn of_line(line: &[u8], index: u64, is_fenced: bool) -> anyhow::Resul
         }
         (false, Some(Text(error))) => {
             let error = printable_line(&error);
-            let failed = match (answer.fenced && is_fenced, answer.retry) {
-                (true, _) => Failed::fenced(error),
-                (false, true) => Failed::later(error),
-                (false, false) => Failed::never(error),
+            let failed = if answer.fenced && leader_term.is_some() {
+                Failed::fenced(error)
+            } else if answer.retry {
+                Failed::later(error)
+            } else {
+                Failed::never(error)
             };
             Ok(Err(failed.summarized("it answers with an error")))
         }
@@ -133,6 +142,8 @@ pub(super) fn of_line(line: &[u8], index: u64, is_fenced: bool) -> anyhow::Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const TERM: u64 = 3;
     use crate::answer::Kind;
 
     fn kind(outcome: &Outcome) -> &'static str {
@@ -158,18 +169,22 @@ mod tests {
             (End::Signal(9), "later", "signal 9: no such thing"),
             (End::Signal(15), "later", "signal 15: no such thing"),
         ] {
-            let outcome = of_command(end, Bytes::from_static(b"out"), "no such thing", false);
+            let outcome = of_command(end, Bytes::from_static(b"out"), "no such thing", None);
             assert_eq!(kind(&outcome), expected, "{end:?}");
             match outcome {
                 Ok(executed) => assert_eq!(executed.result.as_deref(), Some(&b"out"[..])),
                 Err(failed) => assert_eq!(failed.why, detail),
             }
         }
-        let silent = of_command(End::Exit(2), Bytes::new(), "", false).unwrap_err();
+        let silent = of_command(End::Exit(2), Bytes::new(), "", None).unwrap_err();
         assert_eq!(silent.why, "exit code 2");
-        for (code, is_fenced, expected) in [(75, true, "fenced"), (75, false, "later"), (1, true, "later")] {
-            let outcome = of_command(End::Exit(code), Bytes::new(), "", is_fenced);
-            assert_eq!(kind(&outcome), expected, "{code} {is_fenced}");
+        for (code, leader_term, expected) in [
+            (75, Some(TERM), "fenced"),
+            (75, None, "later"),
+            (1, Some(TERM), "later"),
+        ] {
+            let outcome = of_command(End::Exit(code), Bytes::new(), "", leader_term);
+            assert_eq!(kind(&outcome), expected, "{code} {leader_term:?}");
         }
     }
 
@@ -191,7 +206,7 @@ mod tests {
                 "term 6",
             ),
         ] {
-            let outcome = of_line(line.as_bytes(), 7, true).unwrap();
+            let outcome = of_line(line.as_bytes(), 7, Some(TERM)).unwrap();
             assert_eq!(kind(&outcome), expected, "{line}");
             let found = match outcome {
                 Ok(executed) => String::from_utf8(executed.result.unwrap().to_vec()).unwrap(),
@@ -218,7 +233,7 @@ mod tests {
             ("", "JSON"),
             ("\u{1b}[31m", "JSON"),
         ] {
-            let found = of_line(line.as_bytes(), 7, true).unwrap_err().to_string();
+            let found = of_line(line.as_bytes(), 7, Some(TERM)).unwrap_err().to_string();
             assert!(
                 found.contains(why) && !found.contains('\u{1b}'),
                 "{line}: {found}"
@@ -234,7 +249,7 @@ mod tests {
             (br"cut \ud83d", "cut \u{fffd}\u{fffd}\u{fffd}"),
         ] {
             let line = [br#"{"index":7,"retry":false,"error":""#, error, br#""}"#].concat();
-            let outcome = of_line(&line, 7, false).unwrap();
+            let outcome = of_line(&line, 7, None).unwrap();
             let failed = outcome.unwrap_err();
             assert_eq!(failed.why, expected);
             assert_eq!(
@@ -250,7 +265,7 @@ mod tests {
             r#"{{"index":1,"ok":true,"result":"{}"}}"#,
             STANDARD.encode(vec![b'x'; RESULT_BYTES_MAX + 9])
         );
-        let executed = of_line(line.as_bytes(), 1, true).unwrap().unwrap();
+        let executed = of_line(line.as_bytes(), 1, Some(TERM)).unwrap().unwrap();
         assert_eq!(executed.result.unwrap().len(), RESULT_BYTES_MAX);
     }
 }

@@ -25,15 +25,15 @@ use rustix::process::{PidfdFlags, pidfd_open, set_child_subreaper};
 
 /// The first argument that starts the guard.
 pub const WORD: &str = "exec-guard";
-/// In place of a number of bytes: all of stdin is for the command.
+/// This word stands in place of a number of bytes if all of stdin is for the command.
 pub(super) const ALL: &str = "all";
 
 /// The guard itself failed; `env` and `timeout` use the same exit code.
 const FAILED: u8 = 125;
 /// The command exists, but cannot be run.
-const NOT_RUNNABLE: u8 = 126;
+pub(super) const NOT_RUNNABLE: u8 = 126;
 /// The command does not exist.
-const NOT_FOUND: u8 = 127;
+pub(super) const NOT_FOUND: u8 = 127;
 /// A shell adds this to the number of the signal that ended a command.
 const SIGNALLED: i32 = 128;
 

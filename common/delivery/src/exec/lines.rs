@@ -30,7 +30,7 @@ const CALL_TIME_MIN: Duration = Duration::from_secs(20);
 /// The results of a call beyond this size are dropped, as no more are kept for clients.
 const RESULTS_BYTES_MAX: usize = 64 << 20;
 
-/// One process at a time.
+/// An endpoint that passes operations to a process as lines. One process runs at a time.
 pub struct ByLines {
     command: CommandLine,
     running: Option<Running>,
@@ -41,7 +41,7 @@ pub struct ByLines {
 struct Running {
     guarded: Guarded,
     stdout: BufReader<ChildStdout>,
-    /// Its last line on stderr, once it has ended.
+    /// Returns the last line of the process on stderr, once the process has ended.
     error_line: JoinHandle<String>,
 }
 
@@ -50,7 +50,7 @@ enum Fault {
     Ended,
     /// It works, but its call takes too long. No operation has failed.
     Slow,
-    /// Its answer is invalid for this reason, which quotes it.
+    /// The answer of the process is invalid for this reason, which quotes the answer.
     Invalid(String),
     /// It is killed for this reason.
     Other(String),
@@ -257,14 +257,14 @@ async fn read_answers(
             AnswerLine::TooLong => Err(Failed::never(
                 "its answer is too long to be read: answer only with the documented fields",
             )),
-            AnswerLine::Readable(answer) => {
-                answer::of_line(&answer, operation.index, call.leader_term.is_some())
-                    .map_err(|why| Fault::Invalid(why.to_string()))?
-            }
+            AnswerLine::Readable(answer) => answer::of_line(&answer, operation.index, call.leader_term)
+                .map_err(|why| Fault::Invalid(why.to_string()))?,
         };
         if let Ok(Executed { result }) = &mut outcome {
             result_bytes += result.as_ref().map_or(0, Bytes::len);
-            result.take_if(|_| result_bytes > RESULTS_BYTES_MAX);
+            if result_bytes > RESULTS_BYTES_MAX {
+                *result = None;
+            }
         }
         outcomes.push(outcome);
     }

@@ -12,7 +12,7 @@ use super::output;
 /// The longest answer that is kept as it is, and the most that is kept of a longer answer.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Characters of the longest result in base64.
-const STRING_CHARS_MAX: usize = RESULT_BYTES_MAX.div_ceil(3) * 4;
+const STRING_CHARS_MAX: usize = crate::operation::base64_chars(RESULT_BYTES_MAX);
 
 /// A line that a process answers.
 #[derive(Debug, PartialEq, Eq)]

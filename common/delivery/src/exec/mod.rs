@@ -59,7 +59,7 @@ impl FromStr for CommandLine {
     }
 }
 
-/// Only the executable: arguments may be secrets.
+/// Shows only the executable, because arguments may be secrets.
 impl fmt::Display for CommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.program.display().fmt(f)

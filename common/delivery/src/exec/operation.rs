@@ -8,13 +8,14 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::answer::End;
+use super::guard::{NOT_FOUND, NOT_RUNNABLE};
 use super::guarded::{Guarded, Output};
 use super::{CommandLine, answer, environment, output};
 use crate::answer::{AttemptOutcomes, Failed, Outcome};
 use crate::endpoint::{Call, Endpoint};
 use crate::operation::Operation;
 
-/// One command at a time.
+/// An endpoint that starts a command for each operation. One command runs at a time.
 pub struct PerOperation {
     command: CommandLine,
     running: Option<Guarded>,
@@ -70,16 +71,16 @@ impl PerOperation {
             self.end().await;
             let limit = call.timeout;
             let failed = Failed::later(format!("it is killed, as it has not ended within {limit:?}"));
-            return Err(failed.about_endpoint(true).quoting(&error_line));
+            return Err(failed.about_endpoint().quoting(&error_line));
         };
         self.running = None;
         let end = end.map_err(|error| Failed::later(format!("its exit status cannot be read: {error}")))?;
-        let outcome = answer::of_command(end, stdout, &error_line, call.leader_term.is_some());
+        let outcome = answer::of_command(end, stdout, &error_line, call.leader_term);
         outcome.map_err(|failed| match end {
-            // The codes of the guard and of shells for a command that cannot be started.
-            End::Exit(126 | 127) => {
+            // The guard and shells use these codes for a command that cannot be started.
+            End::Exit(code) if code == i32::from(NOT_RUNNABLE) || code == i32::from(NOT_FOUND) => {
                 let summary = format!("{end}: cannot run {}, or a command in it", self.command);
-                failed.about_endpoint(true).summarized(summary)
+                failed.about_endpoint().summarized(summary)
             }
             End::Exit(_) | End::Signal(_) => failed,
         })

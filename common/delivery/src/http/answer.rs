@@ -35,19 +35,19 @@ pub(super) struct Head<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Meaning {
     Executed,
-    /// With a message for the user where the response does not say what to do.
+    /// The operation is not executed. There is a message for the user where the response does not say what to do.
     Failed(Kind, Option<String>),
 }
 
-/// `is_fenced`: the request carried the leader's term.
-pub(super) fn meaning(head: Head<'_>, is_fenced: bool, now: SystemTime) -> Meaning {
+/// Interprets a response. `leader_term` is the term that the request carried, if any.
+pub(super) fn meaning(head: Head<'_>, leader_term: Option<u64>, now: SystemTime) -> Meaning {
     let retry_after = head.retry_after.and_then(|text| wait(text, now));
     let later = Meaning::Failed(Kind::Later(retry_after.unwrap_or_default()), None);
     match head.status {
         200..=299 => Meaning::Executed,
         401 | 403 | 404 | 407 | 408 | 409 | 421 | 425 | 429 | 503 => later,
         413 if retry_after.is_some() => later,
-        412 if is_fenced => Meaning::Failed(Kind::Fenced, None),
+        412 if leader_term.is_some() => Meaning::Failed(Kind::Fenced, None),
         300..=399 => {
             let to = head.location.map_or_else(String::new, |location| {
                 format!(" to {}", printable_line(location.as_bytes()))
@@ -111,7 +111,7 @@ mod tests {
             (&[100, 101, 199, 600, 999], &later),
         ] {
             for &status in statuses {
-                assert_eq!(&meaning(head(status, None), false, now()), expected, "{status}");
+                assert_eq!(&meaning(head(status, None), None, now()), expected, "{status}");
             }
         }
     }
@@ -121,16 +121,16 @@ mod tests {
         let statuses: Vec<u16> = (100..=999).filter(|status| is_about_endpoint(*status)).collect();
         assert_eq!(statuses, [401, 403, 404, 407, 429, 502, 503, 504]);
         for status in statuses {
-            let found = meaning(head(status, None), false, now());
+            let found = meaning(head(status, None), None, now());
             assert!(matches!(found, Meaning::Failed(Kind::Later(_), _)), "{status}");
         }
     }
 
     #[test]
     fn status_412_is_retried_only_with_a_leader_term() {
-        for (is_fenced, kind) in [(true, Kind::Fenced), (false, Kind::Never)] {
+        for (leader_term, kind) in [(Some(3), Kind::Fenced), (None, Kind::Never)] {
             let expected = Meaning::Failed(kind, None);
-            assert_eq!(meaning(head(412, None), is_fenced, now()), expected);
+            assert_eq!(meaning(head(412, None), leader_term, now()), expected);
         }
     }
 
@@ -142,7 +142,7 @@ mod tests {
             ("soon", Kind::Never),
         ] {
             assert_eq!(
-                meaning(head(413, Some(text)), false, now()),
+                meaning(head(413, Some(text)), None, now()),
                 Meaning::Failed(kind, None)
             );
         }
@@ -156,7 +156,7 @@ mod tests {
                     location: location.map(str::to_owned),
                     ..head(status, Some("9"))
                 };
-                let Meaning::Failed(Kind::Never, Some(message)) = meaning(head, false, now()) else {
+                let Meaning::Failed(Kind::Never, Some(message)) = meaning(head, None, now()) else {
                     panic!("{status}");
                 };
                 assert!(
@@ -184,7 +184,7 @@ mod tests {
         ] {
             for (status, heeded) in [(404, true), (409, true), (429, true), (503, true), (500, false)] {
                 let retry_after = Duration::from_secs(if heeded { expected } else { 0 });
-                let found = meaning(head(status, Some(text)), false, now());
+                let found = meaning(head(status, Some(text)), None, now());
                 assert_eq!(
                     found,
                     Meaning::Failed(Kind::Later(retry_after), None),

@@ -19,7 +19,7 @@ const BATCH_TYPE: &str = "application/cloudevents-batch+json";
 const DEFAULT_TYPE_BYTES_MAX: usize = 255;
 const SPEC_VERSION: &str = "1.0";
 const EVENT_TYPE: &str = "io.raftlog.operation";
-/// What the HTTP binding of CloudEvents encodes in the values of headers, besides all that is not ASCII.
+/// The characters that the HTTP binding of CloudEvents encodes in the values of headers, besides all that are not ASCII.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
 /// The part of a request that depends on its operations.
@@ -148,9 +148,11 @@ impl Message {
         if let Some(term) = call.leader_term {
             headers.insert(HeaderName::from_static("raftlog-leader-term"), term.into());
         }
-        let key = batch_key(call);
-        let body = body.into();
-        Ok(Self { key, headers, body })
+        Ok(Self {
+            key: batch_key(call),
+            headers,
+            body: body.into(),
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow, bail};
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 
-/// More headers than servers accept.
+/// The most headers that can be configured. Servers do not accept more.
 const HEADERS_MAX: usize = 100;
 /// Headers that the replicator sets itself. A prefix ends with `-`.
 const OWN: [&str; 7] = [

@@ -1,6 +1,6 @@
 //! Decides whether a submitter's `content-type` may become that of a request.
 
-/// With such a type, a receiver would take the event's attributes from the submitter's data.
+/// If a content type began like this, a receiver would take the event's attributes from the submitter's data.
 const FORGED: &str = "application/cloudevents";
 
 /// Returns the text if it is exactly one media type of RFC 9110 in ASCII, and not that of a structured CloudEvent. Receivers differ in how

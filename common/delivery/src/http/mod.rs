@@ -42,7 +42,7 @@ pub use url::SecretUrl;
 const REASON_BYTES_MAX: usize = 4 << 10;
 const REASON_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// One URL, and at most one connection to it.
+/// An endpoint that posts to one URL, over at most one connection.
 pub struct Http {
     connection: Connection,
     url: SecretUrl,
@@ -71,14 +71,15 @@ struct Settings {
 }
 
 impl Files {
-    /// The contents at `begin` or later. Attempts that wait for the same read share the next.
+    /// The contents of the files, as read after `begin`. Attempts that have waited during one read share the next read.
     async fn since(&mut self, begin: Instant) -> Result<Settings, Failed> {
         if let Some((_, settings)) = self.last.as_ref().filter(|(read, _)| *read > begin) {
             return settings.clone();
         }
         let now = Instant::now();
         let settings = self.read().await.map_err(unsent);
-        self.last.insert((now, settings)).1.clone()
+        self.last = Some((now, settings.clone()));
+        settings
     }
 
     async fn read(&mut self) -> anyhow::Result<Settings> {
@@ -242,7 +243,7 @@ impl Http {
         };
         let (response, open, settings) = sent?;
         let head = head(&response, &self.url);
-        let (kind, message) = match meaning(head, call.leader_term.is_some(), SystemTime::now()) {
+        let (kind, message) = match meaning(head, call.leader_term, SystemTime::now()) {
             // The endpoint has executed the operation, even where its body breaks off.
             Meaning::Executed => {
                 let result = match body(response, RESULT_BYTES_MAX, until).await {
@@ -265,7 +266,10 @@ impl Http {
             ),
             _ => status.to_string(),
         };
-        let failed = Failed::new(kind, why).about_endpoint(is_about_endpoint(status.as_u16()));
+        let mut failed = Failed::new(kind, why);
+        if is_about_endpoint(status.as_u16()) {
+            failed = failed.about_endpoint();
+        }
         Err(failed.quoting(&reason))
     }
 }

@@ -10,7 +10,7 @@ use reqwest::header::{HeaderName, HeaderValue, InvalidHeaderValue};
 use ring::hmac;
 
 const PREFIX: &str = "whsec_";
-/// Each one costs a pass over the body. A rotation needs two.
+/// The most secrets that sign a request. Each secret costs a pass over the body, and a rotation needs only two.
 const SECRETS_MAX: usize = 16;
 /// The official libraries accept secrets without padding.
 const SECRET_BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -20,10 +20,10 @@ const SECRET_BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// At least one secret.
+/// The secrets that sign requests. There is at least one.
 pub(super) struct Secrets {
     keys: Vec<hmac::Key>,
-    /// The same in base64, to hide them in answers.
+    /// The secrets in base64, so that they can be hidden where an answer repeats them.
     texts: Vec<String>,
 }
 

@@ -206,7 +206,8 @@ fn differing(situation: &Situation<'_>) -> Option<Finding> {
     if groups.len() < 2 {
         return None;
     }
-    let has = |on_leader| groups.keys().any(|(_, found)| *found == on_leader);
+    let some_on_leader = groups.keys().any(|(_, on_leader)| *on_leader);
+    let some_on_every_node = groups.keys().any(|(_, on_leader)| !*on_leader);
     let settings = groups.iter().map(|((kind, on_leader), nodes)| {
         let execute_on = if *on_leader { "leader" } else { "every-node" };
         format!(
@@ -219,7 +220,7 @@ fn differing(situation: &Situation<'_>) -> Option<Finding> {
         impact: Impact::Execution,
         nodes: groups.values().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect(),
         cause: format!("The replicators differ in their executor settings: {}", settings.collect::<Vec<_>>().join("; ")),
-        consequence: if has(true) && has(false) {
+        consequence: if some_on_leader && some_on_every_node {
             "Operations are delivered twice or more: by the leader's replicator, and by each replicator with every-node"
         } else if groups.keys().any(|(kind, _)| *kind == "state-machine") {
             "What is done with an operation, and its result, depend on which node leads. A state machine that is added applies the whole \

@@ -21,7 +21,7 @@ pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     findings.into_iter().flatten().collect()
 }
 
-/// What is worth knowing although nothing is wrong. Each is a sentence without its period.
+/// Facts that are worth knowing although nothing is wrong. Each is a sentence without its period.
 pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
     level_note(situation)
         .into_iter()
@@ -101,10 +101,10 @@ fn retention(situation: &Situation<'_>) -> Option<Finding> {
         .iter()
         .filter_map(|view| Some((view.node, member::replicator_retains_all(view)?)));
     let replicators: BTreeMap<u32, bool> = replicators.collect();
-    let name = |setting: bool| {
+    let those_with = |retain_all: bool| {
         let with = |all: &BTreeMap<u32, bool>| -> Vec<u32> {
             all.iter()
-                .filter(|(_, has)| **has == setting)
+                .filter(|(_, has)| **has == retain_all)
                 .map(|(node, _)| *node)
                 .collect()
         };
@@ -118,10 +118,10 @@ fn retention(situation: &Situation<'_>) -> Option<Finding> {
         let parts: Vec<String> = parts.into_iter().flatten().collect();
         (!parts.is_empty()).then(|| parts.join(" and on "))
     };
+    let [with_flag, without_flag] = [true, false].map(those_with);
     let cause = format!(
         "Members differ in --retain-all: it is set on {}, but not on {}",
-        name(true)?,
-        name(false)?
+        with_flag?, without_flag?
     );
     let lacks_it = |node: &u32| nodes.get(node) == Some(&false) || replicators.get(node) == Some(&false);
     Some(Finding {
@@ -150,7 +150,7 @@ fn clocks(situation: &Situation<'_>) -> Option<Finding> {
         let direction = if *offset > median { "ahead" } else { "behind" };
         format!(
             "that of node {node} is {} {direction}",
-            words::time(offset.abs_diff(median) / 1_000)
+            words::time(offset.abs_diff(median) / words::MICROS_PER_MILLI)
         )
     });
     let described: Vec<String> = described.collect();

@@ -72,7 +72,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// What a problem means for clients.
+/// The effect of a problem on clients.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub enum Impact {
@@ -82,22 +82,22 @@ pub enum Impact {
     Degraded,
     /// Committed operations are not executed as they should be.
     Execution,
-    /// None at present, as far as it is known.
+    /// The problem has no effect at present, as far as is known.
     Notice,
 }
 
 /// A problem. Each text is a sentence without its period.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub struct Finding {
-    /// Its kind.
+    /// The kind of the problem.
     pub problem: Problem,
-    /// What it means for clients.
+    /// The effect of the problem on clients.
     pub impact: Impact,
     /// Numbers of the nodes that have the problem, as far as they are known.
     pub nodes: Vec<u32>,
-    /// What is wrong.
+    /// A sentence that says what is wrong.
     pub cause: String,
-    /// What follows from it.
+    /// A sentence that says what follows from the problem.
     pub consequence: String,
     /// The next step, with its command.
     pub next: String,

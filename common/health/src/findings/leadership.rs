@@ -10,6 +10,9 @@ use crate::{
     words,
 };
 
+/// A finding quotes at most this many failed connections, so that it stays short.
+const QUOTED_FAILURES_MAX: usize = 3;
+
 pub(super) fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
     if !situation.has_members() {
         let finding = if situation.unformed.is_empty() {
@@ -219,7 +222,7 @@ fn no_majority(situation: &Situation<'_>) -> Finding {
 
 fn no_connection(situation: &Situation<'_>, isolated: &[&NodeStatus]) -> Finding {
     let failures = isolated.iter().copied().flat_map(member::failed_connections);
-    let failures: Vec<String> = failures.take(3).collect();
+    let failures: Vec<String> = failures.take(QUOTED_FAILURES_MAX).collect();
     Finding {
         problem: Problem::NoLeaderDisconnected,
         impact: Impact::Unavailable,

@@ -14,7 +14,7 @@ pub(super) fn finding(situation: &Situation<'_>) -> Option<Finding> {
     if size < OFFSET_MIN_MICROS {
         return None;
     }
-    let time = words::time(size / 1_000);
+    let time = words::time(size / words::MICROS_PER_MILLI);
     let (problem, cause, consequence, next) = if offset > 0 {
         (
             Problem::LogTimeAhead,

@@ -140,7 +140,7 @@ fn describe(
         impact: Impact::Degraded,
         nodes: numbers,
         cause,
-        consequence: situation.reserve(),
+        consequence: situation.effect_on_writes(),
         next: next.to_owned(),
     }
 }
@@ -215,7 +215,7 @@ fn not_added(view: &NodeStatus, situation: &Situation<'_>, advice: Advice) -> Fi
                 "Node {} has started without its data, so it is no longer the member that the others know",
                 view.node
             ),
-            consequence: situation.reserve(),
+            consequence: situation.effect_on_writes(),
             next: format!(
                 "start it with its earlier data directory, or else run `raftctl member replace {}`; on Kubernetes the operator does that",
                 view.node
@@ -277,7 +277,7 @@ fn out_of_reach(situation: &Situation<'_>) -> Vec<Finding> {
             "The leader cannot reach node {} at {}: {}",
             failure.node, failure.peer_address, failure.message
         ),
-        consequence: situation.reserve(),
+        consequence: situation.effect_on_writes(),
         next: "check the network, and the peer_address that `raftctl status -o yaml` shows for the node"
             .to_owned(),
     };

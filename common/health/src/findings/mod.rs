@@ -23,7 +23,7 @@ use crate::situation::Situation;
 pub struct Advice {
     /// The end of the sentence about these endpoints, none of which answers.
     pub without_answer: fn(&[&str]) -> &'static str,
-    /// What to do about the node at this address, which is no member, if an operator manages it.
+    /// The next step for the node at this address, which is no member, if an operator manages it.
     pub of_the_operator: fn(&str) -> Option<String>,
 }
 
@@ -34,12 +34,12 @@ pub fn feature_findings(situation: &Situation<'_>) -> Vec<Finding> {
     findings
 }
 
-/// What is worth knowing although nothing is wrong. Each is a sentence without its period.
+/// Facts that are worth knowing although nothing is wrong. Each is a sentence without its period.
 pub fn notes(situation: &Situation<'_>) -> Vec<String> {
     [sight::notes(situation), features::notes(situation)].concat()
 }
 
-/// All that is wrong, the most important first.
+/// All problems of the cluster, the most important first.
 pub fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
     let mut findings = leadership::findings(situation, advice);
     // Without a cluster, the states of its members say nothing more.

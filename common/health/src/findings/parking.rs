@@ -5,7 +5,7 @@ use raftlog_proto::v1::ParkingStatus;
 use super::{Finding, Impact, Problem};
 use crate::{situation::Situation, words};
 
-/// What to do about an operation that waits for space, and so is in no list.
+/// The next step for an operation that waits for space to be parked, and so is not listed yet.
 fn without_space(most: &ParkingStatus) -> &'static str {
     if most.operations == 0 {
         "the replicator's log has the operation's index and error; raise --parked-max, or, if it need never be executed, run `raftctl \

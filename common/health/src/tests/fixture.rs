@@ -167,7 +167,7 @@ pub(crate) fn failure(index: u64) -> ExecutorFailure {
     }
 }
 
-/// What the leader knows of a member that has answered it so long ago, and does not keep up.
+/// The leader's record of a member that last answered it this many milliseconds ago, and does not keep up.
 pub(crate) fn contact(node: u32, milliseconds: u64) -> MemberProgress {
     MemberProgress {
         member_id: node.into(),

@@ -64,7 +64,7 @@ pub struct Connection {
 #[derive(Debug)]
 enum Admission {
     Stays,
-    /// Until it is known whose connection it is.
+    /// The connection is in the reserve until it is known whose connection it is.
     OnTrial {
         /// Ends when the port has decided about the connection.
         decision: oneshot::Receiver<Infallible>,
@@ -87,7 +87,7 @@ struct Slot {
     id: Id,
     /// Set once [`Caller::admit`] has succeeded, which spares later calls the lock.
     is_admitted: AtomicBool,
-    /// Likewise for [`Caller::identify`].
+    /// Set once [`Caller::identify`] has been called, which spares later calls the lock.
     is_identified: AtomicBool,
     /// On a port that may use TLS.
     secured: Option<Secured>,
@@ -289,7 +289,8 @@ impl Connection {
     }
 
     fn report_handshake(&mut self, error: &io::Error) {
-        if !std::mem::replace(&mut self.is_reported, true) {
+        if !self.is_reported {
+            self.is_reported = true;
             self.caller
                 .slot
                 .port

@@ -75,8 +75,8 @@ impl Frames {
 
 /// Removes and returns the first bytes, at most `count`.
 fn split_off<'a>(bytes: &mut &'a [u8], count: usize) -> &'a [u8] {
-    let first;
-    (first, *bytes) = bytes.split_at(count.min(bytes.len()));
+    let (first, rest) = bytes.split_at(count.min(bytes.len()));
+    *bytes = rest;
     first
 }
 

@@ -22,7 +22,7 @@ pub(super) const IDLE_MIN: Duration = Duration::from_secs(1);
 /// The time until the first byte of a request.
 pub(super) struct Idle {
     ends: Instant,
-    /// Until the next attempt to offer the slot, and after the offer until `ends`.
+    /// Runs until the next attempt to offer the slot, and after the offer until `ends`.
     timer: Pin<Box<Sleep>>,
     /// Ends when another connection has taken the slot.
     offer: Option<oneshot::Receiver<Infallible>>,
@@ -112,7 +112,7 @@ impl Drop for Waiting {
     }
 }
 
-/// What a server of HTTP/1 does with a connection.
+/// The current activity of an HTTP/1 server on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
     AwaitsRequest,
@@ -132,7 +132,7 @@ impl Server {
         Self { timer, seen: 1 }
     }
 
-    /// What the server has begun since the last call, if anything.
+    /// The activity that the server has begun since the last call, if any.
     pub(super) fn change(&mut self) -> Option<Activity> {
         let changes = self.timer.changes.load(Ordering::Relaxed);
         if changes <= self.seen {

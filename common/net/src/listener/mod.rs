@@ -42,13 +42,13 @@ pub use secured::Channel;
 use secured::PortSecurity;
 use slots::{Accepted, Id, Slots};
 
-/// Each port may use this fraction (1/4) of the file descriptors. A process has at most three ports, which leaves a quarter for its own
-/// connections and files.
-const PORTS_SHARE: u64 = 4;
+/// Each port may use a quarter of the file descriptors. A process has at most three ports, which leaves a quarter for its own connections
+/// and files.
+const PORT_DIVISOR: u64 = 4;
 /// Maximum number of connections of a port, even if the system allows more: connections take memory as well.
 pub(crate) const CONNECTIONS_MAX: usize = 8_192;
-/// The part of a port's connections (1/8) that is reserved for the cluster itself.
-const RESERVE_SHARE: usize = 8;
+/// An eighth of a port's connections is reserved for the cluster itself.
+const RESERVE_DIVISOR: usize = 8;
 /// Pause after an error that the next attempt would meet as well, such as a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of connections that are accepted or refused before other tasks may run.
@@ -71,7 +71,7 @@ pub fn raise_descriptor_limit() -> u64 {
 
 /// Maximum number of connections of a port, for this number of file descriptors.
 pub fn connections_max(descriptors: u64) -> usize {
-    usize::try_from(descriptors / PORTS_SHARE)
+    usize::try_from(descriptors / PORT_DIVISOR)
         .unwrap_or(CONNECTIONS_MAX)
         .clamp(1, CONNECTIONS_MAX)
 }
@@ -134,10 +134,10 @@ impl Connections {
         self.bound_with(0, port, listener)
     }
 
-    /// Likewise, for a port that the cluster itself uses, and maybe clients as well. A part of the connections is reserved for the
-    /// cluster. The services of the port tell by [`Caller`] whose connection a call arrived on.
+    /// As [`Self::bound`], for a port that the cluster itself uses, and maybe clients as well. A part of the connections is reserved for
+    /// the cluster. The services of the port tell by [`Caller`] whose connection a call arrived on.
     pub fn bound_with_reserve(&self, port: &'static str, listener: TcpListener) -> BoundedListener {
-        self.bound_with(self.max / RESERVE_SHARE, port, listener)
+        self.bound_with(self.max / RESERVE_DIVISOR, port, listener)
     }
 
     fn bound_with(&self, reserved: usize, name: &'static str, listener: TcpListener) -> BoundedListener {
@@ -297,11 +297,15 @@ impl BoundedListener {
         let (id, decision) = match accepted {
             Some(Accepted::Client(id)) => (id, None),
             Some(Accepted::OnTrial { id, replaced }) => {
-                self.full(replaced);
+                if replaced {
+                    self.port.refused.inc();
+                }
+                self.warn_of_full_port();
                 (id, Some(decision))
             }
             None => {
-                self.full(true);
+                self.port.refused.inc();
+                self.warn_of_full_port();
                 return None;
             }
         };
@@ -316,9 +320,8 @@ impl BoundedListener {
         ))
     }
 
-    /// Clients have as many connections as they may have.
-    fn full(&mut self, is_refused: bool) {
-        self.port.refused.inc_by(is_refused.into());
+    /// Logs that clients have as many connections as they may have.
+    fn warn_of_full_port(&mut self) {
         let max = self.clients_max;
         self.warn(format_args!(
             "is full with {max} connections and closes new connections; close some or raise the limit of open files"

@@ -16,6 +16,10 @@ use raftlog_time::Time;
 /// connect all the time, a longer time would let fewer of the nodes' attempts in.
 const TRIAL_MIN: Duration = Duration::from_millis(100);
 
+/// Connections that manage the cluster are taken into the reserve only while less than half of it is in use, because monitors may hold
+/// many such connections.
+const MANAGEMENT_DIVISOR: usize = 2;
+
 /// Identifies an accepted connection of a port.
 pub(super) type Id = u64;
 
@@ -32,13 +36,13 @@ pub(super) struct Slots<S> {
     /// The number of offers that were taken.
     displaced: u64,
     internal: BTreeSet<Id>,
-    /// In the order of their arrival.
+    /// The connections on trial, in the order of their arrival.
     trials: BTreeMap<Id, Trial<S>>,
 }
 
 #[derive(Debug)]
 struct Trial<S> {
-    /// From then on, the connection gives up its slot to a new connection.
+    /// From this time on, the connection gives up its slot to a new connection.
     replaceable_at: Time,
     _signal: S,
 }
@@ -46,9 +50,9 @@ struct Trial<S> {
 /// How a connection was accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Accepted {
-    /// With a slot of its own.
+    /// The connection has the slot of a client.
     Client(Id),
-    /// In the reserve, until it is known whose connection it is.
+    /// The connection is in the reserve until it is known whose connection it is.
     OnTrial {
         id: Id,
         /// Another connection on trial lost its slot.
@@ -101,10 +105,10 @@ impl<S> Slots<S> {
         }
     }
 
-    /// The connection is used to manage the cluster. It has the slot of a client, or half of the reserve at most, because monitors may hold
-    /// many such connections.
+    /// Notes that the connection is used to manage the cluster. Unless it has the slot of a client, it counts as internal if the reserve
+    /// has room for it.
     pub(super) fn manage(&mut self, id: Id) {
-        if !self.clients.contains_key(&id) && self.internal.len() < self.reserved / 2 {
+        if !self.clients.contains_key(&id) && self.internal.len() < self.reserved / MANAGEMENT_DIVISOR {
             self.identify(id);
         }
     }

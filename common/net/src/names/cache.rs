@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout};
 
 /// Maximum number of names that are remembered.
 const NAMES_MAX: usize = 1_024;
-/// If the last addresses are known, an answer is waited for only during this part of the time.
-const PATIENCE_PART: u32 = 4;
+/// If earlier addresses of a host are known, a lookup is waited for only during a quarter of the time that the caller allows.
+const PATIENCE_DIVISOR: u32 = 4;
 /// While a lookup is slow, the answer to the previous one counts as current for this time. Its caller may not have waited for it.
 const CURRENT_FOR: Duration = Duration::from_secs(10);
 
@@ -42,7 +42,7 @@ pub struct Resolved {
 /// The known addresses of a name.
 #[derive(Debug, Clone, Default)]
 struct Known {
-    /// Of the last successful lookup.
+    /// The addresses from the last successful lookup.
     addresses: Vec<SocketAddr>,
     answered_at: Option<Instant>,
     /// Why the last lookup failed.
@@ -84,7 +84,7 @@ impl Names {
         let before = self.start_look_up(host, &known);
         let has_addresses = !watch.borrow().addresses.is_empty();
         let patience = if has_addresses {
-            within / PATIENCE_PART
+            within / PATIENCE_DIVISOR
         } else {
             within
         };
@@ -126,7 +126,8 @@ impl Names {
         let mut is_first = false;
         known.send_if_modified(|known| {
             finished = known.finished;
-            is_first = !std::mem::replace(&mut known.is_running, true);
+            is_first = !known.is_running;
+            known.is_running = true;
             false
         });
         if is_first {

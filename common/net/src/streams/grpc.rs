@@ -16,7 +16,7 @@ pub type Placeholder<M> = tokio_stream::Empty<Result<M, Status>>;
 #[derive(Clone)]
 struct Replacement(Arc<Mutex<Body>>);
 
-/// What precedes a message of this length that is not compressed.
+/// The bytes that precede an uncompressed message of this length.
 pub fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
     let length = u32::try_from(length).expect("a message is far smaller than 4 GiB");
     let [a, b, c, d] = length.to_be_bytes();

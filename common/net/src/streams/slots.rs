@@ -1,7 +1,7 @@
 //! Bounds the number of responses that stream the log.
 //!
-//! Each [`Kind`] but watches has reserved slots, so that no number of watches keeps it out. The common slots are on at most half of the
-//! connections of a port, so that watches do not keep out other clients either.
+//! Each response needs a slot. Every [`Kind`] but [`Kind::Following`] has reserved slots, so that no number of watches keeps it out. The
+//! other slots are common to the kinds.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,7 +16,10 @@ use thiserror::Error;
 use super::writers::Writers;
 use crate::budget::Client;
 
-/// What a slot is taken for.
+/// Common slots are on at most half of the connections of a port, so that watches do not keep out other clients.
+const CONNECTIONS_DIVISOR: usize = 2;
+
+/// The kind of response that a slot is taken for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A watch that does not end by itself.
@@ -123,7 +126,7 @@ impl Slots {
     ) -> Arc<Self> {
         Arc::new(Self {
             common_max,
-            connections_max: (port_connections_max / 2).max(1),
+            connections_max: (port_connections_max / CONNECTIONS_DIVISOR).max(1),
             taken: Mutex::default(),
             writers: Writers::default(),
             connected: connected.clone(),
@@ -152,8 +155,11 @@ impl Slots {
             self.refused.inc();
         })?;
         self.connected.inc();
-        let of = Arc::clone(self);
-        Ok(Arc::new(Slot { of, pool, client }))
+        Ok(Arc::new(Slot {
+            of: Arc::clone(self),
+            pool,
+            client,
+        }))
     }
 
     fn count(&self, kind: Kind, peer: Option<SocketAddr>) -> Result<Pool, Full> {

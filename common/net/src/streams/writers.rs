@@ -13,7 +13,8 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::sync::mpsc;
 
-/// Each costs about a write to a socket. Fewer would make the polls of the runtime count.
+/// The most tasks that are passed on at a time. Each task costs about one write to a socket. With fewer, the runtime would spend a
+/// noticeable part of its time polling its sockets in between.
 const READY_MAX: usize = 8;
 
 /// The queue. Its task begins with the first writer, and ends after this and all writers are dropped.
@@ -53,7 +54,7 @@ impl Writers {
             });
             let waker = Waker::from(Arc::clone(&queued));
             poll_fn(|_| {
-                // Not a store: this poll has to see what the wakes did that found the task queued.
+                // This is a swap and not a store, so that the poll sees the effects of those who woke the task while it was queued.
                 queued.is_woken.swap(false, Ordering::AcqRel);
                 writer.as_mut().poll(&mut Context::from_waker(&waker))
             })

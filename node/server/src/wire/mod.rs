@@ -32,7 +32,7 @@ use raftlog_raft::ids::{ClusterId, MemberId};
 use thiserror::Error;
 use tonic::Code;
 
-/// A message is malformed: the invalid field.
+/// A message is malformed. The value names the invalid field.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("bad {0}")]
 pub(crate) struct Malformed(pub(crate) &'static str);

@@ -38,6 +38,7 @@ enum End {
     Closed,
     /// The client's stream broke. The operations before that remain submitted, and are answered.
     Invalid(Status),
+    /// The leader is slow to read, and other streams need the credit of the current message.
     Evicted,
 }
 
