@@ -18,7 +18,7 @@ use crate::json;
 use crate::problem::Problem;
 
 /// While a budget is used up, a response that takes longer than this for one message is aborted.
-const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Why a response ends before it is complete.
 #[derive(Debug)]

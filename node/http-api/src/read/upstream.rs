@@ -1,6 +1,7 @@
 //! The messages of a watch or read at the replicator. A message is only taken when the budget allows it and its encoding; until then,
 //! flow control holds it back.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,11 +11,15 @@ use raftlog_access::{Reader, Sight};
 use raftlog_net::budget::{Budget, Client, Share};
 use raftlog_net::streams::Slot;
 use raftlog_net::streams::grpc::PREFIX_BYTES;
-use raftlog_proto::{MESSAGE_BYTES_MAX, SHORT_SUBJECTS_PAGE_BYTES_MAX, error, reason, v1};
+use raftlog_proto::{
+    MESSAGE_BYTES_MAX, SHORT_SUBJECTS_PAGE_BYTES_MAX, SUBJECTS_PAGE_BYTES_MAX, error, reason, v1,
+};
+use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::batch::{Batch, Format};
+use super::outlet::PATIENCE;
 use crate::backend::Replicator;
 use crate::shared::Budgets;
 
@@ -22,6 +27,10 @@ use crate::shared::Budgets;
 const SHORT_BYTES_MAX: usize = 8 << 10;
 /// Until it is encoded, a message counts this many times its length: in JSON, a byte takes up to six.
 pub(super) const GROWTH: usize = 8;
+/// A page of subjects is requested at most this often, and then refused.
+const PAGE_ATTEMPTS_MAX: usize = 5;
+/// Memory is reserved for this many times the length of a page, because the page can grow until it is requested again.
+const PAGE_HEADROOM: usize = 2;
 
 /// Makes the calls of one response.
 pub(super) struct Calls {
@@ -61,24 +70,48 @@ impl Calls {
     }
 
     /// A page of subjects, and a share that also allows its encoding.
+    ///
+    /// The replicator aborts a page that is not read while others wait for its memory. So a page that has to wait for the budget of this
+    /// node is given up, and requested again once memory is reserved for it.
     pub(super) async fn list_subjects(
         &self,
         request: &v1::ListSubjectsRequest,
     ) -> Result<(v1::ListSubjectsResponse, Share), Status> {
+        let mut reserved: Option<Share> = None;
+        for _ in 0..PAGE_ATTEMPTS_MAX {
+            let (upstream, length) = while_reserved(&mut reserved, self.open_page(request)).await?;
+            let needed = memory_for(length);
+            if let Some(mut share) = reserved.take().filter(|share| share.bytes() >= needed) {
+                share.shrink_to(needed);
+                return Ok((upstream.page(length).await?, share));
+            }
+            let mut share = budget_of_page(&self.budgets, length).share_for(self.slot.client());
+            if share.try_grow(needed) {
+                return Ok((upstream.page(length).await?, share));
+            }
+            drop(upstream);
+            let expected = (PAGE_HEADROOM * length).min(SUBJECTS_PAGE_BYTES_MAX);
+            share.grow(memory_for(expected.max(length))).await;
+            reserved = Some(share);
+        }
+        let message =
+            "this node has no memory for the page, as other responses are not read yet: try again later";
+        Err(error::status(
+            Code::ResourceExhausted,
+            reason::BACKPRESSURE,
+            message,
+        ))
+    }
+
+    /// Requests a page of subjects, and reads only its length.
+    async fn open_page(&self, request: &v1::ListSubjectsRequest) -> Result<(Upstream, usize), Status> {
         let body = self
             .replicator
             .list_subjects(&self.slot, self.sight, request)
             .await?;
         let mut upstream = self.upstream(body, Format::Page);
-        let (bytes, share) = upstream.message(budget_of_page).await?.ok_or_else(broken)?;
-        // A call that is left before its end would be reset.
-        if !upstream.is_at_end().await? {
-            return Err(broken());
-        }
-        Ok((
-            v1::ListSubjectsResponse::decode(bytes).map_err(|_| broken())?,
-            share,
-        ))
+        let length = upstream.next_length().await?.ok_or_else(broken)?;
+        Ok((upstream, length))
     }
 
     fn upstream(&self, body: Body, format: Format) -> Upstream {
@@ -116,11 +149,8 @@ impl Upstream {
         Ok(self.rest.is_empty())
     }
 
-    /// The bytes of the next message with their share, or `None` after the last.
-    async fn message(
-        &mut self,
-        budget_of: fn(&Budgets, usize) -> &Arc<Budget>,
-    ) -> Result<Option<(Bytes, Share)>, Status> {
+    /// The length of the next message, whose bytes then have to be taken; `None` after the last.
+    async fn next_length(&mut self) -> Result<Option<usize>, Status> {
         if self.is_at_end().await? {
             return Ok(None);
         }
@@ -132,16 +162,27 @@ impl Upstream {
         if length > MESSAGE_BYTES_MAX {
             return Err(broken());
         }
-        let mut share = budget_of(&self.budgets, length).share_for(self.client);
-        share.grow(size_of::<Batch>() + GROWTH * length).await;
-        Ok(Some((self.take(length).await?.into(), share)))
+        Ok(Some(length))
+    }
+
+    /// The only message of a call of `ListSubjects`.
+    async fn page(mut self, length: usize) -> Result<v1::ListSubjectsResponse, Status> {
+        let bytes = Bytes::from(self.take(length).await?);
+        // A call that is left before its end would be reset.
+        if !self.is_at_end().await? {
+            return Err(broken());
+        }
+        v1::ListSubjectsResponse::decode(bytes).map_err(|_| broken())
     }
 
     /// The next message, or `None` after the last. The call cannot go on if this is cancelled.
     pub(super) async fn next(&mut self) -> Result<Option<Batch>, Status> {
-        let Some((bytes, share)) = self.message(budget_of_operations).await? else {
+        let Some(length) = self.next_length().await? else {
             return Ok(None);
         };
+        let mut share = budget_of_operations(&self.budgets, length).share_for(self.client);
+        share.grow(memory_for(length)).await;
+        let bytes = Bytes::from(self.take(length).await?);
         let message = match &self.token {
             None => v1::WatchResponse::decode(bytes),
             Some(token) => v1::ReadResponse::decode(bytes).map(|read| v1::WatchResponse {
@@ -181,6 +222,25 @@ impl Upstream {
     }
 }
 
+/// The memory for a message of this length and its encoding.
+fn memory_for(length: usize) -> usize {
+    size_of::<Batch>() + GROWTH * length
+}
+
+/// Waits for the replicator. If that takes long, and others wait for the reserved memory, they get it.
+async fn while_reserved<T>(reserved: &mut Option<Share>, call: impl Future<Output = T>) -> T {
+    let mut call = pin!(call);
+    if let Some(share) = reserved {
+        tokio::select! {
+            biased;
+            outcome = &mut call => return outcome,
+            () = share.evicted(Instant::now() + PATIENCE) => {}
+        }
+        *reserved = None;
+    }
+    call.await
+}
+
 fn budget_of_operations(budgets: &Budgets, length: usize) -> &Arc<Budget> {
     if length <= SHORT_BYTES_MAX {
         &budgets.short
@@ -201,4 +261,115 @@ pub(super) fn broken() -> Status {
     let message =
         "this node's replicator has sent an incomplete or invalid response: continue at another node";
     error::status(Code::Unavailable, reason::NO_REPLICATOR, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use prometheus_client::metrics::counter::Counter;
+    use prometheus_client::metrics::gauge::Gauge;
+    use raftlog_net::streams::grpc::prefix;
+    use raftlog_net::streams::{Kind, Outlet, Slots};
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+    use crate::metrics::Metrics;
+
+    const PAGE_BYTES: usize = 1 << 20;
+
+    /// A replicator whose memory others wait for: it aborts a page that is not read in time. Each page is longer than the one before.
+    struct Impatient {
+        calls: AtomicUsize,
+        /// The time that each call after the first waits for the replicator's memory.
+        delay: Duration,
+    }
+
+    #[tonic::async_trait]
+    impl Replicator for Impatient {
+        fn slot(&self, kind: Kind, address: Option<SocketAddr>, client: Client) -> Result<Arc<Slot>, Status> {
+            let slots = Slots::new(1, 2, &Gauge::default(), &Counter::default());
+            Ok(slots.take_for(kind, address, client).unwrap())
+        }
+
+        async fn read(&self, _: &Arc<Slot>, _: Sight, _: &v1::ReadRequest) -> Result<Body, Status> {
+            Err(Status::unimplemented("it has only pages"))
+        }
+
+        async fn watch(&self, _: &Arc<Slot>, _: Sight, _: &v1::WatchRequest) -> Result<Body, Status> {
+            Err(Status::unimplemented("it has only pages"))
+        }
+
+        async fn list_subjects(
+            &self,
+            _: &Arc<Slot>,
+            _: Sight,
+            _: &v1::ListSubjectsRequest,
+        ) -> Result<Body, Status> {
+            let earlier_calls = self.calls.fetch_add(1, Ordering::Relaxed);
+            if earlier_calls > 0 {
+                sleep(self.delay).await;
+            }
+            let page = v1::ListSubjectsResponse {
+                next: "x".repeat(PAGE_BYTES + earlier_calls),
+                ..Default::default()
+            };
+            let bytes = [&prefix(page.encoded_len())[..], &page.encode_to_vec()].concat();
+            let (mut outlet, body) = Outlet::open(None);
+            tokio::spawn(async move {
+                if timeout(PATIENCE, outlet.write(&bytes)).await.is_ok() {
+                    outlet.complete_with(&Status::ok(""));
+                }
+            });
+            Ok(Body::new(body))
+        }
+    }
+
+    /// The calls of one client, and a share of another that has all memory for long responses.
+    async fn calls_without_memory(delay: Duration) -> (Calls, Share) {
+        let replicator = Arc::new(Impatient {
+            calls: AtomicUsize::new(0),
+            delay,
+        });
+        let calls = Calls {
+            slot: replicator.slot(Kind::Finite, None, Client(1)).unwrap(),
+            replicator,
+            budgets: Budgets::new(&Metrics::default()),
+            reader: Reader::default(),
+            sight: Sight::Full,
+        };
+        let mut everything = calls.budgets.long.share_for(Client(2));
+        everything.grow(usize::MAX).await;
+        (calls, everything)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn page_that_waits_for_the_memory_of_the_node_is_not_aborted() {
+        let (calls, everything) = calls_without_memory(Duration::ZERO).await;
+        let request = v1::ListSubjectsRequest::default();
+        let (listed, ()) = tokio::join!(calls.list_subjects(&request), async {
+            sleep(2 * PATIENCE).await;
+            drop(everything);
+        });
+        let (page, share) = listed.unwrap();
+        assert_eq!(page.next.len(), PAGE_BYTES + 1);
+        assert_eq!(share.bytes(), memory_for(page.encoded_len()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn page_that_waits_for_the_replicator_holds_up_no_other_client() {
+        let (calls, everything) = calls_without_memory(10 * PATIENCE).await;
+        let request = v1::ListSubjectsRequest::default();
+        let (listed, waited) = tokio::join!(calls.list_subjects(&request), async {
+            sleep(PATIENCE).await;
+            drop(everything);
+            let began = Instant::now();
+            calls.budgets.long.share_for(Client(3)).grow(usize::MAX).await;
+            began.elapsed()
+        });
+        assert_eq!(waited, PATIENCE);
+        assert_eq!(listed.unwrap().0.next.len(), PAGE_BYTES + 1);
+    }
 }
