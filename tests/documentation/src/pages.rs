@@ -9,24 +9,30 @@ const BEGIN: &str = "<!-- generated: ";
 const BEGIN_END: &str = " -->\n";
 const END: &str = "<!-- end -->";
 
-/// Every Markdown page that git tracks.
+/// Every Markdown page that `.gitignore` does not exclude, relative to `root`. It needs neither git nor `.git`.
 ///
 /// # Errors
-/// When git does not run, or lists no page.
+/// When a directory cannot be read, or there is no page.
 pub fn all(root: &Path) -> Result<Vec<PathBuf>, String> {
-    let output = std::process::Command::new("git")
-        .args(["ls-files", "*.md"])
-        .current_dir(root)
-        .output()
-        .map_err(|error| format!("cannot run git: {error}"))?;
-    if !output.status.success() || output.stdout.is_empty() {
-        return Err(format!(
-            "git lists no pages: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        ));
+    let files = ignore::WalkBuilder::new(root)
+        .hidden(false)
+        .parents(false)
+        .require_git(false)
+        .filter_entry(|entry| entry.file_name() != ".git")
+        .sort_by_file_path(Path::cmp)
+        .build();
+    let mut pages = Vec::new();
+    for file in files {
+        let file = file.map_err(|error| format!("cannot list the pages: {error}"))?;
+        if file.path().extension().is_some_and(|extension| extension == "md") {
+            let page = file.path().strip_prefix(root).expect("the walk began there");
+            pages.push(page.to_owned());
+        }
     }
-    let names = String::from_utf8(output.stdout).map_err(|error| error.to_string())?;
-    Ok(names.lines().map(PathBuf::from).collect())
+    if pages.is_empty() {
+        return Err(format!("{} has no pages", root.display()));
+    }
+    Ok(pages)
 }
 
 /// Writes the generated tables of all pages.

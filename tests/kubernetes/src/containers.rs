@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::command::try_run;
+use test_support::process::{Signal, signal};
 
 /// Returns the processes that have all these environment variables, given as `NAME=VALUE`.
 pub fn processes(variables: &[&str]) -> Vec<u32> {
@@ -38,7 +38,7 @@ pub fn beside(process: u32, name: &str) -> Vec<u32> {
 
 /// Kills a process, like a crash.
 pub fn kill(process: u32) -> Result<(), String> {
-    try_run("kill", &["-KILL", &process.to_string()]).map(drop)
+    signal(process, Signal::KILL).map_err(|error| format!("cannot kill process {process}: {error}"))
 }
 
 #[cfg(test)]

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 
-use crate::command::{root, run};
+use walkdir::WalkDir;
 
-/// The files with messages and samples.
-const FILES: [&str; 5] = [
+use crate::command::root;
+
+/// The files and directories with messages and samples.
+const PLACES: [&str; 3] = [
     "operator/src",
     "deploy/samples",
     "charts/raft-operator/templates/NOTES.txt",
-    ":!*/tests/*",
-    ":!*/tests.rs",
 ];
 /// A command in a sentence ends at one of these characters, or before one of these words.
 const ENDS: [&str; 10] = [",", "\",", ";", "`", "' ", ": ", ". ", "\")", "\" ", "\"\n"];
@@ -22,15 +23,27 @@ const NEXT_WORDS: [&str; 6] = ["and", "ends", "for", "in", "or", "to"];
 /// # Panics
 /// When a file cannot be read.
 pub fn commands() -> BTreeSet<Vec<String>> {
-    let files = run("git", &[&["ls-files", "--"], &FILES[..]].concat());
-    let text = |file: &str| {
-        let text = fs::read_to_string(root().join(file)).expect("the file");
-        match file.strip_suffix(".rs") {
-            Some(_) => messages(&text),
-            None => text.replace("{{ $namespace }}", "default"),
+    let is_test = |path: &Path| path.ends_with("tests") || path.ends_with("tests.rs");
+    let mut commands = BTreeSet::new();
+    for place in PLACES {
+        let entries = WalkDir::new(root().join(place)).into_iter();
+        for entry in entries.filter_entry(|entry| !is_test(entry.path())) {
+            let entry = entry.expect("the directory can be read");
+            if entry.file_type().is_file() {
+                commands.extend(find(&printed_text(entry.path())));
+            }
         }
-    };
-    files.lines().flat_map(|file| find(&text(file))).collect()
+    }
+    commands
+}
+
+fn printed_text(file: &Path) -> String {
+    let text = fs::read_to_string(file).expect("the file can be read");
+    if file.extension().is_some_and(|extension| extension == "rs") {
+        messages(&text)
+    } else {
+        text.replace("{{ $namespace }}", "default")
+    }
 }
 
 /// Source code without comments and tests, in which each string has one line.

@@ -3,7 +3,7 @@
 //! - [`requirements`] skips tests whose tools are missing, and [`harness`] reports them as ignored.
 //! - [`cargo`] starts builds, and [`alerts`] shortens the durations in alert rules.
 //! - [`variables`] reads numbers from environment variables.
-//! - [`wait`] polls conditions, [`process`] reads `/proc`, and [`port`] reserves ports.
+//! - [`wait`] polls conditions, [`process`] reads `/proc` and sends signals, and [`port`] reserves ports.
 
 pub mod alerts;
 pub mod cargo;

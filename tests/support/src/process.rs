@@ -1,6 +1,24 @@
-//! Processes, as `/proc` describes them (proc(5)).
+//! Processes, as `/proc` describes them (proc(5)), and signals for them: slim images have no `kill` binary.
 
-use std::fs;
+use std::{fs, io};
+
+use rustix::process::Pid;
+pub use rustix::process::Signal;
+
+/// Sends a signal to a process.
+pub fn signal(id: impl Into<u64>, signal: Signal) -> io::Result<()> {
+    Ok(rustix::process::kill_process(pid(id.into())?, signal)?)
+}
+
+/// Sends a signal to the process group that this process leads, as a terminal does.
+pub fn signal_group(leader: u32, signal: Signal) -> io::Result<()> {
+    Ok(rustix::process::kill_process_group(pid(leader.into())?, signal)?)
+}
+
+fn pid(id: u64) -> io::Result<Pid> {
+    let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
+    pid.ok_or_else(|| io::Error::other(format!("{id} is no ID of a process")))
+}
 
 /// Returns the children of a process, with their states.
 pub fn children(parent: u32) -> Vec<(u32, char)> {

@@ -11,7 +11,7 @@ use raftlog_proto::v1::ExecutorStatus;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tempfile::TempDir;
-use test_support::process::{children, is_running, is_stopped};
+use test_support::process::{Signal, children, is_running, is_stopped, signal};
 use test_support::requirements;
 use test_support::variables::{self, SEED};
 use test_support::wait::eventually_within;
@@ -223,9 +223,12 @@ async fn processes_of_a_command_end_with_the_replicator() {
             let id = program.id();
             let guard = children(id)[0].0;
             let target = if end == "guard" { guard } else { id };
-            let signal = if end == "guard" { "-KILL" } else { end };
-            let killed = Command::new("kill").args([signal, &target.to_string()]).status();
-            assert!(killed.unwrap().success());
+            let sent = if end == "-TERM" {
+                Signal::TERM
+            } else {
+                Signal::KILL
+            };
+            signal(target, sent).unwrap();
             let pids = pod.numbers("pids");
             // After the guard is killed, processes that left their group are not found.
             let found = if end == "guard" { &pids[..2] } else { &pids[..] };
@@ -234,7 +237,7 @@ async fn processes_of_a_command_end_with_the_replicator() {
             });
             drop(program);
             for pid in pids.iter().filter(|pid| is_running(**pid)) {
-                let _ = Command::new("kill").args(["-KILL", &pid.to_string()]).status();
+                let _ = signal(*pid, Signal::KILL);
             }
         }
     }
@@ -292,14 +295,7 @@ async fn a_process_in_lines_mode_answers_each_operation_with_a_line() {
     assert_eq!(text.lines().next(), Some(first));
     assert_eq!(pod.numbers("starts").len(), 1);
     // A process that ends without a pending operation causes no failure.
-    let process = pod.numbers("starts")[0].to_string();
-    assert!(
-        Command::new("kill")
-            .args(["-KILL", &process])
-            .status()
-            .unwrap()
-            .success()
-    );
+    signal(pod.numbers("starts")[0], Signal::KILL).unwrap();
     wait("the end of the process", || {
         !Path::new(&format!("/proc/{process}")).exists()
     });
@@ -395,8 +391,7 @@ async fn a_process_that_outlives_a_killed_guard_does_not_block_execution() {
     assert_eq!(pod.numbers("calls"), [1, 2, 2, 3]);
     let left = pod.numbers("left")[0];
     assert!(is_running(left), "it has the output open");
-    let killed = Command::new("kill").args(["-KILL", &left.to_string()]).status();
-    assert!(killed.unwrap().success());
+    signal(left, Signal::KILL).unwrap();
 }
 
 #[test_support::test]
@@ -456,8 +451,7 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
             recorded_before.push(node.durable_executed_index);
             // The replicator is stopped, so that it starts no further processes.
             let id = pod.program().id();
-            let stopped = Command::new("kill").args(["-STOP", &id.to_string()]).status();
-            assert!(stopped.unwrap().success());
+            signal(id, Signal::STOP).unwrap();
             wait("the replicator to stop", || is_stopped(id));
             let guards = children(id);
             pod.program.take().unwrap().kill();

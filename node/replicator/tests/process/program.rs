@@ -10,6 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
+use test_support::process::{Signal, signal};
 use tonic::transport::Channel;
 
 /// Time limit for conditions, which is long enough for a busy host.
@@ -140,14 +141,7 @@ impl Program {
 
     /// Sends SIGTERM, and returns the exit status.
     pub(crate) fn terminate(&mut self) -> ExitStatus {
-        let id = self.child.id().to_string();
-        assert!(
-            Command::new("kill")
-                .args(["-TERM", &id])
-                .status()
-                .unwrap()
-                .success()
-        );
+        signal(self.child.id(), Signal::TERM).unwrap();
         self.wait()
     }
 

@@ -9,6 +9,7 @@ use processes::namespace::Namespace;
 use processes::python::Python;
 use processes::reaper::Registration;
 use processes::{manual, network};
+use test_support::process::{Signal, signal_group};
 use test_support::{cargo, requirements};
 
 /// The command that keeps the first terminal busy.
@@ -201,12 +202,7 @@ impl Demo {
 
     /// Ctrl-C.
     fn stop(mut self) {
-        let group = format!("-{}", self.child.id());
-        let sent = Command::new("kill").args(["-INT", "--", &group]).status();
-        assert!(
-            sent.is_ok_and(|status| status.success()),
-            "the demo has ended by itself"
-        );
+        signal_group(self.child.id(), Signal::INT).expect("the demo has ended by itself");
         let status = self.child.wait().unwrap();
         assert!(status.success(), "after Ctrl-C the demo ended with {status}");
     }
