@@ -5,6 +5,8 @@ logs=target/ci
 scratch=$(mktemp -d)
 touch "$scratch/rows"
 notes=()
+# Selected parts that did not fit into the time limit.
+skipped_parts=()
 # The process groups that run steps in the background, by their scheduling policy.
 declare -A background=()
 trap 'kill -- "${background[@]/#/-}" 2>/dev/null || true; rm -rf "$scratch"' EXIT
@@ -19,6 +21,7 @@ cpu_seconds_at_start=$(cpu_seconds)
 
 is_step() { declare -F "step_$1" >/dev/null; }
 
+# The part SUITE:PART is the step SUITE with the argument PART.
 run_step() { # NAME
   local name=$1 began=$SECONDS log=$logs/$1.log TIMEFORMAT='%0U %0S' status user system row
   mkdir -p "$logs"
@@ -28,14 +31,14 @@ run_step() { # NAME
   {
     time (
       set -e
-      "step_$name"
+      "step_${name%%:*}" "${name#*:}"
       export -p | sed 's/^declare -x/declare -gx/' >"$scratch/$name.environment"
     ) 2>&1 | tee "$log"
     status=${PIPESTATUS[0]}
   } 2>"$scratch/$name.time"
   set -e
   read -r user system <"$scratch/$name.time"
-  row=$(printf '%-20s %5d s %6d CPU-s, from %4d s to %4d s' "$name" $((SECONDS - began)) $((user + system)) "$began" "$SECONDS")
+  row=$(printf '%-45s %5d s %6d CPU-s, from %4d s to %4d s' "$name" $((SECONDS - began)) $((user + system)) "$began" "$SECONDS")
   echo "$row" >>"$scratch/rows"
   echo "=== $row"
   if ((status != 0)); then
@@ -91,7 +94,7 @@ explain() { # STEP LOG STATUS
 }
 
 summary() {
-  local passed ignored line rows test_logs
+  local passed passed_count ignored ignored_count line rows test_logs
   mapfile -t rows <"$scratch/rows"
   mapfile -t test_logs < <(awk -v logs="$logs" '{ print logs "/" $1 ".log" }' "$scratch/rows")
   printf '\n=== passed in %d s, %d CPU-s\n' "$SECONDS" $(($(cpu_seconds) - cpu_seconds_at_start))
@@ -103,4 +106,9 @@ summary() {
   while read -r line; do
     if [[ $line ]]; then echo "    SKIPPED $line"; fi
   done <<<"$ignored"
+  for line in "${skipped_parts[@]}"; do echo "    SKIPPED, as it would end too late: .ci/run $line"; done
+  # Each test and each step counts once, and so does each part that did not fit. A run with a failure has ended before this line.
+  passed_count=$(awk '/^test result: ok/ { count += $4 } END { print count + 0 }' "${test_logs[@]}")
+  ignored_count=$(grep --count . <<<"$ignored" || true)
+  echo "$((passed_count + ${#rows[@]})) passed, 0 failed, $((ignored_count + ${#skipped_parts[@]})) skipped"
 }

@@ -2,7 +2,7 @@
 
 shared=../shared
 
-# Everything is compiled once, so incremental compilation would only take time and disk space.
+# Even if a contributor has turned it on: everything is compiled once, and the counts of instructions depend on it.
 export CARGO_INCREMENTAL=0
 export RUST_BACKTRACE=0
 export RAFT_TEST_REQUIRE_ALL=1

@@ -1,47 +1,98 @@
 # The suites that follow the steps of every run, if .ci/select.sh selects them. Sourced by .ci/run.
 
-# A row has a suite; the minutes that it takes at most on two cores with nothing compiled for it; the packages that it tests, together with
-# all crates that they are built from; and its own paths.
+# A row has a suite; the packages that it tests, together with all crates that they are built from; and its own paths.
 members=raft-operator,raft-node,raft-replicator
-on_kubernetes='operator/|charts/|deploy/(Dockerfile|samples/|[^/]*\.yaml)|tests/(kubernetes|support)/|\.ci/(cluster|node-fault)'
+on_kubernetes='charts/|deploy/(Dockerfile|samples/|[^/]*\.yaml)|tests/kubernetes/src/|\.ci/(cluster|node-fault)'
 # shellcheck disable=SC2034
 suites=(
-  "kubernetes_operator 21 $members $on_kubernetes"
-  "kubernetes_storage  16 $members,raftlog-archive $on_kubernetes|docs/operating/(backup|recovery)\.md|cli/ctl/src/commands/(archive|snapshot)/"
-  "kubernetes_security 15 $members $on_kubernetes"
-  "kubernetes_others   25 raft-operator,raftctl,key-value $on_kubernetes|sdk/(python|examples/ledger)/"
-  'platform             5 - (charts|deploy|tests/platform)/'
-  'macos                6 raftctl sdk/rust/'
-  'guides               4 state-machine docs/guides/(rust|python)\.md|sdk/python/|tests/documentation/tests/manual/.*_guide'
-  'watermill            2 - sdk/go/|node/consumers/'
-  'benchmark            6 benchmark tests/benchmark/|tests/processes/tests/memory/'
-  'planted             20 simulation tests/simulation/'
-  'fuzz                18 raft-node,raft-replicator,raftlog-archive tests/fuzz/'
-  'docs                 4 raftctl,raft-operator,state-machine sdk/rust/'
-  'instructions        12 raft-node node/server/benches/'
-  'optimized           32 raftctl,raft-operator,key-value tests/(processes/src|released)/'
-  'throughput          45 raft-node,raft-replicator tests/(benchmark/src|released)/'
-  'packages            35 - Cargo\.|deploy/package|cli/raftctl/'
-  'release             75 - Cargo\.|charts/|deploy/|tests/release/'
+  "kubernetes_operator $members $on_kubernetes"
+  "kubernetes_storage  $members,raftlog-archive $on_kubernetes"
+  "kubernetes_security $members $on_kubernetes"
+  "kubernetes_others   raft-operator,raftctl,key-value $on_kubernetes"
+  'platform            - (charts|deploy|tests/platform)/'
+  'macos               raftctl sdk/rust/'
+  'guides              state-machine docs/guides/(rust|python)\.md|sdk/python/|tests/documentation/tests/manual/.*_guide'
+  'watermill           - sdk/go/|node/consumers/'
+  'benchmark           benchmark tests/benchmark/|tests/processes/tests/memory/'
+  'soak                raft-node,raft-replicator tests/processes/(tests/nemesis/|tests/main/ledger|tests/main/archive_in_s3/restores)'
+  'minimal             - README\.md|Cargo\.toml|tests/(minimal|support/)'
+  'planted             simulation tests/simulation/|common/planted/'
+  'fuzz                raft-node,raft-replicator,raftlog-archive tests/fuzz/'
+  'docs                raftctl,raft-operator,state-machine sdk/rust/'
+  'instructions        raft-node node/server/benches/'
+  'optimized           raftctl,raft-operator,key-value tests/(processes/src|released)/'
+  'throughput          raft-node,raft-replicator tests/(benchmark/src|released)/'
+  'packages            - Cargo\.|deploy/package|cli/raftctl/'
+  'release             - Cargo\.|charts/|deploy/|tests/release/'
 )
 
-minutes_of() { # SUITE
-  printf '%s\n' "${suites[@]}" | awk -v suite="$1" '$1 == suite { print $2 }'
+# The parts of the suites, as SUITE or SUITE:PART, which the function step_SUITE runs. A row has a part; the minutes that it takes on two
+# cores after the steps that it needs; and any paths that are nearer to it than to the other parts.
+#
+# A part on Kubernetes is named after its modules in tests/kubernetes/tests/main, and these files are among its paths.
+# shellcheck disable=SC2034
+parts=(
+  'kubernetes_operator:operators                       7 operator/src/(controller/|lease|run)'
+  'kubernetes_operator:life                            8 operator/src/(controller/plan|resources)/'
+  'kubernetes_operator:failover                        6 node/raft/src/raft/(election|transfer)'
+  'kubernetes_storage:majority,backups,archives        7 docs/operating/(backup|recovery)\.md|cli/ctl/src/commands/(archive|snapshot)/'
+  'kubernetes_storage:copies,rewinds                   6 docs/operating/copies\.md'
+  'kubernetes_storage:storage,deletion                 9 node/storage/src/'
+  'kubernetes_security:security,rotation               8 common/(access|tls)/src/'
+  'kubernetes_security:upgrades                        8 tests/released/'
+  'kubernetes_security:rollbacks                       7 operator/(src/crd/|crd\.yaml)'
+  'kubernetes_others:executors,state_machines          8 sdk/(python|examples/ledger)/|node/executors/src/'
+  'kubernetes_others:consumers,applications            9 operator/src/controller/consumer/|cli/push/src/'
+  'kubernetes_others:rest                              8 tests/kubernetes/tests/main/'
+  'platform                                            5'
+  'macos                                               6'
+  'guides                                              4'
+  'watermill                                           2'
+  'benchmark                                           6'
+  'soak                                                7'
+  'minimal                                            25'
+  'planted:1of2                                        8'
+  'planted:2of2                                        8'
+  'fuzz                                                6'
+  'docs                                                5'
+  'instructions                                       12'
+  'optimized:released                                  3'
+  'optimized:processes                                12'
+  'throughput                                          8'
+  'packages                                            8'
+  'release                                            75'
+)
+
+# Steps that only parts need, and their minutes. A run spends them once, before the first such part.
+# shellcheck disable=SC2034
+declare -A minutes_of_step=([more_images]=3 [simulator]=6 [fuzz_targets]=12 [shipped]=28 [release_tools]=3)
+
+# Prints the parts of a suite, or the part of this name.
+parts_of() { # NAME
+  printf '%s\n' "${parts[@]%% *}" | awk -F : -v name="$1" '$1 == name || $0 == name'
 }
 
-operator_tests=(operators:: life:: failover::)
-storage_tests=(majority:: backups:: copies:: archives:: rewinds:: storage:: deletion::)
-security_tests=(security:: rotation:: upgrades:: rollbacks::)
-
-step_kubernetes_operator() { kubernetes_tests "${operator_tests[@]}"; }
-step_kubernetes_storage() { kubernetes_tests "${storage_tests[@]}"; }
-step_kubernetes_security() { kubernetes_tests "${security_tests[@]}"; }
-
-# All the rest, so that a new module is never left out.
-step_kubernetes_others() {
-  local covered=(first_steps:: "${operator_tests[@]}" "${storage_tests[@]}" "${security_tests[@]}")
-  kubernetes_tests "${covered[@]/#/--skip=}"
+# Prints the modules that parts on Kubernetes are named after.
+kubernetes_modules() {
+  printf '%s\n' "${parts[@]%% *}" | sed -n 's/^kubernetes_[a-z]*://p' | grep -vx rest | tr , '\n'
 }
+
+# Runs the tests of these modules. The part `rest` has all that no other part has, so that a new module is never left out.
+kubernetes_part() { # MODULE,...
+  local modules filters
+  if [[ $1 == rest ]]; then
+    mapfile -t modules < <(kubernetes_modules)
+    filters=(--skip=first_steps "${modules[@]/#/--skip=}")
+  else
+    IFS=, read -ra filters <<<"$1"
+  fi
+  kubernetes_tests "${filters[@]/%/::}"
+}
+
+step_kubernetes_operator() { kubernetes_part "$1"; }
+step_kubernetes_storage() { kubernetes_part "$1"; }
+step_kubernetes_security() { kubernetes_part "$1"; }
+step_kubernetes_others() { kubernetes_part "$1"; }
 
 step_platform() {
   helm_binary
@@ -78,10 +129,31 @@ step_benchmark() {
   run_tests cargo test -p benchmark --features harness
 }
 
+# The soak tests in full. The step tests runs them briefly.
+step_soak() {
+  RAFT_TEST_NEMESIS_SECONDS=45 run_tests cargo test -p processes --test nemesis
+  RAFT_TEST_LEDGER_SECONDS=45 RAFT_TEST_RESTORES=8 run_tests cargo test -p processes --test main -- ledger:: archive_in_s3::restores::
+}
+
+# The README's two commands, with only what the README names.
+step_minimal() {
+  run_tests tests/minimal/run
+}
+
+planted_test=(cargo test --profile simulation -p simulation --features planted-bugs --test planted)
+
+step_simulator() {
+  "${planted_test[@]}" --no-run
+}
+
 # Bugs planted on purpose, each of which the simulator has to find.
-step_planted() {
+step_planted() { # SHARE
   cargo clippy --locked --target-dir target/clippy -p simulation --features planted-bugs --all-targets -- -D warnings
-  run_tests cargo test --profile simulation -p simulation --features planted-bugs --test planted -- --nocapture
+  RAFT_TEST_SHARE=$1 run_tests "${planted_test[@]}" -- --nocapture
+}
+
+step_fuzz_targets() {
+  tests/fuzz/run build
 }
 
 step_fuzz() {
@@ -99,14 +171,13 @@ step_instructions() {
 
 # Builds the binaries of images and packages as deploy/Dockerfile does.
 shipped=(raftctl raft-node raft-replicator raft-operator key-value)
-build_shipped() {
+step_shipped() {
   CARGO_PROFILE_DIST_STRIP=symbols cargo build --locked --profile dist "${shipped[@]/#/--package=}"
 }
 
 # The binaries that users get pass the tests of real processes.
-step_optimized() {
+step_optimized() { # PART
   local directory=target/ci/optimized name
-  build_shipped
   rm -rf "$directory"
   mkdir -p "$directory"
   for name in "${shipped[@]}"; do
@@ -115,9 +186,12 @@ step_optimized() {
   done
   # These are in no image.
   cp target/debug/{raft-node-later,raftctl-archive,seats} "$directory"
-  # shellcheck disable=SC2154
-  tests/released/check "$directory" "$releases"
-  RAFT_TEST_PROGRAMS=$directory run_tests cargo test -p processes --tests
+  if [[ $1 == released ]]; then
+    # shellcheck disable=SC2154
+    tests/released/check "$directory" "$releases"
+  else
+    RAFT_TEST_PROGRAMS=$directory run_tests cargo test -p processes --tests
+  fi
 }
 
 # The shipped binaries commit about as fast as those of the last release, in turns with them. The limit leaves room for the noise of a
@@ -132,14 +206,12 @@ step_throughput() {
   mkdir -p "$baseline"
   for name in raft-node raft-replicator; do xz --decompress --stdout "$optimized/$release/bin/$name.xz" >"$baseline/$name"; done
   chmod +x "$baseline"/*
-  build_shipped
   cargo run --profile dist -p benchmark --features harness -- \
     speed --cases sdk --rounds 5 --duration 3s --programs target/dist --baseline "$baseline" --min-ratio 0.8
 }
 
 # The packages, and the binaries of cargo install, run without the source.
 step_packages() {
-  build_shipped
   CARGO_TARGET_DIR=$PWD/target deploy/package-test target/dist
 }
 

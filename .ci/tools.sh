@@ -29,7 +29,7 @@ step_tools() {
   typescript_tools
   conda_binary cargo-deny cargo-deny || cargo install --quiet --locked --debug --root target/ci/tools cargo-deny@0.19.0
   conda_binary actionlint actionlint || go_binary actionlint github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
-  go_binary grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4
+  conda_binary grpcurl grpcurl || go_binary grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4
   go_binary staticcheck honnef.co/go/tools/cmd/staticcheck@v0.8.2
   go_binary versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0
   azurite_blob

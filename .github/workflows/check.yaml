@@ -15,6 +15,4 @@ concurrency:
 
 jobs:
   check:
-    uses: ./.github/workflows/run.yaml
-    with:
-      command: .ci/run
+    uses: ./.github/workflows/suites.yaml

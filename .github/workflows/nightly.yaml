@@ -10,9 +10,9 @@ permissions:
 
 jobs:
   all:
-    uses: ./.github/workflows/run.yaml
+    uses: ./.github/workflows/suites.yaml
     with:
-      command: .ci/run --all
+      all: true
   advisories:
     uses: ./.github/workflows/run.yaml
     with:

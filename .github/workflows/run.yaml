@@ -7,6 +7,10 @@ on:
       command:
         type: string
         required: true
+      cache:
+        description: The name of the cache of compiled dependencies. Without one, everything is compiled.
+        type: string
+        default: ""
 
 jobs:
   run:
@@ -39,6 +43,15 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
+      - uses: Swatinem/rust-cache@v2
+        if: inputs.cache != ''
+        with:
+          shared-key: ${{ inputs.cache }}
+          workspaces: |
+            .
+            tests/fuzz
+          # Pull requests read the caches of main. Of the jobs that share the cache dev, the steps compile the most.
+          save-if: ${{ github.ref == 'refs/heads/main' && (inputs.cache != 'dev' || inputs.command == '.ci/run --steps') }}
       - run: ${{ inputs.command }}
         env:
           CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}

@@ -53,12 +53,22 @@ fn find(bug: Bug) -> Option<String> {
     })
 }
 
+/// The bugs of this run: all, or with `RAFT_TEST_SHARE=2of3` every third, beginning with the second.
+fn share_of_bugs() -> impl Iterator<Item = Bug> {
+    let share = std::env::var("RAFT_TEST_SHARE").unwrap_or_else(|_| "1of1".into());
+    let numbers = share
+        .split_once("of")
+        .and_then(|(number, count)| Some((number.parse().ok()?, count.parse().ok()?)));
+    let (number, count): (usize, usize) = numbers
+        .filter(|(number, count)| (1..=*count).contains(number))
+        .unwrap_or_else(|| panic!("RAFT_TEST_SHARE is {share}: give a share such as 1of2"));
+    Bug::ALL.iter().copied().skip(number - 1).step_by(count)
+}
+
 #[test]
 fn every_planted_bug_is_found() {
     let only = std::env::var("RAFT_TEST_BUGS").ok();
-    let bugs: Vec<Bug> = Bug::ALL
-        .iter()
-        .copied()
+    let bugs: Vec<Bug> = share_of_bugs()
         .filter(|bug| !KNOWN_GAPS.contains(bug))
         .filter(|bug| {
             only.as_ref()

@@ -1,5 +1,6 @@
 //! The workflows and files that a release is made of, against what the manual says about them.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use documentation::root;
@@ -38,11 +39,13 @@ fn users_trust_only_a_workflow_that_no_stranger_can_call() {
 
 #[test_support::test]
 fn a_push_to_main_runs_the_checks() {
-    let checks_main = |workflow: &Value| {
-        let mut jobs = workflow["jobs"].as_object().unwrap().values();
-        workflow["on"]["push"]["branches"][0] == "main" && jobs.any(|job| job["with"]["command"] == ".ci/run")
-    };
-    assert!(workflows().iter().any(|(_, workflow)| checks_main(workflow)));
+    let workflows: BTreeMap<String, Value> = workflows().into_iter().collect();
+    let check = &workflows["check.yaml"];
+    assert_eq!(check["on"]["push"]["branches"][0], "main");
+    assert_eq!(check["jobs"]["check"]["uses"], "./.github/workflows/suites.yaml");
+    let jobs = &workflows["suites.yaml"]["jobs"];
+    assert_eq!(jobs["steps"]["with"]["command"], ".ci/run --steps");
+    assert_eq!(jobs["parts"]["with"]["command"], ".ci/run ${{ matrix.part }}");
 }
 
 /// These directories are packaged without the rest of the repository, so a symbolic link would lead nowhere.
