@@ -60,12 +60,12 @@ fn hash_of(log: &[Logged]) -> String {
     format!("{hash:016x}")
 }
 
-/// Five nodes lose their disks. The cluster continues from a snapshot that was saved under load, first with one voter
-/// and then with five. Replicators that lost their directories, too, start from the snapshot. Replicators that have
+/// Three nodes lose their disks. The cluster continues from a snapshot that was saved under load, first with one voter
+/// and then with three. Replicators that lost their directories, too, start from the snapshot. Replicators that have
 /// executed later operations discard them.
 #[test_support::test]
 async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let in_session = |port| api::submit_in_session(port, "a session", 1, "in a session");
     let first = in_session(cluster.port(1)).await.expect("a leader").index;
     let load = cluster.load("before", 8, 6);
@@ -82,14 +82,14 @@ async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
         .expect("its log");
     let kept = usize::try_from(index).expect("an index");
     assert_eq!(saved["running_hash"], hash_of(&before[..kept]));
-    assert_eq!(saved["members"].as_array().map(Vec::len), Some(5));
+    assert_eq!(saved["members"].as_array().map(Vec::len), Some(3));
     assert!(number(&saved, "sessions") >= 8 && saved["crc_valid"] == true);
 
     cluster.kill_all().await;
     for node in cluster.numbers() {
         cluster.node(node).delete_directory();
     }
-    for node in [1, 2, 3] {
+    for node in [1, 2] {
         cluster.replicator(node).delete_directory();
     }
     let described = restore(&mut cluster, &file, 1, &["--dry-run"]).await;
@@ -127,10 +127,10 @@ async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
         "sessions are forgotten"
     );
 
-    for node in 2..=5 {
+    for node in 2..=3 {
         cluster.replicator(node).start();
         add(&mut cluster, node).await;
-        if node > 3 {
+        if node == 3 {
             let replicator = cluster.replicator(node).process();
             let ended = replicator.wait().await;
             let why = replicator.stderr().join(" ");

@@ -55,12 +55,12 @@ async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
 #[test_support::test]
 async fn a_corrupt_directory_is_refused_with_file_and_offset() {
     let (seed, mut random) = seed::announce("bad_data::a_corrupt_directory_is_refused_with_file_and_offset");
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("corrupt", 8, seed);
     load.wait_for_acknowledgements(300).await;
     let history = load.stop().await;
     cluster.settled_logs(&cluster.numbers()).await;
-    let victim = random.random_range(1..=5);
+    let victim = random.random_range(1..=3);
     cluster.node(victim).kill().await;
     let needle = format!(
         "corrupt-{}/{}",
@@ -119,7 +119,7 @@ fn contents(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 /// A torn last batch was never acknowledged by this node, and the other nodes have it.
 #[test_support::test]
 async fn a_torn_end_is_repaired_from_the_other_nodes() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("torn", 8, 9);
     load.wait_for_acknowledgements(100).await;
     let mut history = load.stop().await;

@@ -318,7 +318,7 @@ async fn help_lists_the_documented_flags_and_variables() {
 
 #[test_support::test]
 async fn a_port_in_use_is_reported() {
-    let cluster = Cluster::prepare(Options::quick()).await;
+    let cluster = Cluster::prepare(Options::quick().of(1)).await;
     let taken = cluster.spare_port(0).to_string();
     let _holder = TcpListener::bind(format!("127.0.0.1:{taken}")).expect("the port is reserved");
     let address = format!("127.0.0.1:{taken}");
@@ -358,7 +358,7 @@ async fn a_read_only_volume_is_reported() {
 }
 
 async fn assert_refused(directories: &[PathBuf]) {
-    let cluster = Cluster::prepare(Options::quick()).await;
+    let cluster = Cluster::prepare(Options::quick().of(1)).await;
     let listen = format!("127.0.0.1:{}", cluster.spare_port(1));
     let http = format!("127.0.0.1:{}", cluster.spare_port(2));
     for directory in directories {

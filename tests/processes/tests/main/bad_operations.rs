@@ -11,7 +11,7 @@ use tonic::Code;
 #[test_support::test]
 async fn operations_up_to_the_size_limit_are_accepted() {
     let (_, mut random) = seed::announce("bad_operations::operations_up_to_the_size_limit_are_accepted");
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
 
@@ -66,7 +66,7 @@ async fn operations_up_to_the_size_limit_are_accepted() {
 /// Every operation is printed on one line, and its bytes are stored unchanged.
 #[test_support::test]
 async fn operations_may_contain_all_bytes() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let long = "ü".repeat(130);
     let cut = format!("{}…(+4 bytes)", "ü".repeat(128));
     let table: [(&[u8], &str); 8] = [
@@ -104,7 +104,7 @@ async fn operations_may_contain_all_bytes() {
 
 #[test_support::test]
 async fn invalid_sessions_are_refused() {
-    let cluster = Cluster::start(Options::quick()).await;
+    let cluster = Cluster::start(Options::quick().of(3)).await;
     let request = |client_id: &str, sequence: u64| SubmitClientRequestRequest {
         operation: "x".into(),
         client_id: client_id.to_owned(),

@@ -14,13 +14,13 @@ const A_WHILE: Duration = Duration::from_secs(5);
 /// The first start needs all nodes, and reports those that are missing.
 #[test_support::test]
 async fn a_cluster_forms_once_all_nodes_have_started() {
-    let mut cluster = Cluster::prepare(Options::quick()).await;
-    for node in 1..=4 {
+    let mut cluster = Cluster::prepare(Options::quick().of(3)).await;
+    for node in 1..=2 {
         cluster.replicator(node).start();
         cluster.node(node).start();
     }
-    for node in 1..=4 {
-        cluster.wait_until_unready(node, &["Node 5"]).await;
+    for node in 1..=2 {
+        cluster.wait_until_unready(node, &["Node 3"]).await;
     }
     let refused = cluster
         .submit(1, "too early")
@@ -31,23 +31,23 @@ async fn a_cluster_forms_once_all_nodes_have_started() {
         matches!(reason.as_deref(), Some(reason::NO_LEADER)),
         "{refused:?}"
     );
-    holds_for(Duration::from_secs(2), "no cluster without node 5", async || {
-        check_unformed(&cluster, &[1, 2, 3, 4]).await
+    holds_for(Duration::from_secs(2), "no cluster without node 3", async || {
+        check_unformed(&cluster, &[1, 2]).await
     })
     .await;
-    cluster.replicator(5).start();
-    cluster.node(5).start();
+    cluster.replicator(3).start();
+    cluster.node(3).start();
     cluster.wait_until_ready().await;
-    cluster.submit(5, "now").await.expect("the cluster has formed");
+    cluster.submit(3, "now").await.expect("the cluster has formed");
     let identities: BTreeSet<u64> = identities(&cluster).await.into_iter().collect();
-    assert_eq!(identities.len(), 5, "every member has a different ID");
+    assert_eq!(identities.len(), 3, "every member has a different ID");
 }
 
 /// A node that lost its disk is a new member. As the old member, it could vote twice in a term, or lack entries that it
 /// acknowledged.
 #[test_support::test]
 async fn a_node_that_lost_its_directory_does_not_vote() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("directory", 16, 6);
     load.wait_for_acknowledgements(200).await;
     let leader = cluster.leader().await;
@@ -64,12 +64,9 @@ async fn a_node_that_lost_its_directory_does_not_vote() {
     load.wait_for_acknowledgements(200).await;
     let history = load.stop().await;
 
-    // Two of the four remaining voters are killed. With the vote of the new member, the other two could elect a leader.
-    let killed = [leader, cluster.others(&[leader, lost])[0]];
-    for node in killed {
-        cluster.node(node).kill().await;
-    }
-    let left = cluster.others(&killed);
+    // One of the two remaining voters is killed. With the vote of the new member, the other could become the leader.
+    cluster.node(leader).kill().await;
+    let left = cluster.others(&[leader]);
     for &node in &left {
         cluster.wait_until_unready(node, &[]).await;
     }
@@ -94,15 +91,13 @@ async fn a_node_that_lost_its_directory_does_not_vote() {
     )
     .await;
 
-    for node in killed {
-        cluster.node(node).start();
-    }
+    cluster.node(leader).start();
     let voters = cluster.others(&[lost]);
     cluster.wait_until_nodes_are_ready(&voters).await;
     cluster
-        .submit(voters[0], "four voters work")
+        .submit(voters[0], "two voters work")
         .await
-        .expect("four of five voters are a majority");
+        .expect("two of three voters are a majority");
     let logs = cluster.settled_logs(&voters).await;
     assert_eq!(processes::history::check(&history, &logs), Ok(()));
     cluster.wait_until_unready(lost, &["does not list member"]).await;

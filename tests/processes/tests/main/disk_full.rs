@@ -47,21 +47,23 @@ async fn assert_logs_end_with(cluster: &Cluster, accepted: &[Vec<u8>]) {
 async fn start_on(volume: &Volume) -> Cluster {
     Cluster::start(Options {
         volumes: BTreeMap::from([(1, volume.path().to_owned())]),
-        ..Options::quick().with_node_flags(&["--snapshot-every-bytes", "16MiB"])
+        ..Options::quick()
+            .of(3)
+            .with_node_flags(&["--snapshot-every-bytes", "16MiB"])
     })
     .await
 }
 
 #[test_support::test]
 async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
-    let volumes = Volume::mount_each(3, VOLUME_MEBIBYTES);
+    let volumes = Volume::mount_each(2, VOLUME_MEBIBYTES);
     let mut cluster = Cluster::start(Options {
         volumes: volume::directories(&volumes),
-        ..Options::quick()
+        ..Options::quick().of(3)
     })
     .await;
     // The leader has space, and learns from the others that their disks are full.
-    cluster.make_leader(4).await;
+    cluster.make_leader(3).await;
     for volume in volumes.values() {
         volume.fill(0);
     }
@@ -94,7 +96,7 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
         "{through_a_follower:?}"
     );
     cluster.raftctl(&["submit", "by hand"]).await.expect(3, &["full"]);
-    let told = cluster.readiness(4).await.expect("it runs");
+    let told = cluster.readiness(3).await.expect("it runs");
     assert!(told.body.contains("submissions are refused"), "{told:?}");
 
     // Space on a majority of disks is enough.
@@ -108,9 +110,7 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
     })
     .await;
     accepted.push(last);
-    for node in [1, 3] {
-        volumes[&node].make_room();
-    }
+    volumes[&1].make_room();
     cluster.wait_until_ready().await;
     assert_logs_end_with(&cluster, &accepted).await;
 }
@@ -155,7 +155,7 @@ async fn a_follower_with_a_full_disk_delays_no_commit() {
         cluster
             .submit(2, operation(number))
             .await
-            .expect("four of five have room");
+            .expect("two of three have room");
     }
     volume.make_room();
     cluster.wait_until_ready().await;

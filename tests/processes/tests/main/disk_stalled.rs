@@ -12,11 +12,11 @@ use std::time::Duration;
 const VOLUME_MEBIBYTES: u32 = 256;
 
 /// A cluster with one node whose disk can be frozen.
-async fn cluster_with(volume: &Volume) -> Cluster {
+async fn cluster_with(nodes: u32, volume: &Volume) -> Cluster {
     let volumes = BTreeMap::from([(1, volume.path().to_owned())]);
     Cluster::start(Options {
         volumes,
-        ..Options::quick()
+        ..Options::quick().of(nodes)
     })
     .await
 }
@@ -35,7 +35,7 @@ async fn wait_until_stalled(cluster: &Cluster, node: u32, stalled: bool) {
 #[test_support::test]
 async fn a_leader_with_a_stalled_disk_transfers_leadership_and_recovers() {
     let volume = Volume::mount_disk(VOLUME_MEBIBYTES);
-    let mut cluster = cluster_with(&volume).await;
+    let mut cluster = cluster_with(3, &volume).await;
     cluster.make_leader(1).await;
     let frozen = volume.freeze();
     cluster
@@ -72,7 +72,7 @@ async fn a_leader_with_a_stalled_disk_transfers_leadership_and_recovers() {
 #[test_support::test]
 async fn a_node_with_a_stalled_disk_wins_no_election() {
     let volume = Volume::mount_disk(VOLUME_MEBIBYTES);
-    let mut cluster = cluster_with(&volume).await;
+    let mut cluster = cluster_with(5, &volume).await;
     cluster.make_leader(2).await;
     let frozen = volume.freeze();
     cluster

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 #[test_support::test]
 async fn acknowledged_operations_survive_killed_leaders() {
     let (seed, _) = seed::announce("failover::acknowledged_operations_survive_killed_leaders");
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("killed", CLIENTS, seed);
     for _ in 0..3 {
         load.wait_for_acknowledgements(500).await;
@@ -37,7 +37,7 @@ async fn acknowledged_operations_survive_killed_leaders() {
 #[test_support::test]
 async fn a_paused_leader_steps_down_when_it_resumes() {
     let (seed, _) = seed::announce("failover::a_paused_leader_steps_down_when_it_resumes");
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("frozen", CLIENTS, seed);
     load.wait_for_acknowledgements(500).await;
     let before = cluster.leader_among(&cluster.numbers()).await;
@@ -75,7 +75,7 @@ async fn a_paused_leader_steps_down_when_it_resumes() {
 async fn a_stopping_leader_transfers_leadership_first() {
     let (seed, _) = seed::announce("failover::a_stopping_leader_transfers_leadership_first");
     let election_timeout = Duration::from_secs(6);
-    let mut cluster = Cluster::start(Options::with_timings("6s..8s", "500ms")).await;
+    let mut cluster = Cluster::start(Options::with_timings("6s..8s", "500ms").of(3)).await;
     let load = cluster.load("leaving", 8, seed);
     load.wait_for_acknowledgements(100).await;
     // A terminal that closes sends SIGHUP, and the shell sends it again. Processes that were started with `nohup` ignore it, also if only
@@ -155,7 +155,7 @@ async fn a_program_that_is_started_too_early_waits_for_the_end_of_the_previous_p
 
 #[test_support::test]
 async fn leadership_is_transferred_on_request() {
-    let mut cluster = Cluster::start(Options::with_timings("6s..8s", "500ms")).await;
+    let mut cluster = Cluster::start(Options::with_timings("6s..8s", "500ms").of(3)).await;
     let load = cluster.load("transfer", 8, 3);
     for _ in 0..3 {
         load.wait_for_acknowledgements(50).await;

@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 /// Returns a cluster, and the statuses of its leader and of a follower.
 async fn cluster_and_views() -> (Cluster, NodeStatus, NodeStatus) {
-    let cluster = Cluster::start(Options::with_default_timings()).await;
+    let cluster = Cluster::start(Options::with_default_timings().of(3)).await;
     cluster.submit(1, "before").await.expect("the cluster works");
     let leader = cluster.leader_among(&cluster.numbers()).await;
     let follower = cluster.others(&[leader.node])[0];

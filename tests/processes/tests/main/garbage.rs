@@ -69,7 +69,7 @@ async fn send_garbage(port: u16, bytes: &[u8]) {
 #[test_support::test]
 async fn garbage_on_any_port_does_not_affect_the_cluster() {
     let (_, mut random) = seed::announce("garbage::garbage_on_any_port_does_not_affect_the_cluster");
-    let mut cluster = Cluster::start(Options::with_default_timings()).await;
+    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
     let before = cluster.leader_among(&cluster.numbers()).await;
     let node = before.node;
     let mut noise = vec![0; 64 << 10];
@@ -134,7 +134,7 @@ fn noise(random: &mut impl Rng, length: usize) -> Vec<u8> {
 #[test_support::test]
 async fn malformed_messages_are_refused_by_every_method() {
     let (_, mut random) = seed::announce("garbage::malformed_messages_are_refused_by_every_method");
-    let mut cluster = Cluster::start(Options::with_default_timings()).await;
+    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
     let before = cluster.leader_among(&cluster.numbers()).await;
     let node = before.node;
     let to_node = cluster.port(node);

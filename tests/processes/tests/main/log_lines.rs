@@ -94,7 +94,7 @@ async fn candidate_and_voters_print_the_election() {
 /// Heartbeat lines are printed once per interval for every follower. Batches under load print no lines.
 #[test_support::test]
 async fn heartbeat_lines_are_printed_at_the_interval_under_load() {
-    let mut cluster = Cluster::start(Options::with_default_timings()).await;
+    let mut cluster = Cluster::start(Options::with_default_timings().of(3)).await;
     let leader = cluster.leader().await;
     let followers = cluster.others(&[leader]);
     let load = cluster.load("pace", 8, 1);
@@ -126,7 +126,7 @@ async fn heartbeat_lines_are_printed_at_the_interval_under_load() {
 /// Execution lines are never dropped, and the last commitIndex line has the final state.
 #[test_support::test]
 async fn request_lines_are_limited_and_execution_lines_are_complete() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let began = Instant::now();
     let load = cluster.load("flood", 32, 2);
     load.wait_for_acknowledgements(2_000).await;

@@ -41,7 +41,7 @@ async fn submit(cluster: &Cluster, operations: std::ops::RangeInclusive<u32>) {
 
 #[test_support::test]
 async fn a_node_with_a_different_log_stops_and_rejoins_by_replacement() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     submit(&cluster, 1..=40).await;
     cluster.settled_logs(&cluster.numbers()).await;
     let leader = cluster.leader().await;

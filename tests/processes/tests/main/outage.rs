@@ -9,7 +9,7 @@ use rand::RngExt;
 async fn acknowledged_operations_survive_a_kill_of_all_processes() {
     let (seed, mut random) =
         seed::announce("outage::acknowledged_operations_survive_a_kill_of_all_processes");
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("outage", 64, seed);
     for _ in 0..4 {
         load.wait_for_acknowledgements(random.random_range(1..1_500))
@@ -26,7 +26,7 @@ async fn acknowledged_operations_survive_a_kill_of_all_processes() {
 /// After a clean stop of all processes, each operation has exactly one execution line.
 #[test_support::test]
 async fn a_clean_restart_repeats_no_operation() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("clean", 16, 4);
     load.wait_for_acknowledgements(500).await;
     let mut history = load.stop().await;

@@ -17,7 +17,7 @@ use tonic::Code;
 async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
     let test = "queries::queries_are_linearizable_while_leaders_are_killed_and_paused";
     let (seed, _) = seed::announce(test);
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("queried", 8, seed);
     let numbers = cluster.numbers();
     let pods: Vec<_> = numbers

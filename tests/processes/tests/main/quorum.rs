@@ -80,7 +80,7 @@ async fn five_nodes_tolerate_two_failures_and_not_three() {
 /// Sessions survive a change of the leader and a restart of all processes.
 #[test_support::test]
 async fn a_repeated_sequence_is_appended_once() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let submit = async |cluster: &Cluster, node: u32| {
         eventually("a repeated submission to be answered", async || {
             let answer =

@@ -13,7 +13,7 @@ use std::path::Path;
 
 #[test_support::test]
 async fn raftctl_submits_reads_and_reports() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let leader = cluster.leader().await;
 
     let status = cluster.raftctl(&["status"]).await;
@@ -79,7 +79,7 @@ async fn raftctl_submits_reads_and_reports() {
         .await
         .expect(1, &[&follower.to_string()]);
     cluster
-        .raftctl(&["submit", "four are enough"])
+        .raftctl(&["submit", "two are enough"])
         .await
         .expect(0, &[]);
     cluster
@@ -137,7 +137,7 @@ async fn check_resumed_watches(cluster: &Cluster, json: &str) {
 /// The nodes name the other members and the replicators, so that a single address is enough.
 #[test_support::test]
 async fn a_saved_address_leads_to_all_members_and_replicators() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let other = Cluster::start(Options::quick().of(1)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
@@ -213,7 +213,7 @@ async fn errors_say_whether_anything_was_changed() {
 
 #[test_support::test]
 async fn an_unreachable_cluster_is_reported_in_one_line() {
-    let cluster = Cluster::prepare(Options::quick()).await;
+    let cluster = Cluster::prepare(Options::quick().of(3)).await;
     let table: [(&[&str], i32, &str); 6] = [
         (&["submit", "--timeout", "1s", "x"], 3, "127.0.0.1"),
         (&["query", "--timeout", "1s", "last"], 3, "127.0.0.1"),
@@ -222,9 +222,12 @@ async fn an_unreachable_cluster_is_reported_in_one_line() {
         (&["watch", "--timeout", "1s"], 1, "127.0.0.1"),
         (&["leader", "transfer", "--timeout", "1s"], 3, "127.0.0.1"),
     ];
-    for (command, code, named) in table {
+    // Most of them wait for their timeout, so they run at the same time.
+    let runs = table.map(|(command, _, _)| cluster.raftctl(command));
+    let all_finished = futures::future::join_all(runs).await;
+    for ((command, code, named), finished) in table.into_iter().zip(all_finished) {
         println!("{command:?}");
-        cluster.raftctl(command).await.expect(code, &[named]);
+        finished.expect(code, &[named]);
     }
 }
 
@@ -424,7 +427,7 @@ async fn completions_are_generated_for_every_shell() {
 /// The test client resumes its count, so that no number is submitted twice.
 #[test_support::test]
 async fn the_test_client_resumes_its_count() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let start = |cluster: &Cluster| cluster.start_raftctl("client", &["client", "--interval", "50ms"]);
     let accepted = async |client: &mut Process, number: u64| {
         let operation = format!("Operation 'operation-{number}' committed at index {number}");
@@ -456,7 +459,7 @@ async fn the_test_client_resumes_its_count() {
 
 #[test_support::test]
 async fn the_test_client_ends_when_another_client_uses_its_id() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let other = SubmitClientRequestRequest {
         operation: "of another client".into(),
         client_id: "raftctl-client".into(),
@@ -479,7 +482,7 @@ async fn the_test_client_ends_when_another_client_uses_its_id() {
 /// The test client does not prefer the leader.
 #[test_support::test]
 async fn the_test_client_submits_to_all_nodes_in_turn() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let mut client = cluster.start_raftctl("client", &["client", "--interval", "50ms", "--count", "10"]);
     assert_eq!(client.wait().await.code(), Some(0));
     for node in cluster.numbers() {
@@ -490,7 +493,7 @@ async fn the_test_client_submits_to_all_nodes_in_turn() {
 
 #[test_support::test]
 async fn bench_prints_throughput_latency_and_the_limits_of_the_machine() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     for more in [&[][..], &["--stream"], &["--shared"]] {
         let bench = [
             "bench",

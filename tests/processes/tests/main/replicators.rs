@@ -12,7 +12,7 @@ use tonic::Code;
 
 #[test_support::test]
 async fn a_restarted_replicator_catches_up() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("replicator", 16, 7);
     load.wait_for_acknowledgements(300).await;
     let leader = cluster.leader().await;
@@ -39,7 +39,7 @@ async fn a_restarted_replicator_catches_up() {
 /// The loss of the leader's replicator causes no election.
 #[test_support::test]
 async fn the_leaders_replicator_starts_again_without_its_directory() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("amnesia", 16, 8);
     load.wait_for_acknowledgements(300).await;
     let before = cluster.leader_among(&cluster.numbers()).await;
@@ -73,7 +73,7 @@ async fn the_leaders_replicator_starts_again_without_its_directory() {
 /// A watch prints all operations from its first index on, in order.
 #[test_support::test]
 async fn a_watch_prints_new_operations() {
-    let cluster = Cluster::start(Options::quick()).await;
+    let cluster = Cluster::start(Options::quick().of(3)).await;
     for number in 1..=3 {
         cluster
             .submit(1, format!("operation {number}"))

@@ -89,7 +89,7 @@ async fn reflected_services(port: u16) -> BTreeSet<String> {
 async fn http_serves_health_metrics_and_status() {
     let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/metrics.md");
     let manual = fs::read_to_string(manual).expect("the manual is readable");
-    let cluster = Cluster::start(Options::quick()).await;
+    let cluster = Cluster::start(Options::quick().of(3)).await;
     cluster
         .submit(1, "to be counted")
         .await

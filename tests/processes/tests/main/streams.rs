@@ -81,7 +81,7 @@ async fn refusal(port: u16, requests: [SubmitStreamRequest; 2]) -> String {
 
 #[test_support::test]
 async fn a_stream_is_appended_in_order() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
     let (indexes, outcome) = stream(cluster.port(follower), "", 1, Duration::ZERO).await;
@@ -106,7 +106,7 @@ async fn a_stream_is_appended_in_order() {
 /// Leaders are killed repeatedly. The client starts each new stream after the last answer.
 #[test_support::test]
 async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let ports = cluster.ports(&cluster.numbers());
     let client = tokio::spawn(async move {
         let mut answered = Vec::new();
@@ -153,7 +153,7 @@ async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
 /// Operations after a refused operation are not appended.
 #[test_support::test]
 async fn a_refused_operation_ends_its_stream() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let refused = Bytes::from(vec![b'x'; OPERATION_BYTES_MAX + 1]);
     let operations = vec![operation(1), operation(2), refused, operation(4)];
     let first = SubmitStreamRequest {
@@ -180,7 +180,7 @@ async fn a_refused_operation_ends_its_stream() {
 /// A message that is too long to be read changes nothing for the operations before it: they are answered first.
 #[test_support::test]
 async fn operations_before_an_unreadable_message_are_answered() {
-    let cluster = Cluster::start(Options::quick()).await;
+    let cluster = Cluster::start(Options::quick().of(3)).await;
     let leader = cluster.leader().await;
     for node in [leader, cluster.others(&[leader])[0]] {
         let first = SubmitStreamRequest {
@@ -216,7 +216,7 @@ async fn operations_before_an_unreadable_message_are_answered() {
 /// A client that gives up waiting for execution knows which of its operations are committed.
 #[test_support::test]
 async fn committed_operations_are_reported_while_they_are_not_executed() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let nodes = cluster.numbers();
     // All of them, as the leader would otherwise hand over to a node whose replicator works.
     for &node in &nodes {
@@ -326,7 +326,7 @@ async fn submit_concurrently(ports: &[u16], sequences: &[u64]) -> BTreeMap<u64, 
 /// Requests that take different ways may overtake each other by more sequences than a session remembers.
 #[test_support::test]
 async fn late_operations_of_a_session_are_appended_once() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let ports = cluster.ports(&cluster.numbers());
     let (late, early): (Vec<u64>, Vec<u64>) = (1..=2_000).partition(|sequence| sequence % 5 == 0);
     let mut indexes = submit_concurrently(&ports, &early).await;
@@ -343,7 +343,7 @@ async fn late_operations_of_a_session_are_appended_once() {
 
 #[test_support::test]
 async fn a_session_survives_a_restart_of_all_processes() {
-    let mut cluster = Cluster::start(Options::quick()).await;
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let mut client = processes::api::operations(cluster.port(2));
     let one = client
         .open_session(OpenSessionRequest {})
