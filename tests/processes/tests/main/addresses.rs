@@ -148,6 +148,8 @@ async fn data_of_a_pod_run_in_another_namespace_only_after_a_recovery() {
 #[test_support::test]
 async fn a_leader_is_elected_while_names_cannot_be_resolved() {
     requirements::root("create mount namespaces");
+    requirements::binary("unshare");
+    requirements::binary("mount");
     let directory = tempfile::tempdir().expect("cannot make a temporary directory");
     let hosts = directory.path().join("hosts");
     let sources = directory.path().join("nsswitch.conf");

@@ -3,7 +3,6 @@
 use processes::cluster::{Cluster, Options};
 use processes::{binaries, http, process};
 use serde_json::Value;
-use std::path::Path;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const NOTICE: &str = "This is a debug build";
@@ -21,8 +20,9 @@ async fn binaries_know_the_commit_of_the_checkout() {
     if !workspace.join(".git").exists() {
         test_support::requirements::skip("this is no git checkout");
     }
+    let git = test_support::requirements::binary("git");
     let directory = workspace.display().to_string();
-    let head = process::run(Path::new("git"), &["-C", &directory, "rev-parse", "HEAD"], b"").await;
+    let head = process::run(&git, &["-C", &directory, "rev-parse", "HEAD"], b"").await;
     let head = std::env::var("RAFTLOG_COMMIT").unwrap_or_else(|_| head.expect(0, &[]).text());
     for name in ["raftctl", "raft-node", "raft-replicator", "raft-operator"] {
         assert_eq!(commit_of(name).await, head[..12], "{name}");

@@ -47,6 +47,8 @@ class Counters(state_machine_pb2_grpc.StateMachineServicer):
         if "stored" in HAS and ("stores-late" not in HAS or self.position[0] % 7 == 0):
             write("state", [self.state, self.position])
         if "position-apart" in HAS:
+            # Even on a busy host, a kill then falls between the two writes.
+            time.sleep(0.02)
             write("position", self.position)
 
     def wake_at(self):
