@@ -10,15 +10,19 @@ use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 const CLIENTS: u64 = 64;
+
 /// How long a leader is paused, which is many election timeouts.
-const PAUSE: Duration = Duration::from_secs(10);
+fn pause() -> Duration {
+    Duration::from_secs(if crate::soak::is_full() { 10 } else { 3 })
+}
 
 #[test_support::test]
 async fn acknowledged_operations_survive_killed_leaders() {
     let (seed, _) = seed::announce("failover::acknowledged_operations_survive_killed_leaders");
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("killed", CLIENTS, seed);
-    for _ in 0..3 {
+    let kills = if crate::soak::is_full() { 3 } else { 2 };
+    for _ in 0..kills {
         load.wait_for_acknowledgements(500).await;
         let before = cluster.leader_among(&cluster.numbers()).await;
         cluster.node(before.node).kill().await;
@@ -48,7 +52,7 @@ async fn a_paused_leader_steps_down_when_it_resumes() {
     let after = cluster.leader_among(&others).await;
     assert!(after.term > before.term);
     load.wait_for_acknowledgements(500).await;
-    tokio::time::sleep(PAUSE.saturating_sub(paused.elapsed())).await;
+    tokio::time::sleep(pause().saturating_sub(paused.elapsed())).await;
     cluster.node(before.node).process().signal(Signal::CONT);
 
     eventually("the resumed leader to step down", async || {

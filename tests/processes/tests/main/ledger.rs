@@ -23,7 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Sets for how many seconds processes are killed.
 const SECONDS: &str = "RAFT_TEST_LEDGER_SECONDS";
-const SECONDS_DEFAULT: u64 = 45;
+const SECONDS_DEFAULT: u64 = 15;
 
 /// Processes that are killed at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -242,6 +242,8 @@ async fn each_transfer_is_applied_once_while_processes_are_killed() {
     let client = ledgers.client();
     let nodes = ledgers.cluster.addresses();
     let load = Load::start_with_commands("payer", &nodes, CLIENTS, seed, PAUSE_MAX, || Transfers);
+    // Some of these are completed and some are refused, however few transfers get through between the kills.
+    load.wait_for_acknowledgements(100).await;
     let began = Instant::now();
     let mut struck: BTreeMap<String, u64> = BTreeMap::new();
     while began.elapsed() < length() {

@@ -74,6 +74,7 @@ mod situations;
 mod skipped;
 mod slow_links;
 mod snapshots;
+mod soak;
 mod state_machine_test;
 mod state_machine_versions;
 mod state_machines;

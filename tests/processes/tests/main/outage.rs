@@ -11,7 +11,8 @@ async fn acknowledged_operations_survive_a_kill_of_all_processes() {
         seed::announce("outage::acknowledged_operations_survive_a_kill_of_all_processes");
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("outage", 64, seed);
-    for _ in 0..4 {
+    let outages = if crate::soak::is_full() { 4 } else { 2 };
+    for _ in 0..outages {
         load.wait_for_acknowledgements(random.random_range(1..1_500))
             .await;
         cluster.kill_all().await;

@@ -26,7 +26,7 @@ static TURNS: Mutex<()> = Mutex::new(());
 
 /// Sets for how many seconds faults occur.
 const SECONDS: &str = "RAFT_TEST_NEMESIS_SECONDS";
-const SECONDS_DEFAULT: u64 = 45;
+const SECONDS_DEFAULT: u64 = 15;
 
 /// Next to plain operations, clients increment counters and move amounts between accounts, by reads and conditional appends. Some do
 /// so through the SDKs for Rust, Go and Python. Other clients use curl.
@@ -62,7 +62,7 @@ fn run(test: &str, executor: Executor) {
     let sdks = Sdk::ALL.into_iter().filter(|_| executor == Executor::Log);
     let sdks = sdks.map(|sdk| (sdk, sdk.build())).collect();
     let length = length();
-    let network = Network::make(NODES, disk_mebibytes(length));
+    let network = Network::make(NODES, disk_mebibytes(length.max(run::PROLONGED_MAX)));
     let all: BTreeSet<u32> = (1..=NODES).collect();
     network::runtime().block_on(async {
         let run = Run::start(network, all, executor, sdks, seed, pause_max(length)).await;

@@ -33,6 +33,8 @@ const PROGRESS_WITHIN: Duration = Duration::from_secs(10);
 /// may need the same time to detect that it was killed.
 const EXECUTES_WITHIN: Duration = Duration::from_secs(20);
 const READY_WITHIN: Duration = Duration::from_secs(30);
+/// A shorter run goes on for up to this time while a fault of links has had no effect, as when it hit only killed nodes.
+pub(crate) const PROLONGED_MAX: Duration = Duration::from_secs(45);
 
 /// The executor of the replicators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -217,7 +219,7 @@ impl Run {
             drawing = drawing.with_machines();
         }
         let began = Instant::now();
-        while began.elapsed() < length {
+        while began.elapsed() < length || (began.elapsed() < PROLONGED_MAX && self.lacks_effect()) {
             self.replace().await;
             let round = drawing.round(self.readers.leader(), self.replacement.is_some());
             println!("{:6.2} s: {round:?}", began.elapsed().as_secs_f64());
@@ -304,6 +306,16 @@ impl Run {
                 }
             }
         }
+    }
+
+    /// Whether links were cut without a lost packet, or delayed without late data.
+    fn lacks_effect(&self) -> bool {
+        let has_occurred = |name: &str| self.coverage.faults.contains_key(name);
+        let were_cut = ["partition", "mute", "deaf", "loss"]
+            .into_iter()
+            .any(has_occurred);
+        (were_cut && self.coverage.packets_lost == 0)
+            || (has_occurred("delay") && self.network.delays().delayed_chunks() == 0)
     }
 
     /// Prints the coverage, and checks that faults had an effect.

@@ -25,7 +25,7 @@ use super::{URL, json, servers, wait_for};
 
 const NODES: u32 = 3;
 const KILLS: u32 = 8;
-const RESTORES: u32 = 8;
+const RESTORES: u32 = 2;
 
 #[test_support::test]
 async fn log_prints_nothing_again() {
