@@ -1,7 +1,5 @@
 //! Watches at replicators without contact to the cluster.
 
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::{
     sync::{
         Arc,

@@ -1,10 +1,6 @@
 //! Submissions through nodes that refuse requests, break connections, and lose answers after an append. Each operation must be in the
 //! log once, in the order of its stream, and each answer must contain the right index.
 
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::Pin,
@@ -12,8 +8,8 @@ use std::{
     time::Duration,
 };
 
+use crate::common::unreachable_endpoint;
 use bytes::Bytes;
-use common::unreachable_endpoint;
 use raftlog_client::{Backoff, Client, Endpoint, Error, Options, Submission};
 use raftlog_proto::{
     error::{committed_not_executed, status},
@@ -259,7 +255,9 @@ impl Node {
 }
 
 async fn start(seed: u64, nodes: usize) -> (Client, Arc<Mutex<Cluster>>) {
-    println!("seed {seed}; replay with SEED={seed} cargo test -p raftlog-client --test unreliable_nodes");
+    println!(
+        "seed {seed}; replay with SEED={seed} cargo test -p raftlog-client --test main unreliable_nodes"
+    );
     let cluster = Arc::new(Mutex::new(Cluster::new(seed)));
     let mut endpoints = Vec::new();
     for _ in 0..nodes {

@@ -1,7 +1,5 @@
 //! Appends and filtered reads against servers that follow a script: they lose answers, break streams, or have version 0.1.0.
 
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex},

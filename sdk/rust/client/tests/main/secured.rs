@@ -1,7 +1,5 @@
 //! Connections with TLS, certificates and tokens, which are replaced while calls are made.
 
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -1,16 +1,12 @@
 //! Watches at replicators that have dropped different parts of the early operations, and calls to replicators of earlier versions,
 //! without support for resume tokens and results.
 
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
-
-mod common;
-
 use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
-use common::unreachable_endpoint;
+use crate::common::unreachable_endpoint;
 use raftlog_client::{Endpoint, Error, OperationLog, Options, Watch};
 use raftlog_proto::{
     error::{no_longer_held, status},
