@@ -213,7 +213,8 @@ impl Run {
 
     /// Causes faults for `length`, checks that the cluster recovers in time, and checks all answers to clients.
     pub(crate) async fn finish(mut self, random: ChaCha8Rng, length: Duration) {
-        self.load.wait_for_acknowledgements(50).await;
+        // The other clients get answers meanwhile, even if the faults of a short run let few through.
+        self.load.wait_for_acknowledgements(500).await;
         let mut drawing = Drawing::new(&self.cluster.numbers(), random);
         if self.stores.is_some() {
             drawing = drawing.with_machines();
