@@ -44,7 +44,7 @@ pub fn start_of(request: &Request) -> Option<v1::consumer_start::At> {
 pub enum Effect {
     /// Answer a call.
     Answer(CallId, Result<Response, Refusal>),
-    /// Read the log, and pass the result to [`Consumers::found`](crate::Consumers::found).
+    /// Read the log, and pass the result to [`ConsumerCore::found`](crate::ConsumerCore::found).
     Read(Read),
     /// The reads of this generation need no results any more.
     Forget(Generation),

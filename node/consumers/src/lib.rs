@@ -8,8 +8,8 @@
 //! It holds in memory after every event. A checkpoint copies position and queues together, so it holds in the [stored] table too, which
 //! only lacks the latest acknowledgements.
 //!
-//! A driver passes the node's messages, the [`Call`]s of clients and the results of [`Read`]s to [`Consumers`]. After each, and at the
-//! [deadline](Consumers::deadline), it calls [`Consumers::poll`] and carries out the [`Effect`]s.
+//! A driver passes the node's messages, the [`Call`]s of clients and the results of [`Read`]s to [`ConsumerCore`]. After each, and at the
+//! [deadline](ConsumerCore::deadline), it calls [`ConsumerCore::poll`] and carries out the [`Effect`]s.
 
 mod access;
 mod api;
@@ -86,14 +86,14 @@ impl Context {
 
 /// All consumers of a replicator. It serves them only during an epoch, which its node begins when it leads.
 #[derive(Debug)]
-pub struct Consumers {
+pub struct ConsumerCore {
     context: Context,
     /// The parts of the table for the next epoch.
     loaded: Table,
     epoch: Option<Epoch>,
 }
 
-impl Consumers {
+impl ConsumerCore {
     /// `seed` has to differ between processes, because tokens derive from it.
     pub fn new(limits: Limits, planted: Planted, seed: u64) -> Self {
         let context = Context {
@@ -110,7 +110,7 @@ impl Consumers {
         }
     }
 
-    /// Takes a message of the node. The driver passes [`ConsumersControl::End`] when the stream ends. Fails if the table is invalid.
+    /// Takes a message of the node. The driver passes [`ConsumerCoreControl::End`] when the stream ends. Fails if the table is invalid.
     pub fn control(&mut self, now: Time, control: ConsumersControl) -> Result<(), DecodeError> {
         match (control, &mut self.epoch) {
             (ConsumersControl::Load(part), _) => {

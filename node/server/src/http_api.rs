@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Request, Status};
 
-use crate::grpc::consumers::Consumers;
+use crate::grpc::consumers::ConsumerRouter;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::origin::Origin;
 use crate::grpc::submit::append::fail;
@@ -27,7 +27,7 @@ use crate::telemetry::probe::NodeProbe;
 
 pub(crate) struct HttpBackend {
     pub(crate) operations: OperationsService,
-    pub(crate) consumers: Arc<Consumers>,
+    pub(crate) consumers: Arc<ConsumerRouter>,
     pub(crate) relay: Relay,
     pub(crate) probe: Arc<NodeProbe>,
 }

@@ -41,7 +41,7 @@ use crate::driver::core_task::{Core, Edges};
 use crate::driver::formation::Formation;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::cluster::download::DOWNLOADS_MAX;
-use crate::grpc::consumers::Consumers;
+use crate::grpc::consumers::ConsumerRouter;
 use crate::grpc::forward::Forwarder;
 use crate::grpc::health::Health;
 use crate::grpc::limits::Limits;
@@ -548,7 +548,7 @@ fn services(
         lifecycle: lifecycle.clone(),
         guard: guard.clone(),
     };
-    let consumers = Consumers::new(
+    let consumers = ConsumerRouter::new(
         operations.clone(),
         of_consumers,
         upstream,

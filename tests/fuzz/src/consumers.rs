@@ -12,7 +12,7 @@ use prost::Message as _;
 use raftlog_application::attributes::check_subject;
 use raftlog_application::table::{Change, Changes, Table};
 use raftlog_consumers::{
-    Call, CallId, Consumers, Effect, Found, Limits, Purpose, Read, Request, Response, stored,
+    Call, CallId, ConsumerCore, Effect, Found, Limits, Purpose, Read, Request, Response, stored,
 };
 use raftlog_planted::Planted;
 use raftlog_proto::v1;
@@ -50,7 +50,7 @@ const LIMITS: Limits = Limits {
 };
 
 struct Rig {
-    core: Consumers,
+    core: ConsumerCore,
     now: Time,
     log: Vec<v1::LoggedOperation>,
     first: OperationIndex,
@@ -74,7 +74,7 @@ pub fn consumers(data: &[u8]) {
 /// Returns the last table.
 pub(crate) fn run(data: &[u8]) -> Table {
     let mut rig = Rig {
-        core: Consumers::new(LIMITS, Planted::default(), 1),
+        core: ConsumerCore::new(LIMITS, Planted::default(), 1),
         now: Time(1),
         log: Vec::new(),
         first: OperationIndex(1),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftlog_application::table::{Change, Changes, Table};
 use raftlog_consumers::stored::{self, Stored};
 use raftlog_consumers::{
-    Call, CallId, Consumers, Effect, Found, Limits, Purpose, Read, Refusal, Request, Response, Selection,
+    Call, CallId, ConsumerCore, Effect, Found, Limits, Purpose, Read, Refusal, Request, Response, Selection,
     weight,
 };
 use raftlog_planted::Planted;
@@ -18,7 +18,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{Time, UnixMicros};
 use replicate_log::{Checkpoint, ConsumersControl};
 
-pub(crate) type Answer = Result<Response, Refusal>;
+pub(crate) type CallResult = Result<Response, Refusal>;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
@@ -31,7 +31,7 @@ pub(crate) struct Cost {
 }
 
 pub(crate) struct Rig {
-    pub(crate) core: Consumers,
+    pub(crate) core: ConsumerCore,
     pub(crate) now: Time,
     pub(crate) caller: ConsumerCaller,
     /// The consumer that calls are about.
@@ -49,7 +49,7 @@ pub(crate) struct Rig {
     pub(crate) checkpoints: Vec<Checkpoint>,
     reads: VecDeque<Read>,
     last_call: u64,
-    pub(crate) answers: BTreeMap<CallId, Answer>,
+    pub(crate) answers: BTreeMap<CallId, CallResult>,
     pub(crate) cost: Cost,
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn shown(leases: &[v1::Lease]) -> String {
     leases.iter().map(show).collect::<Vec<_>>().join(" ")
 }
 
-pub(crate) fn leases_of(answer: Answer) -> Vec<v1::Lease> {
+pub(crate) fn leases_of(answer: CallResult) -> Vec<v1::Lease> {
     let Ok(Response::Pull(response)) = answer else {
         panic!("{answer:?}")
     };
@@ -113,7 +113,7 @@ pub(crate) fn outcome<T>(result: Result<T, Refusal>) -> &'static str {
 impl Rig {
     pub(crate) fn new(limits: Limits) -> Self {
         let mut rig = Self {
-            core: Consumers::new(limits, Planted::default(), 1),
+            core: ConsumerCore::new(limits, Planted::default(), 1),
             now: Time(1_000_000),
             caller: ConsumerCaller {
                 name: "root".into(),
@@ -297,7 +297,7 @@ impl Rig {
     }
 
     /// Lets time pass until the call is answered.
-    pub(crate) fn answer(&mut self, id: CallId) -> Answer {
+    pub(crate) fn answer(&mut self, id: CallId) -> CallResult {
         let end = self.now + 100 * SECOND;
         while !self.answers.contains_key(&id) {
             assert!(self.core.deadline() < end, "the call is never answered");
@@ -306,7 +306,7 @@ impl Rig {
         self.answers.remove(&id).unwrap()
     }
 
-    pub(crate) fn ask(&mut self, request: Request) -> Answer {
+    pub(crate) fn ask(&mut self, request: Request) -> CallResult {
         let id = self.send(request);
         self.answer(id)
     }

@@ -32,7 +32,7 @@ use tonic_health::server::HealthReporter;
 use tracing::info;
 
 use super::config::Config;
-use super::consumers::Consumers;
+use super::consumers::ConsumerRuntime;
 use super::driver::{DiskChannels, Driver, Stories};
 use super::grpc::serve::{self, Services};
 use super::grpc::watchers::Watchers;
@@ -100,7 +100,7 @@ pub(super) async fn run(
     let reader = OperationReader::new(handle.clone(), subjects.clone());
     reader.register(&mut registry);
     let upkeep = tokio::spawn(upkeep);
-    let (consumers, link, consuming) = Consumers::new(config.node, handle.clone(), Arc::clone(&reader));
+    let (consumers, link, consuming) = ConsumerRuntime::new(config.node, handle.clone(), Arc::clone(&reader));
     consumers.register(&mut registry);
     let consuming = tokio::spawn(consuming);
     listeners

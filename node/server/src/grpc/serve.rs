@@ -26,7 +26,7 @@ use tonic_reflection::server::Builder as Reflection;
 use tower::ServiceBuilder;
 
 use crate::grpc::cluster::ClusterService;
-use crate::grpc::consumers::{Consumers, ConsumersServer};
+use crate::grpc::consumers::{ConsumerRouter, ConsumersServer};
 use crate::grpc::health::Health;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::parked::OnlyListParked;
@@ -38,7 +38,7 @@ use crate::relay::{Relay, RelayServer};
 
 pub(crate) struct Services {
     pub(crate) operations: OperationsService,
-    pub(crate) consumers: Arc<Consumers>,
+    pub(crate) consumers: Arc<ConsumerRouter>,
     pub(crate) cluster: ClusterService,
     pub(crate) raft: RaftService,
     pub(crate) relay: Relay,

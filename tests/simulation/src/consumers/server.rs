@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raftlog_application::table::Table;
 use raftlog_consumers::stored::Stored;
 use raftlog_consumers::{
-    CHECKPOINT_INTERVAL, Call, CallId, Consumers, Effect, Found, Limits, Purpose, Read, Refusal, Request,
+    CHECKPOINT_INTERVAL, Call, CallId, ConsumerCore, Effect, Found, Limits, Purpose, Read, Refusal, Request,
     Response, start_of, weight,
 };
 use raftlog_planted::Planted;
@@ -54,7 +54,7 @@ struct Epoch {
 
 #[derive(Debug)]
 pub(crate) struct Server {
-    core: Consumers,
+    core: ConsumerCore,
     limits: Limits,
     loaded: Table,
     epoch: Epoch,
@@ -68,7 +68,7 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn new(limits: Limits, planted: Planted, world: &mut World) -> Self {
         Self {
-            core: Consumers::new(limits, planted, world.clients.random.random()),
+            core: ConsumerCore::new(limits, planted, world.clients.random.random()),
             limits,
             loaded: Table::default(),
             epoch: Epoch::default(),
@@ -79,7 +79,7 @@ impl Server {
         }
     }
 
-    pub(crate) fn core(&self) -> &Consumers {
+    pub(crate) fn core(&self) -> &ConsumerCore {
         &self.core
     }
 
@@ -154,7 +154,7 @@ impl Server {
             errand.request,
             Request::Pull(_) | Request::Acknowledge(_) | Request::Get(_)
         );
-        let peek = |core: &Consumers| is_of_owner.then(|| core.uncommitted(errand.name)).flatten();
+        let peek = |core: &ConsumerCore| is_of_owner.then(|| core.uncommitted(errand.name)).flatten();
         let call = Call {
             caller: ConsumerCaller {
                 admin: true,

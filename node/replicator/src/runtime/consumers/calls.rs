@@ -13,7 +13,7 @@ use raftlog_time::UnixMicros;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::Consumers;
+use super::ConsumerRuntime;
 use super::history::Missing;
 use super::metrics::Acknowledged;
 use super::task::Event;
@@ -30,31 +30,31 @@ const START_UNKNOWN: Refusal =
 /// Waits for the answer to a call.
 #[derive(Debug)]
 pub(super) struct Caller {
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<AnswerInTransit>,
     /// The consumer, if the call is a pull.
     pulled: Option<String>,
 }
 
 /// An answer on its way. Its leases are released if it is dropped.
 #[derive(Debug)]
-struct Answer {
+struct AnswerInTransit {
     result: Option<Result<Response, Refusal>>,
-    pulled: Option<(String, Arc<Consumers>)>,
+    pulled: Option<(String, Arc<ConsumerRuntime>)>,
 }
 
 /// Cancels a pull if it is dropped before its answer.
-struct Waiting<'a>(&'a Consumers, Option<CallId>);
+struct Waiting<'a>(&'a ConsumerRuntime, Option<CallId>);
 
 impl Caller {
-    pub(super) fn answer(self, result: Result<Response, Refusal>, consumers: &Arc<Consumers>) {
-        let _ = self.answer.send(Answer {
+    pub(super) fn answer(self, result: Result<Response, Refusal>, consumers: &Arc<ConsumerRuntime>) {
+        let _ = self.answer.send(AnswerInTransit {
             result: Some(result),
             pulled: self.pulled.map(|name| (name, Arc::clone(consumers))),
         });
     }
 }
 
-impl Drop for Answer {
+impl Drop for AnswerInTransit {
     fn drop(&mut self) {
         if let (Some(Ok(Response::Pull(pulled))), Some((name, consumers))) =
             (self.result.take(), self.pulled.take())
@@ -81,7 +81,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Consumers {
+impl ConsumerRuntime {
     /// Answers a call that arrived at the leader when its commit index was `commit`. If its start is a time, the node knows that the
     /// operations up to `before_start` are earlier.
     pub(in crate::runtime) async fn call(

@@ -33,7 +33,7 @@ const ARRIVING_CALLS_MAX: usize = 8_192;
 
 /// The consumers of this replicator, for gRPC and HTTP.
 #[derive(Debug)]
-pub(super) struct Consumers {
+pub(super) struct ConsumerRuntime {
     handle: Handle,
     history: Arc<History>,
     /// Bounded by [`CONTROLS_MAX`], and by the calls in progress, each of which adds at most two events.
@@ -64,7 +64,7 @@ struct NodeStream {
     progress: watch::Sender<Progress>,
 }
 
-impl Consumers {
+impl ConsumerRuntime {
     /// Also returns the driver's end, and the task, which never ends.
     pub(super) fn new(
         node: NodeNumber,

@@ -19,7 +19,7 @@ use tracing::warn;
 
 use super::calls::Caller;
 use super::metrics::gauged;
-use super::{Consumers, NodeStream};
+use super::{ConsumerRuntime, NodeStream};
 
 /// Maximum number of further events before the core is polled.
 const BATCH_EVENTS: usize = 4_096;
@@ -42,8 +42,8 @@ type ReadId = (Generation, u64);
 
 pub(super) struct Task {
     node: NodeNumber,
-    core: raftlog_consumers::Consumers,
-    shared: Arc<Consumers>,
+    core: raftlog_consumers::ConsumerCore,
+    shared: Arc<ConsumerRuntime>,
     stream: Option<NodeStream>,
     callers: HashMap<CallId, Caller>,
     /// The reads whose results are needed. The core has at most a dozen for each consumer.
@@ -57,10 +57,10 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub(super) fn new(node: NodeNumber, shared: Arc<Consumers>) -> Self {
+    pub(super) fn new(node: NodeNumber, shared: Arc<ConsumerRuntime>) -> Self {
         Self {
             node,
-            core: raftlog_consumers::Consumers::new(Limits::default(), Planted::default(), rand::random()),
+            core: raftlog_consumers::ConsumerCore::new(Limits::default(), Planted::default(), rand::random()),
             shared,
             stream: None,
             callers: HashMap::new(),

@@ -65,23 +65,23 @@ impl<R: NamedService, L> NamedService for WithRelayed<R, L> {
     const NAME: &'static str = R::NAME;
 }
 
-type Answer = BoxFuture<http::Response<Body>, Infallible>;
+type ResponseFuture = BoxFuture<http::Response<Body>, Infallible>;
 
 impl<R, L> Service<http::Request<Body>> for WithRelayed<R, L>
 where
-    R: Service<http::Request<Body>, Future = Answer>,
-    L: Service<http::Request<Body>, Future = Answer>,
+    R: Service<http::Request<Body>, Future = ResponseFuture>,
+    L: Service<http::Request<Body>, Future = ResponseFuture>,
 {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = Answer;
+    type Future = ResponseFuture;
 
     /// Generated servers are always ready.
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, mut request: http::Request<Body>) -> Answer {
+    fn call(&mut self, mut request: http::Request<Body>) -> ResponseFuture {
         let method = request.uri().path().splitn(3, '/').nth(2);
         let Some((method, sight)) = method.and_then(relayed) else {
             return self.replicator.call(request);

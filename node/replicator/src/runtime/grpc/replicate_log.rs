@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftlog_access::Guard;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::replicate_log_response::Message as Answer;
+use raftlog_proto::v1::replicate_log_response::Message as ResponseMessage;
 use raftlog_proto::v1::replicator_server::Replicator;
 use raftlog_proto::v1::{
     ConsumerAnswer, ConsumerCall, ControlExecutionRequest, ControlExecutionResponse, DeliverHistoryRequest,
@@ -30,7 +30,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::runtime::consumers::Consumers;
+use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::grpc::reports::Reports;
 use crate::runtime::grpc::serve::Shared;
 use crate::runtime::grpc::watchers::Watchers;
@@ -55,7 +55,7 @@ pub(in crate::runtime) struct ReplicatorService {
     subjects: SubjectIndex,
     hashes: ResultHashes,
     watchers: Watchers,
-    consumers: Arc<Consumers>,
+    consumers: Arc<ConsumerRuntime>,
     guard: Guard,
     streams: Arc<Semaphore>,
 }
@@ -123,7 +123,7 @@ impl Replicator for ReplicatorService {
         let consumers = Arc::clone(&self.consumers);
         let reports = Reports::new(progresses, executors).map(move |report| {
             let mut response = report.encode();
-            if let Some(Answer::Progress(progress)) = &mut response.message {
+            if let Some(ResponseMessage::Progress(progress)) = &mut response.message {
                 progress.watched = watchers.is_watched() || consumers.is_awaited();
             }
             Ok(response)

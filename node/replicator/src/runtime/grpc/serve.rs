@@ -29,7 +29,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 use tonic_reflection::server::Builder as Reflection;
 use tower::util::MapResponseLayer;
 
-use crate::runtime::consumers::Consumers;
+use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::grpc::operation_log::OperationLogService;
 use crate::runtime::grpc::relayed::WithRelayed;
 use crate::runtime::grpc::replicate_log::ReplicatorService;
@@ -87,7 +87,7 @@ pub(in crate::runtime) struct Shared {
     pub(in crate::runtime) watchers: Watchers,
     pub(in crate::runtime) hashes: ResultHashes,
     pub(in crate::runtime) subjects: SubjectIndex,
-    pub(in crate::runtime) consumers: Arc<Consumers>,
+    pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
     pub(in crate::runtime) connections: Connections,
     pub(in crate::runtime) guard: Guard,
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::core::{OperationPosition, Readiness};
-use crate::runtime::consumers::Consumers;
+use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::executor_status::{self, ExecutorBody};
 use crate::runtime::grpc::watchers::{WatchStatus, Watchers};
 use crate::runtime::handle::Handle;
@@ -105,7 +105,7 @@ pub(in crate::runtime) struct ReplicatorProbe {
     pub(in crate::runtime) executor: watch::Receiver<ExecutorStatus>,
     pub(in crate::runtime) metrics: Metrics,
     pub(in crate::runtime) watchers: Watchers,
-    pub(in crate::runtime) consumers: Arc<Consumers>,
+    pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
     pub(in crate::runtime) volume: Volume,
     pub(in crate::runtime) registry: Registry,
     pub(in crate::runtime) guard: Guard,

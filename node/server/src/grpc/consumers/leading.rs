@@ -18,7 +18,7 @@ use tonic::Status;
 use tonic::metadata::AsciiMetadataValue;
 
 use super::methods::Kind;
-use super::{Consumers, errors, identity};
+use super::{ConsumerRouter, errors, identity};
 use crate::grpc::operations::Route;
 use crate::grpc::origin::Origin;
 
@@ -26,7 +26,7 @@ use crate::grpc::origin::Origin;
 const PATIENCE: Duration = Duration::from_secs(1);
 const RETRY_WAIT: Duration = Duration::from_millis(25);
 
-impl Consumers {
+impl ConsumerRouter {
     pub(super) async fn lead(&self, mut request: Request, origin: &Origin) -> Result<Response, Status> {
         let guard = &self.node.guard;
         let kind = Kind::of(&request);

@@ -67,7 +67,7 @@ raftlog_metrics::declare! {
 }
 
 /// Serves the calls about consumers.
-pub(crate) struct Consumers {
+pub(crate) struct ConsumerRouter {
     node: OperationsService,
     forwarder: Forwarder,
     upstream: Upstream,
@@ -79,7 +79,7 @@ pub(crate) struct Consumers {
     metrics: Metrics,
 }
 
-impl Consumers {
+impl ConsumerRouter {
     /// `forwarder` must not be that of submissions. `connections_max` is the limit of the port.
     pub(crate) fn new(
         node: OperationsService,

@@ -16,7 +16,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::codegen::{BoxFuture, Service};
 use tonic::metadata::{AsciiMetadataValue, GRPC_CONTENT_TYPE};
 
-use super::{Consumers, methods};
+use super::{ConsumerRouter, methods};
 use crate::grpc::intake::Messages;
 use crate::grpc::origin::Origin;
 use crate::grpc::{callers, shortcut};
@@ -27,7 +27,7 @@ pub(crate) const SERVICE: &str = "/raftlog.v1.Consumers/";
 const PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
-pub(crate) struct ConsumersServer(pub(crate) Arc<Consumers>);
+pub(crate) struct ConsumersServer(pub(crate) Arc<ConsumerRouter>);
 
 impl Service<Request<Body>> for ConsumersServer {
     type Response = Response<Body>;
@@ -44,7 +44,7 @@ impl Service<Request<Body>> for ConsumersServer {
     }
 }
 
-async fn serve(consumers: &Consumers, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+async fn serve(consumers: &ConsumerRouter, mut request: Request<Body>) -> Result<Response<Body>, Status> {
     let uri = request.uri().clone();
     let method = uri
         .path()
