@@ -6,7 +6,7 @@
 //! state is always connected, and continues after the recorded executed index.
 
 use raftlog_application::replicated_state::Parent;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_log::{Purpose, Reader};
 use replicate_log::{Operation, OperationPosition};
@@ -183,9 +183,8 @@ impl Attachment {
                 before,
             }));
         }
-        if !config.planted.has(Bug::AppliedIndexIgnored) {
-            outstanding.continue_after(position);
-        }
         self.state = State::Agreed;
+        plant!(config.planted, AppliedIndexIgnored, return);
+        outstanding.continue_after(position);
     }
 }

@@ -12,7 +12,7 @@
 //! replicator needs the operations after it. This also limits the log: a node whose log is full of operations
 //! above the mark takes no more, and neither do the other nodes, since all keep the same operations.
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator_log::{Purpose, Reader};
 use replicate_log::{Leading, Operation, OperationPosition};
@@ -135,8 +135,10 @@ impl Leadership {
                 self.stop_executing(outstanding, effects);
                 self.role = Role::Begins(term);
             }
-            None if config.planted.has(Bug::ExecutedWithoutLeading) => {}
-            None => self.stop_leading(outstanding, effects),
+            None => {
+                plant!(config.planted, ExecutedWithoutLeading, return);
+                self.stop_leading(outstanding, effects);
+            }
         }
     }
 
@@ -189,7 +191,8 @@ impl Leadership {
             Role::Begins(term) if mark >= self.announced.min(log.commit()) => {
                 // Only this replicator can have executed anything in its node's own term.
                 let goes_on = self.led == Some(term) && executed >= mark;
-                if !goes_on && !config.planted.has(Bug::MarkIgnored) {
+                plant!(config.planted, MarkIgnored, let goes_on = true);
+                if !goes_on {
                     self.continue_after_mark(outstanding);
                 }
                 self.role = Role::Leads(term);

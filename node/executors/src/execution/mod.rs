@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use anyhow::bail;
 use raftlog_application::replicated_state::Parent;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 use raftlog_replicator_log::{Log, Purpose, Reader};
 use raftlog_time::UnixMicros;
@@ -95,11 +95,12 @@ impl Execution {
 
     /// The executed position for the next write.
     pub fn executed_to_record(&self) -> OperationPosition {
-        if self.config.planted.has(Bug::ExecutedRecordedEarly) {
-            self.outstanding.given()
-        } else {
-            self.executed_unless_held()
-        }
+        plant!(
+            self.config.planted,
+            ExecutedRecordedEarly,
+            return self.outstanding.given()
+        );
+        self.executed_unless_held()
     }
 
     fn executed_unless_held(&self) -> OperationPosition {
@@ -207,11 +208,8 @@ impl Execution {
         if self.config.executor == ExecutorKind::None {
             return self.count_as_executed(log);
         }
-        let last = if self.config.planted.has(Bug::ExecutedUncommitted) {
-            log.last()
-        } else {
-            log.commit()
-        };
+        let last = log.commit();
+        plant!(self.config.planted, ExecutedUncommitted, let last = log.last());
         let (count, bytes) = self.config.run_max();
         while self.may_execute(log.commit()) {
             let first = self.outstanding.given().index + 1;
@@ -500,7 +498,10 @@ impl Execution {
     fn is_drained(&mut self, log: &mut Reader<'_>) -> bool {
         let given = self.outstanding.given();
         match self.outstanding.given_ends_submission() {
-            Some(ends) => ends || self.config.planted.has(Bug::HalfSubmissionInSnapshot),
+            Some(ends) => {
+                plant!(self.config.planted, HalfSubmissionInSnapshot, return true);
+                ends
+            }
             None => self.submission_end(given, log) == Some(given),
         }
     }
@@ -511,9 +512,11 @@ impl Execution {
         position: OperationPosition,
         log: &mut Reader<'_>,
     ) -> Option<OperationPosition> {
-        if self.config.planted.has(Bug::HalfSubmissionInSnapshot) {
-            return Some(position);
-        }
+        plant!(
+            self.config.planted,
+            HalfSubmissionInSnapshot,
+            return Some(position)
+        );
         self.submission_end.at_or_before(position, log)
     }
 }

@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use raftlog_application::parked::{OperationState, ParkedSet};
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_replicator_log::{DurableState, Reader};
 use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
@@ -489,7 +489,9 @@ impl Parking {
         }
         if has_changed {
             self.store.limit_load_to(&epoch.set);
-            if execution.held().is_none() && !self.config.planted.has(Bug::ParkedNotSynced) {
+            let needs_hold = execution.held().is_none();
+            plant!(self.config.planted, ParkedNotSynced, let needs_hold = false);
+            if needs_hold {
                 execution.hold_at(Some(execution.executed()));
             }
         }
@@ -674,9 +676,11 @@ impl Parking {
             .filter(|epoch| epoch.set.unknown_through() < position)
         {
             let set = Arc::make_mut(&mut epoch.set);
-            if self.config.planted.has(Bug::ParkedReplaced) {
-                set.truncate(OperationIndex(0));
-            }
+            plant!(
+                self.config.planted,
+                ParkedReplaced,
+                set.truncate(OperationIndex(0))
+            );
             set.forget_through(position);
         } else {
             return false;

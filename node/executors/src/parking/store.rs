@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::anyhow;
 use bytes::{Buf as _, Bytes};
 use raftlog_application::parked::{ParkedSet, STATE_WITH_PARKED};
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_log::{Purpose, Reader};
 use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
@@ -176,14 +176,16 @@ impl Store {
         let parked = [Some(&*set), uncommitted].into_iter().flatten();
         let parked = parked.flat_map(|set| set.parked_from(OperationIndex(0)));
         let needed: BTreeSet<_> = parked.map(|(index, _)| index).collect();
-        let skips = self.config.planted.has(Bug::ParkedNotCopied)
-            && self.config.is_on_leader()
-            && uncommitted.is_none();
+
         let missing = needed
             .iter()
             .copied()
-            .filter(|&index| !self.files.has(index) && !skips)
+            .filter(|&index| !self.files.has(index))
             .collect();
+        plant!(self.config.planted, ParkedNotCopied, let missing = {
+            let follows = self.config.is_on_leader() && uncommitted.is_none();
+            if follows { VecDeque::new() } else { missing }
+        });
         let failures = needed
             .iter()
             .filter_map(|index| Some((*index, &self.details.get(index)?.failures)));
@@ -397,13 +399,12 @@ impl Store {
         format::encode_set(&self.set, &mut head);
         let head = head.into();
         let (file, bytes) = self.files.current();
-        Some(
-            if bytes == 0 || self.config.planted.has(Bug::ParkedNotInSnapshot) {
-                SnapshotState::Whole(head)
-            } else {
-                SnapshotState::Parked { head, file, bytes }
-            },
-        )
+        plant!(self.config.planted, ParkedNotInSnapshot, let bytes = 0);
+        Some(if bytes == 0 {
+            SnapshotState::Whole(head)
+        } else {
+            SnapshotState::Parked { head, file, bytes }
+        })
     }
 
     /// Whether the last chunk of a snapshot is on its way to the disk.

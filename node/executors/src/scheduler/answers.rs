@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_delivery::{AttemptOutcomes, Executed, Failed, Kind, Outcome};
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
@@ -55,8 +55,8 @@ impl Scheduler {
         for (sequence, claim) in (delivery.last.sequence.0..).map(Sequence).zip(claims) {
             let index = claim.operation.index;
             let outcome = outcomes.next();
-            let follows_failure = failed_subjects.contains(&claim.key)
-                && !(self.config.planted.has(Bug::LineAfterFailureCounts) && matches!(outcome, Some(Ok(_))));
+            let follows_failure = failed_subjects.contains(&claim.key);
+            plant!(self.config.planted, LineAfterFailureCounts, let follows_failure = follows_failure && !matches!(outcome, Some(Ok(_))));
             match outcome.filter(|_| !follows_failure && self.backlog.contains(index)) {
                 None => self.backlog.release(&claim.key),
                 Some(Ok(executed)) => {
@@ -101,8 +101,8 @@ impl Scheduler {
             let mut suspect = self.deliveries.remove(id);
             suspect.awaits_success = false;
             if let (Phase::Due(due), Some(failing)) = (suspect.phase, &suspect.failing) {
-                let ignores = self.config.planted.has(Bug::RetryAfterIgnored);
-                let earliest = if ignores { now } else { failing.not_before.max(now) };
+                let earliest = failing.not_before.max(now);
+                plant!(self.config.planted, RetryAfterIgnored, let earliest = now);
                 suspect.phase = Phase::Due(due.min(earliest));
             }
             self.deliveries.insert(suspect);
@@ -148,14 +148,17 @@ impl Scheduler {
     /// outage may have begun after an earlier success, or ended before a later one.
     fn fails_alone(&self, delivery: &Delivery) -> bool {
         let planted = self.config.planted;
-        let succeeded = if planted.has(Bug::ParkedAfterOutage) {
-            self.history.succeeded
-        } else {
-            delivery.last.succeeded
-        };
+        let succeeded = delivery.last.succeeded;
+        plant!(planted, ParkedAfterOutage, let succeeded = self.history.succeeded);
+        plant!(
+            planted,
+            ParkedInOutage,
+            if delivery.first_sequence() < succeeded {
+                return true;
+            }
+        );
         let before = delivery.failing.as_ref();
-        let is_between_failures = before.is_some_and(|before| before.next_sequence <= succeeded);
-        is_between_failures || planted.has(Bug::ParkedInOutage) && delivery.first_sequence() < succeeded
+        before.is_some_and(|before| before.next_sequence <= succeeded)
     }
 
     fn batch_failed(&mut self, now: Time, mut delivery: Delivery, failed: Failed, random: f64) {
@@ -165,23 +168,31 @@ impl Scheduler {
         let is_held = self.backlog.hold_of(first).is_some();
         let is_too_often =
             delivery.is_halving && kind.is_counted() || self.is_suspicious(now, &delivery, &failing);
-        match self.next_after(&failing, random) {
+        let next = self.next_after(&failing, random);
+        plant!(
+            self.config.planted,
+            WholeBatchGivenUp,
+            if let Next::GiveUp(_) = next {
+                let outcomes = AttemptOutcomes::Each(vec![Err(failing.last.failed)]);
+                let id = self.deliveries.insert(delivery);
+                return self.answered(now, id, outcomes, random);
+            }
+        );
+        match next {
             Next::RetryIn(_) if is_held => {
                 self.held_failed(now, first, failing.last.failed, random);
                 self.dissolve(delivery);
             }
             Next::RetryIn(wait) if !is_too_often => self.retry(delivery, failing, Phase::Due(now + wait)),
-            Next::GiveUp(_) if self.config.planted.has(Bug::WholeBatchGivenUp) => {
-                let outcomes = AttemptOutcomes::Each(vec![Err(failing.last.failed)]);
-                let id = self.deliveries.insert(delivery);
-                self.answered(now, id, outcomes, random);
-            }
+
             _ => {
                 let mut second = delivery.claims.split_off(delivery.claims.len().div_ceil(2));
                 let mut first = std::mem::take(&mut delivery.claims);
-                if self.config.planted.has(Bug::HalvesSwapped) {
-                    std::mem::swap(&mut first, &mut second);
-                }
+                plant!(
+                    self.config.planted,
+                    HalvesSwapped,
+                    std::mem::swap(&mut first, &mut second)
+                );
                 delivery.is_halving |= kind != Kind::Never;
                 delivery.halves.push(second);
                 self.deliveries.insert(Delivery {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_delivery::Failed;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 use replicate_log::Operation;
@@ -59,9 +59,9 @@ impl Scheduler {
         let parallel = self.config.parallel;
         let is_busy = self.deliveries.running() >= parallel;
         let is_due = |(due, _): &(Time, _)| *due <= now;
-        if let Some((_, id)) = self.deliveries.first_due().filter(is_due)
-            && (!is_busy || self.config.planted.has(Bug::TooManyAttempts))
-        {
+        let may_retry = !is_busy;
+        plant!(self.config.planted, TooManyAttempts, let may_retry = true);
+        if may_retry && let Some((_, id)) = self.deliveries.first_due().filter(is_due) {
             let delivery = self.deliveries.remove(id);
             self.attempt(now, delivery);
             return true;

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
 
-use raftlog_planted::{Bug, Planted};
+use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 use replicate_log::Operation;
@@ -86,10 +86,9 @@ struct Lists {
 
 impl Lists {
     fn relist(&mut self, queue: &mut Queue, planted: Planted) {
-        let mut first = queue.indexes.front().filter(|_| queue.is_free());
-        if planted.has(Bug::SubjectTwiceAtATime) && queue.hold.is_none() && queue.pauses == 0 {
-            first = queue.indexes.front();
-        }
+        let is_free = queue.is_free();
+        plant!(planted, SubjectTwiceAtATime, let is_free = is_free || (queue.hold.is_none() && queue.pauses == 0));
+        let first = queue.indexes.front().filter(|_| is_free);
         let listing = first.and_then(|&first| match &queue.hold {
             None => Some(Listing::Ready(first)),
             Some(hold) => match hold.status.state {
@@ -143,8 +142,10 @@ impl Backlog {
         for entry in parked {
             let key = match entry.subject.as_str() {
                 "" => Key::Alone(entry.index),
-                subject if planted.has(Bug::ParkedOvertaken) => backlog.key(&format!("{subject}?")),
-                subject => backlog.key(subject),
+                subject => {
+                    plant!(planted, ParkedOvertaken, let subject = &format!("{subject}?"));
+                    backlog.key(subject)
+                }
             };
             backlog.parked += 1;
             backlog.parked_bytes += entry.weight;
@@ -411,7 +412,8 @@ impl Backlog {
                 .expect("the operation is in the backlog");
             let fits = self.parked < config.parked_max
                 && self.parked_bytes + entry.weight <= config.parked_bytes_max;
-            if !fits && !self.planted.has(Bug::ParkedMaxIgnored) {
+            plant!(self.planted, ParkedMaxIgnored, let fits = true);
+            if !fits {
                 return;
             }
             self.to_park.pop_first();

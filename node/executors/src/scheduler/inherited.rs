@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_planted::{Bug, Planted};
+use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::Operation;
 
@@ -20,9 +20,8 @@ pub(super) struct Inherited {
 impl Inherited {
     pub(super) fn new(takeover: &Takeover, planted: Planted) -> Self {
         let mut inherited = Self::default();
-        if !planted.has(Bug::DroppedDelivered) {
-            inherited.indexes.extend(&takeover.settled);
-        }
+        inherited.indexes.extend(&takeover.settled);
+        plant!(planted, DroppedDelivered, inherited.indexes.clear());
         for entry in &takeover.parked {
             inherited.indexes.insert(entry.index);
             if !entry.subject.is_empty() {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftlog_planted::{Bug, Planted};
+use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 use replicate_log::Operation;
@@ -49,7 +49,9 @@ impl Lookahead {
 
     fn next(&mut self, end: OperationIndex, backlog: &Backlog, planted: Planted) -> OperationIndex {
         let ended_before = std::mem::replace(&mut self.ended_queues, backlog.ended_queues());
-        if ended_before != self.ended_queues && !planted.has(Bug::LookaheadOutOfOrder) {
+        let has_queue_ended = ended_before != self.ended_queues;
+        plant!(planted, LookaheadOutOfOrder, let has_queue_ended = false);
+        if has_queue_ended {
             self.searched = end;
         }
         self.searched = self.searched.max(end);

@@ -35,7 +35,7 @@ mod window;
 
 use std::collections::BTreeMap;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
@@ -194,8 +194,8 @@ impl Scheduler {
     }
 
     fn may_begin(&self) -> bool {
-        let is_stopped =
-            self.deliveries.first_given_up().is_some() && !self.config.planted.has(Bug::AttemptAfterStop);
+        let is_stopped = self.deliveries.first_given_up().is_some();
+        plant!(self.config.planted, AttemptAfterStop, let is_stopped = false);
         let is_skipping = !self.letters.is_empty() || self.unconfirmed.values().any(Unconfirmed::skips);
         !self.is_stopping && !is_stopped && !is_skipping
     }
@@ -214,10 +214,15 @@ impl Scheduler {
                 self.backlog
                     .park_more(self.window.end(), &self.config, &mut self.report.changes);
             }
-            let passes_failing = self.config.planted.has(Bug::ExecutedPassesUnfinished);
             let is_done = |index| {
+                plant!(
+                    self.config.planted,
+                    ExecutedPassesUnfinished,
+                    if self.deliveries.failing().next().is_some() {
+                        return true;
+                    }
+                );
                 !self.backlog.is_open(index) && !self.letters.contains_key(&index)
-                    || passes_failing && self.deliveries.failing().next().is_some()
             };
             match self.window.advance(is_done) {
                 Some(executed) => self.report.executed = Some(executed),
@@ -232,8 +237,8 @@ impl Scheduler {
             && self.window.is_full()
             && self.backlog.first_ready().is_none()
             && self.deliveries.slots() == self.deliveries.parked_retries()
-            && self.may_begin()
-            && !self.config.planted.has(Bug::NoLookahead);
+            && self.may_begin();
+        plant!(self.config.planted, NoLookahead, let is_needed = false);
         self.lookahead.due().filter(|_| is_needed)
     }
 }

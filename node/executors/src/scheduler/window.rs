@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::Operation;
 
@@ -30,7 +30,8 @@ impl Window {
     pub(super) fn admit(&mut self, config: &Config) -> Option<Operation> {
         let weight = self.outside.front()?.weight();
         let fits = self.admitted.len() < config.window && self.bytes + weight <= config.window_bytes;
-        if !fits && !self.admitted.is_empty() && !config.planted.has(Bug::WindowIgnored) {
+        plant!(config.planted, WindowIgnored, let fits = true);
+        if !fits && !self.admitted.is_empty() {
             return None;
         }
         let operation = self.outside.pop_front()?;

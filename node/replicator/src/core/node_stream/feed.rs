@@ -2,7 +2,7 @@
 
 use anyhow::anyhow;
 use raftlog_application::entry::OPERATION_BYTES_MAX;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator_log::Log;
 use replicate_log::{Operation, StartAction, StateSnapshot};
@@ -31,6 +31,8 @@ pub(super) fn agree(
     let node = config.log.node;
     let last = log.last().index;
     let commit = log.commit().index;
+    let cut_min = commit;
+    plant!(config.log.planted, CutBelowCommit, let cut_min = OperationIndex(0));
     match action {
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
@@ -56,15 +58,13 @@ pub(super) fn agree(
         StartAction::ResumeFrom(from) => Err(Rejected::Protocol(anyhow!(
             "it resumes from index {from}, but this replicator has committed {commit} and holds {last}"
         ))),
-        StartAction::CutTo(to) if to < commit && !config.log.planted.has(Bug::CutBelowCommit) => {
-            Err(Rejected::Fatal(format!(
-                "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
+        StartAction::CutTo(to) if to < cut_min => Err(Rejected::Fatal(format!(
+            "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
                  the node or of the replicator has the log of another cluster, or a different history; nothing was \
                  dropped. Compare both with GetStatus of the other nodes; if you can lose the operations that only it has, restart the \
                  process that has the wrong data with an empty data directory",
-                to + 1
-            )))
-        }
+            to + 1
+        ))),
         StartAction::CutTo(to) if to > last => Err(Rejected::Protocol(anyhow!(
             "it truncates the log to index {to}, but this replicator's log ends at {last}"
         ))),
