@@ -7,7 +7,7 @@ use raftlog_time::UnixMicros;
 
 use super::filter::Pattern;
 use super::format::{Coverage, Damaged, FileReader, Source, Writer};
-use super::list::Page;
+use super::page::Page;
 use super::range::{Direction, Nearest, SearchRange};
 use replicate_log::OperationPosition;
 

@@ -17,6 +17,7 @@ mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod list;
+mod page;
 mod parts;
 mod range;
 mod subscriptions;
@@ -48,7 +49,7 @@ use range::{Nearest, Visitor};
 use subscriptions::Subscriptions;
 
 pub use filter::{Filter, InvalidFilter};
-pub(crate) use list::{Latest, Page};
+pub(crate) use page::{Latest, Page};
 pub(crate) use range::{Direction, Found, SearchRange};
 pub(crate) use subscriptions::{News, Subscription};
 pub use table::Limits;

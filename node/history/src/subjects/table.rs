@@ -8,7 +8,7 @@ use raftlog_time::UnixMicros;
 use replicate_log::{Operation, OperationPosition};
 
 use super::filter::Pattern;
-use super::list::{Latest, Page};
+use super::page::{Latest, Page};
 use super::range::Visitor;
 
 /// The memory for a subject, without its text.

@@ -35,6 +35,7 @@ use super::config::Config;
 use super::consumers::ConsumerRuntime;
 use super::driver::{DiskChannels, Driver, Stories};
 use super::grpc::serve::{self, Services};
+use super::grpc::shared::Shared;
 use super::grpc::watchers::Watchers;
 use super::handle;
 use super::listen::{self, ListenAddress, Listener};
@@ -149,7 +150,7 @@ pub(super) async fn run(
     let mut driver = tokio::spawn(driver.run(stopping.clone()));
 
     let mut servers = JoinSet::new();
-    let shared = serve::Shared {
+    let shared = Shared {
         handle: handle.clone(),
         reader,
         watchers: watchers.clone(),

@@ -10,7 +10,7 @@ use super::node::{NODE_BYTES_MAX, Node, TIMES_BYTES_MAX};
 use super::times::{LENGTH_BYTES, Times};
 use super::{CHECKSUM_BYTES, Coverage, Damaged, Extent, FOOTER_BYTES, Footer, checksum};
 use crate::subjects::filter::Pattern;
-use crate::subjects::list::{Latest, Page};
+use crate::subjects::page::{Latest, Page};
 use crate::subjects::range::{Direction, Visitor};
 
 /// A page ends early once it has read this many nodes of a file, and [`NODES_PER_SUBJECT`] for each subject that it may have. That happens

@@ -13,5 +13,6 @@ mod reports;
 mod result_log;
 mod sending;
 pub(super) mod serve;
+pub(super) mod shared;
 pub(super) mod watchers;
 pub(super) mod wire;

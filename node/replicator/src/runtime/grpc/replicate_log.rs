@@ -32,7 +32,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::grpc::reports::Reports;
-use crate::runtime::grpc::serve::Shared;
+use crate::runtime::grpc::shared::Shared;
 use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::grpc::{lookups, parked, relayed, wire};
 use crate::runtime::handle::{FromNode, Handle, Request as CoreRequest, ToNode};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_access::{Guard, GuardLayer};
-use raftlog_net::listener::{Caller, Connections, identify};
+use raftlog_access::GuardLayer;
+use raftlog_net::listener::{Caller, identify};
 use raftlog_net::streams;
 use raftlog_proto::error::status;
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
@@ -12,9 +12,6 @@ use raftlog_proto::v1::operation_log_server::{OperationLogServer, SERVICE_NAME a
 use raftlog_proto::v1::replicator_server::{ReplicatorServer, SERVICE_NAME as REPLICATOR};
 use raftlog_proto::v1::result_log_server::{ResultLogServer, SERVICE_NAME as RESULT_LOG};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, http2, reason};
-use raftlog_replicator_executors::ResultHashes;
-use raftlog_replicator_log::reader::OperationReader;
-use raftlog_replicator_log::subjects::SubjectIndex;
 use raftlog_tls::Audience;
 use replicate_log::relayed::PULLS_MAX;
 use tokio_stream::wrappers::UnixListenerStream;
@@ -29,13 +26,11 @@ use tonic_health::server::{HealthReporter, HealthService};
 use tonic_reflection::server::Builder as Reflection;
 use tower::util::MapResponseLayer;
 
-use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::grpc::operation_log::OperationLogService;
 use crate::runtime::grpc::relayed::WithRelayed;
 use crate::runtime::grpc::replicate_log::ReplicatorService;
 use crate::runtime::grpc::result_log::ResultLogService;
-use crate::runtime::grpc::watchers::Watchers;
-use crate::runtime::handle::Handle;
+use crate::runtime::grpc::shared::Shared;
 use crate::runtime::listen::Listener;
 
 /// A silent connection is pinged at this interval, so that dead clients do not keep their slots.
@@ -77,19 +72,6 @@ impl Services {
     fn for_node(self) -> Option<&'static str> {
         self.replicator.then_some(REPLICATOR)
     }
-}
-
-/// What the services of all ports share.
-#[derive(Clone)]
-pub(in crate::runtime) struct Shared {
-    pub(in crate::runtime) handle: Handle,
-    pub(in crate::runtime) reader: Arc<OperationReader>,
-    pub(in crate::runtime) watchers: Watchers,
-    pub(in crate::runtime) hashes: ResultHashes,
-    pub(in crate::runtime) subjects: SubjectIndex,
-    pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
-    pub(in crate::runtime) connections: Connections,
-    pub(in crate::runtime) guard: Guard,
 }
 
 /// Serves until `stop` is cancelled. Open calls have to end by themselves.

@@ -1,0 +1,88 @@
+//! A page of the list of subjects. Each part of the index offers its subjects to the page, which keeps the first of them in byte order.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
+
+/// The latest operation of a subject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Latest {
+    pub(crate) index: OperationIndex,
+    /// `None` if only the log can tell.
+    pub(crate) time: Option<UnixMicros>,
+}
+
+/// The first subjects with a prefix that come after a text.
+#[derive(Debug, Clone)]
+pub(crate) struct Page {
+    prefix: Vec<u8>,
+    after: Vec<u8>,
+    pub(super) limit: usize,
+    /// Only these operations count.
+    pub(super) operations: RangeInclusive<OperationIndex>,
+    /// At most `limit`, and none after `end`.
+    pub(crate) subjects: BTreeMap<Vec<u8>, Latest>,
+    /// Set if the list may go on after this subject, which is above `after` and has the prefix. It only decreases.
+    pub(crate) end: Option<Vec<u8>>,
+}
+
+impl Page {
+    pub(crate) fn new(
+        prefix: &str,
+        after: &str,
+        limit: usize,
+        operations: RangeInclusive<OperationIndex>,
+    ) -> Self {
+        assert!(limit > 0, "a page has a subject");
+        Self {
+            prefix: prefix.into(),
+            after: after.into(),
+            limit,
+            operations,
+            subjects: BTreeMap::new(),
+            end: None,
+        }
+    }
+
+    /// No lower subject is in the page.
+    pub(super) fn start(&self) -> &[u8] {
+        self.prefix.as_slice().max(&self.after)
+    }
+
+    pub(super) fn begins_after(&self, subject: &[u8]) -> bool {
+        *subject <= *self.after || *subject < *self.prefix
+    }
+
+    /// For a subject after which the page does not begin.
+    pub(super) fn ends_before(&self, subject: &[u8]) -> bool {
+        !subject.starts_with(&self.prefix) || self.end.as_deref().is_some_and(|end| subject > end)
+    }
+
+    /// Takes an operation of a subject after which the page does not begin.
+    pub(super) fn offer(&mut self, subject: &[u8], latest: Latest) {
+        if !self.operations.contains(&latest.index) || self.ends_before(subject) {
+            return;
+        }
+        match self.subjects.get_mut(subject) {
+            Some(held) if held.index < latest.index => *held = latest,
+            Some(_) => {}
+            None => {
+                self.subjects.insert(subject.to_vec(), latest);
+            }
+        }
+        if self.subjects.len() > self.limit {
+            self.subjects.pop_last();
+            self.end = self.subjects.last_key_value().map(|(last, _)| last.clone());
+        }
+    }
+
+    /// Leaves the subjects after this one to the next page. The page must not begin after it.
+    pub(super) fn end_with(&mut self, subject: &[u8]) {
+        if !self.ends_before(subject) {
+            self.subjects.retain(|held, _| **held <= *subject);
+            self.end = Some(subject.to_vec());
+        }
+    }
+}

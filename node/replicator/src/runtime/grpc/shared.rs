@@ -1,0 +1,25 @@
+//! The state that the gRPC services of all ports share.
+
+use std::sync::Arc;
+
+use raftlog_access::Guard;
+use raftlog_net::listener::Connections;
+use raftlog_replicator_executors::ResultHashes;
+use raftlog_replicator_log::reader::OperationReader;
+use raftlog_replicator_log::subjects::SubjectIndex;
+
+use crate::runtime::consumers::ConsumerRuntime;
+use crate::runtime::grpc::watchers::Watchers;
+use crate::runtime::handle::Handle;
+
+#[derive(Clone)]
+pub(in crate::runtime) struct Shared {
+    pub(in crate::runtime) handle: Handle,
+    pub(in crate::runtime) reader: Arc<OperationReader>,
+    pub(in crate::runtime) watchers: Watchers,
+    pub(in crate::runtime) hashes: ResultHashes,
+    pub(in crate::runtime) subjects: SubjectIndex,
+    pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
+    pub(in crate::runtime) connections: Connections,
+    pub(in crate::runtime) guard: Guard,
+}
