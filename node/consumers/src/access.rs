@@ -6,7 +6,7 @@ use crate::api::Refusal;
 use crate::owner;
 use crate::settings::Settings;
 
-/// A refusal names at most this many subjects and prefixes, because it travels in headers.
+/// A refusal names at most this many subjects and prefixes, because it is sent in the headers of a response.
 const OUTSIDE_MAX: usize = 8;
 
 fn forbid_unless(is_allowed: bool, message: &'static str) -> Result<(), Refusal> {
@@ -38,7 +38,8 @@ pub(crate) fn may_use(caller: &ConsumerCaller, settings: &Settings) -> Result<()
     check_within(&settings.filter, &caller.prefixes)
 }
 
-/// The settings after a declaration, if the caller may make it. Only `admin` changes the owner. Other callers may name themselves.
+/// Returns the settings that result from a declaration, if the caller may make it. Only a caller with `admin` can change the owner. Any
+/// other caller may give its own name as the owner, which changes nothing.
 pub(crate) fn declared(
     caller: &ConsumerCaller,
     before: &Settings,
@@ -76,6 +77,8 @@ pub(crate) fn may_name(caller: &ConsumerCaller, name: &str) -> Result<(), Refusa
     )
 }
 
+/// Checks that each subject and prefix of the filter begins with one of the caller's `prefixes`. An empty filter selects all subjects, so
+/// it fails.
 fn check_within(filter: &ConsumerFilter, prefixes: &[String]) -> Result<(), Refusal> {
     let mut texts = filter.subjects.iter().chain(&filter.prefixes).peekable();
     let has_filter = texts.peek().is_some();

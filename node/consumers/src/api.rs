@@ -1,4 +1,4 @@
-//! Calls of clients, and the effects of the core.
+//! The interface of the core: the calls of clients, the effects that the driver carries out, and the reasons to refuse a call.
 
 use raftlog_proto::{reason, v1};
 use raftlog_raft::ids::OperationIndex;
@@ -25,12 +25,21 @@ pub struct Call {
     pub commit: OperationIndex,
     /// The wall clock.
     pub time: UnixMicros,
-    /// If [`start_of`] is the first operation or a time: the index that the driver has found for it. A failure only matters if the
-    /// start is used.
+    /// If the start of the request is "first" or a time: the result of the driver's search for that index in the log. The driver may leave
+    /// it `None` until the core asks for it with [`Intake::StartNeeded`]. A failed search matters only if the core uses the start.
     pub start: Option<Result<OperationIndex, Refusal>>,
 }
 
-/// The start that a request has.
+/// Whether the core has taken a call.
+#[derive(Debug)]
+pub enum Intake {
+    /// The call gets exactly one [`Effect::Answer`], unless it is cancelled.
+    Taken,
+    /// The core returns the call, and has changed nothing. The driver has to fill in [`Call::start`], and make the call again.
+    StartNeeded(Box<Call>),
+}
+
+/// The start that a declaration or a reset asks for, if any.
 pub fn start_of(request: &Request) -> Option<v1::consumer_start::At> {
     match request {
         Request::Declare(declare) => declare.settings.as_ref()?.start?.at,
@@ -46,13 +55,13 @@ pub enum Effect {
     Answer(CallId, Result<Response, Refusal>),
     /// Read the log, and pass the result to [`ConsumerCore::found`](crate::ConsumerCore::found).
     Read(Read),
-    /// The reads of this generation need no results any more.
+    /// Abandon the reads of this generation, whose results are no longer needed.
     Forget(Generation),
-    /// Send this to the node.
+    /// Send this checkpoint to the node, which appends it to the log.
     Checkpoint(Checkpoint),
 }
 
-/// Why a call fails. The texts have only names that have passed [`check_name`](crate::check_name).
+/// Why a call fails. A message contains the name of a consumer only if that has passed [`check_name`](crate::check_name).
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// The request is invalid.
@@ -61,8 +70,8 @@ pub enum Refusal {
     /// The caller lacks a permission.
     #[error("{0}")]
     Forbidden(&'static str),
-    /// The caller's permissions are limited to prefixes, and the filter is not within them. Only the node can name the rule that it lacks.
-    /// It has the first subjects and prefixes that are outside, and none if the consumer has no filter.
+    /// The caller's permissions are limited to prefixes, and the consumer's filter is not within them. The list has the first subjects and
+    /// prefixes that are outside, and is empty if the consumer has no filter. The node uses it to name the access rule that is missing.
     #[error("the consumer has subjects that the client may not consume or read")]
     OutsidePrefixes(Vec<String>),
     /// No consumer has this name.
@@ -126,7 +135,7 @@ impl Refusal {
     }
 }
 
-/// Refuses a request with this message, unless it is valid.
+/// Refuses a request as invalid, with this message, unless `is_valid` holds.
 pub(crate) fn require(is_valid: bool, message: &str) -> Result<(), Refusal> {
     if is_valid {
         Ok(())

@@ -10,6 +10,17 @@
 //!
 //! A driver passes the node's messages, the [`Call`]s of clients and the results of [`Read`]s to [`ConsumerCore`]. After each, and at the
 //! [deadline](ConsumerCore::deadline), it calls [`ConsumerCore::poll`] and carries out the [`Effect`]s.
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | match | a committed operation that the consumer's filter selects |
+//! | queue | the matches of one subject, or all matches if the order is `log` |
+//! | open queue | a queue with a match that the position has passed, and that is not done |
+//! | worker | a client that pulls leases, and acknowledges them |
+//! | lease | the next operations of one queue, which one worker has for a limited time |
+//! | command | a call that changes a consumer: declare, delete, retry, drop or reset |
+//! | checkpoint | an entry of the node's log with the changes of the stored table |
+//! | epoch | a period in which this replicator serves consumers; it begins from the committed table |
 
 mod access;
 mod api;
@@ -24,14 +35,14 @@ use std::time::Duration;
 
 use raftlog_application::codec::DecodeError;
 use raftlog_application::table::Table;
-use raftlog_planted::{Bug, Planted};
+use raftlog_planted::{Planted, plant};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replicate_log::ConsumersControl;
 
-pub use api::{Call, CallId, Effect, Refusal, Request, Response, start_of};
+pub use api::{Call, CallId, Effect, Intake, Refusal, Request, Response, start_of};
 use epoch::Epoch;
 pub use read::{Found, Generation, Purpose, Read, Selection, weight};
 pub use settings::{Order, Settings, check_name};
@@ -39,13 +50,16 @@ pub use settings::{Order, Settings, check_name};
 /// The minimum time between two checkpoints.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A deadline that has always passed, so that the next poll does the work.
+const AT_ONCE: Time = Time(0);
+
 /// Bounds that only tests change, to reach them with little data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Maximum number of open queues of a consumer.
     pub queues_max: usize,
-    /// Memory for the operations that a consumer has read and not leased yet, by [`weight`]. Eight consumers get this much each, and
-    /// more share it.
+    /// The memory, by [`weight`], for the operations that a consumer has read and not leased yet. Up to eight consumers with workers get
+    /// this much each. If there are more, they share eight times this much.
     pub cache_bytes: usize,
 }
 
@@ -65,6 +79,7 @@ struct Context {
     planted: Planted,
     random: ChaCha8Rng,
     last_generation: u64,
+    /// The effects that the next poll returns.
     effects: Vec<Effect>,
 }
 
@@ -75,12 +90,13 @@ impl Context {
     }
 
     fn token_prefix(&mut self) -> u64 {
-        let random = self.random.random();
-        if self.planted.has(Bug::TokensRepeat) {
-            0
-        } else {
-            random
-        }
+        let prefix = self.random.random();
+        plant!(self.planted, TokensRepeat, let prefix = 0);
+        prefix
+    }
+
+    fn answer(&mut self, id: CallId, answer: Result<Response, Refusal>) {
+        self.effects.push(Effect::Answer(id, answer));
     }
 }
 
@@ -88,7 +104,7 @@ impl Context {
 #[derive(Debug)]
 pub struct ConsumerCore {
     context: Context,
-    /// The parts of the table for the next epoch.
+    /// The parts of the table that the node has sent so far. The next epoch begins from them.
     loaded: Table,
     epoch: Option<Epoch>,
 }
@@ -110,7 +126,7 @@ impl ConsumerCore {
         }
     }
 
-    /// Takes a message of the node. The driver passes [`ConsumerCoreControl::End`] when the stream ends. Fails if the table is invalid.
+    /// Takes a message of the node. The driver passes [`ConsumersControl::End`] when the stream ends. Fails if the table is invalid.
     pub fn control(&mut self, now: Time, control: ConsumersControl) -> Result<(), DecodeError> {
         match (control, &mut self.epoch) {
             (ConsumersControl::Load(part), _) => {
@@ -122,7 +138,7 @@ impl ConsumerCore {
                 self.epoch = Some(Epoch::begin(now, number, &table, &mut self.context)?);
             }
             (ConsumersControl::End, _) => _ = self.end_epoch(),
-            (ConsumersControl::Committed, Some(epoch)) => epoch.committed(),
+            (ConsumersControl::Committed, Some(epoch)) => epoch.checkpoint_committed(),
             (ConsumersControl::Full(is_full), Some(epoch)) => epoch.set_full(is_full),
             (ConsumersControl::Handover, Some(epoch)) => epoch.hand_over(),
             (_, None) => {}
@@ -130,6 +146,7 @@ impl ConsumerCore {
         Ok(())
     }
 
+    /// Ends the current epoch, if any. Returns the table that was loaded for the next.
     fn end_epoch(&mut self) -> Table {
         if let Some(epoch) = self.epoch.take() {
             epoch.end(&mut self.context);
@@ -152,23 +169,21 @@ impl ConsumerCore {
         self.epoch.as_ref().map_or(0, Epoch::cached_bytes)
     }
 
-    /// A consumer as a checkpoint would have it now, with commands that are not committed. The simulator checks the invariant by it.
+    /// Returns a consumer as a checkpoint would store it now, including uncommitted commands. The simulator checks the invariant with it.
     pub fn uncommitted(&self, name: &str) -> Option<stored::Stored> {
         Some(self.epoch.as_ref()?.consumer(name)?.to_stored(&self.context))
     }
 
-    /// Takes a call. It gets exactly one [`Effect::Answer`], unless it is cancelled.
-    pub fn call(&mut self, now: Time, id: CallId, call: Call) {
-        match self.epoch.as_mut().filter(|epoch| epoch.is_serving()) {
-            Some(epoch) => epoch.call(now, id, call, &mut self.context),
-            None => self
-                .context
-                .effects
-                .push(Effect::Answer(id, Err(Refusal::NotLeading))),
-        }
+    /// Takes the call of a client.
+    pub fn call(&mut self, now: Time, id: CallId, call: Call) -> Intake {
+        let Some(epoch) = self.epoch.as_mut().filter(|epoch| epoch.is_serving()) else {
+            self.context.answer(id, Err(Refusal::NotLeading));
+            return Intake::Taken;
+        };
+        epoch.call(now, id, call, &mut self.context)
     }
 
-    /// The client of a pull has gone, so the pull gets no lease.
+    /// Forgets a waiting pull whose client has gone, so that it gets no lease.
     pub fn cancel(&mut self, id: CallId) {
         if let Some(epoch) = &mut self.epoch {
             epoch.cancel(id);
@@ -182,8 +197,8 @@ impl ConsumerCore {
         }
     }
 
-    /// The replicator has taken a snapshot at this operation. Members drop only operations that a snapshot covers, so positions are stored
-    /// beyond it now, while another leader could still search them.
+    /// Notes that the replicator has taken a snapshot at this operation, so members may soon drop the operations up to it. Positions are
+    /// therefore moved and stored up to that index now. Otherwise, the next leader would have to search operations that are gone.
     pub fn snapshot_taken(&mut self, index: OperationIndex) {
         if let Some(epoch) = &mut self.epoch {
             epoch.store_positions_through(index);

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use raftlog_proto::v1::ConsumerCaller;
 
-/// Begins an owner with several names. No submitter begins like this.
+/// The prefix of an owner that has several names. No submitter begins like this.
 const SEVERAL: &str = "certificate:";
 const SEPARATOR: &str = ",";
 

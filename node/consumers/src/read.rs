@@ -1,4 +1,4 @@
-//! How the core asks for committed operations.
+//! The reads of committed operations that the core asks its driver for, and their results.
 
 use std::sync::Arc;
 
@@ -42,9 +42,9 @@ pub enum Purpose {
     Scan,
     /// For the next operations of this open queue.
     Refill(Arc<str>),
-    /// For the next operations of all open queues that have got this far.
+    /// For the next operations of all open queues that have already read the log up to the first index.
     RefillAll,
-    /// For the number of the selected operations, in the count with this number. The result is [`Found::Count`].
+    /// To count the selected operations for the tally with this number. The result is [`Found::Count`].
     Count(u64),
 }
 
@@ -61,8 +61,8 @@ pub struct Read {
     pub selection: Selection,
     /// The first index; at least 1.
     pub from: OperationIndex,
-    /// The last index, which is committed, though the replicator may learn that only later. Only a scan may have none: it waits until
-    /// a selected operation is committed.
+    /// The last index. It is committed, though the replicator may learn that only later. Only a scan may have no last index: it then waits
+    /// until a selected operation is committed.
     pub to: Option<OperationIndex>,
     /// The result ends once its operations have this [`weight`].
     pub bytes_max: usize,
@@ -75,7 +75,7 @@ pub enum Found {
     Operations {
         /// In ascending order.
         operations: Vec<LoggedOperation>,
-        /// The last index that was searched: from the first index to the last.
+        /// The last index that was searched. It is within the range of the read.
         through: OperationIndex,
     },
     /// The number of the selected operations in the whole range.
@@ -91,10 +91,12 @@ pub enum Found {
 
 /// An upper bound of the size of an operation, in memory and in an answer.
 pub fn weight(operation: &LoggedOperation) -> usize {
+    /// The size of an operation in memory, without its data, texts and headers.
+    const FIXED_BYTES: usize = 256;
     /// The size of a node in the map of headers.
     const NODE_BYTES: usize = 640;
-    /// The nodes of a map that has several are about half full.
+    /// If the map has several nodes, each is about half full.
     const HEADERS_PER_NODE: usize = 5;
     let headers = NODE_BYTES * operation.headers.len().div_ceil(HEADERS_PER_NODE);
-    operation.encoded_len() + 256 + headers
+    operation.encoded_len() + FIXED_BYTES + headers
 }

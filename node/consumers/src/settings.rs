@@ -16,20 +16,22 @@ use crate::read::Selection;
 const NAME_BYTES_MAX: usize = 128;
 const LEASE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
 const BACKOFFS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_hours(24);
+/// A backoff is shortened or lengthened at random by up to this share, so that queues that failed together are not retried together.
+const JITTER: f64 = 0.25;
 
 /// Which operations are delivered one after the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// Those of a subject.
+    /// The operations of each subject are delivered in order, and different subjects independently.
     Subject,
-    /// All.
+    /// All operations of the consumer are delivered in order.
     Log,
 }
 
 /// Valid settings. [`v1::ConsumerSettings`] describes them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Subjects and prefixes ascend, so that equal filters are equal values.
+    /// Its subjects and prefixes are sorted, so that equal filters are equal values.
     pub(crate) filter: Arc<ConsumerFilter>,
     pub(crate) order: Order,
     pub(crate) start: Option<At>,
@@ -67,7 +69,7 @@ impl Settings {
         }
     }
 
-    /// These settings with those that a declaration has. A start that is set stays.
+    /// Returns these settings, overridden by those that a declaration gives. A start that is already set is not overridden.
     pub(crate) fn with(&self, given: &v1::ConsumerSettings) -> Result<Self, Refusal> {
         let order = match ConsumerOrder::try_from(given.order) {
             Ok(ConsumerOrder::Unspecified) => self.order,
@@ -84,7 +86,7 @@ impl Settings {
             order,
             start: self.start.or(given.start.and_then(|start| start.at)),
             lease_timeout: duration(given.lease_timeout_milliseconds).unwrap_or(self.lease_timeout),
-            // A bound that is omitted gives way to the other.
+            // If only one bound is given, the other moves as far as is needed to keep them in order.
             backoff_min: min.unwrap_or(self.backoff_min.min(max.unwrap_or(Duration::MAX))),
             backoff_max: max.unwrap_or(self.backoff_max.max(min.unwrap_or_default())),
             max_attempts: given.max_attempts.unwrap_or(self.max_attempts),
@@ -125,17 +127,17 @@ impl Settings {
         }
     }
 
-    /// The start of its creation, or of its last reset.
+    /// The start that the consumer was created with, or last reset to.
     pub fn start(&self) -> Option<At> {
         self.start
     }
 
-    /// All operations of the consumer.
+    /// Selects all operations of the consumer.
     pub fn selection(&self) -> Selection {
         Selection::Filter(Arc::clone(&self.filter))
     }
 
-    /// The queue of a matching operation with this subject.
+    /// The name of the queue that a match with this subject belongs to. With the order `log`, the only queue has the empty name.
     pub fn queue_of<'a>(&self, subject: &'a str) -> &'a str {
         match self.order {
             Order::Subject => subject,
@@ -143,7 +145,7 @@ impl Settings {
         }
     }
 
-    /// The operations of a queue.
+    /// Selects the operations of a queue.
     pub(crate) fn selection_of(&self, queue: &Arc<str>) -> Selection {
         match self.order {
             Order::Subject => Selection::Subject(Arc::clone(queue)),
@@ -151,11 +153,11 @@ impl Settings {
         }
     }
 
-    /// The wait after this many failures, for `random` from 0 to 1. The jitter stays within both bounds.
+    /// The wait after this many failures. `random`, from 0 to 1, chooses the jitter. The wait stays within both bounds of the settings.
     pub(crate) fn backoff(&self, failures: u32, random: f64) -> Duration {
         let wait = Backoff::new(self.backoff_min, self.backoff_max).after(failures.into());
-        let shortest = wait.mul_f64(0.75).max(self.backoff_min);
-        let longest = wait.mul_f64(1.25).min(self.backoff_max);
+        let shortest = wait.mul_f64(1.0 - JITTER).max(self.backoff_min);
+        let longest = wait.mul_f64(1.0 + JITTER).min(self.backoff_max);
         shortest + longest.saturating_sub(shortest).mul_f64(random)
     }
 }
@@ -164,6 +166,7 @@ pub(crate) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Checks a filter, and returns it sorted and without duplicates.
 fn sorted(filter: &ConsumerFilter) -> Result<Arc<ConsumerFilter>, Refusal> {
     require(
         filter.subjects.len() + filter.prefixes.len() <= FILTERS_MAX,

@@ -1,4 +1,5 @@
-//! A consumer in the replicated [table](raftlog_application::table): one group with its name.
+//! How a consumer is stored in the replicated [table](raftlog_application::table). Each consumer is one group, which has its name and these
+//! keys:
 //!
 //! | key | value |
 //! | --- | --- |
@@ -28,8 +29,12 @@ const QUEUE: u8 = b'q';
 
 /// The size of a row in a checkpoint, without subject and error.
 pub(crate) const ROW_BYTES: usize = 27;
+/// The bytes that a checkpoint needs for the lengths of a key and its value.
+const LENGTHS_BYTES: usize = 5;
+/// An upper bound of the bytes that a checkpoint needs for a group, besides its keys and values.
+const GROUP_HEADER_BYTES: usize = 256;
 
-/// All that survives of a consumer.
+/// The state of a consumer that survives a change of leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
     /// Its settings.
@@ -40,18 +45,18 @@ pub struct Stored {
     pub rows: BTreeMap<Arc<str>, Row>,
 }
 
-/// An open queue.
+/// The stored state of an open queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// The operations of the queue before this index are done. It is at least 1, and need not be the index of one of them.
+    /// The operations of the queue before this index are done. The index is at least 1, and need not belong to an operation of the queue.
     pub next: OperationIndex,
-    /// No operation that the queue has left is older.
+    /// None of the queue's remaining operations is older than this.
     pub time: UnixMicros,
-    /// The queue waits for a retry or a drop.
+    /// The queue gets no lease until its owner retries it or drops its operation.
     pub is_parked: bool,
-    /// Its failed attempts. Only the oldest parked queues have them, like the error.
+    /// The number of failed attempts. It is stored only for the oldest parked queues, and is 0 for all others.
     pub attempts: u32,
-    /// Why the last attempt has failed.
+    /// Why the last attempt has failed. It is stored for the same queues as `attempts`.
     pub error: String,
 }
 
@@ -64,14 +69,13 @@ pub fn decode(table: &Table) -> Result<BTreeMap<Arc<str>, Stored>, DecodeError> 
     consumers.collect()
 }
 
-/// Checks that the table has no more than checkpoints can put there.
+/// Checks that the table is no larger than checkpoints can make it: each consumer has to fit into one checkpoint.
 pub(crate) fn check_size(table: &Table) -> Result<(), DecodeError> {
     let fits = |group: &Group| {
-        group
+        let sizes = group
             .iter()
-            .map(|(key, value)| 5 + key.len() + value.len())
-            .sum::<usize>()
-            < CHANGES_BYTES_MAX - 256
+            .map(|(key, value)| LENGTHS_BYTES + key.len() + value.len());
+        sizes.sum::<usize>() < CHANGES_BYTES_MAX - GROUP_HEADER_BYTES
     };
     let is_valid = table.groups().len() <= GROUPS_MAX && table.groups().all(|(_, group)| fits(group));
     is_valid
@@ -99,7 +103,7 @@ impl Stored {
         self.rows.retain(|_, row| row.next <= self.position);
     }
 
-    /// The change that turns the group of `before` into that of this consumer; without `before`, any group.
+    /// Returns the change of the table that turns `before` into this consumer. Without `before`, the change replaces the whole group.
     pub fn change(&self, name: &Arc<str>, before: Option<&Self>) -> Change {
         let mut values = BTreeMap::new();
         if before.is_none_or(|before| before.settings != self.settings) {

@@ -1,9 +1,9 @@
-//! Ends and extends leases, by the worker's word or by their timeout.
+//! Ends or extends leases when their workers acknowledge them, and ends them when they time out.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_proto::v1::{AcknowledgeResponse, Acknowledgement, LeaseAction};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
@@ -19,17 +19,17 @@ use crate::settings::{Settings, milliseconds};
 const ACKS_MAX: usize = 4_096;
 const TOKEN_BYTES_MAX: usize = 256;
 const DELAY_MAX: Duration = Duration::from_hours(1);
-/// The part of an error that is kept in memory. Refusing a longer one would lose the failure itself.
+/// Only this much of an error is kept. A longer error is truncated and not refused, because a refusal would lose the report of the failure.
 const ERROR_BYTES_MAX: usize = 1_024;
 const EXPIRED: &str = "the lease has expired: the worker has stopped, or needs longer than lease_timeout";
 
 /// The longest start of a text that has at most this many bytes.
-pub(super) fn cut(text: &str, bytes_max: usize) -> String {
+pub(super) fn truncated(text: &str, bytes_max: usize) -> String {
     text[..text.floor_char_boundary(bytes_max)].to_owned()
 }
 
 impl Consumer {
-    /// Applies all entries, or none if one is invalid.
+    /// Applies all acknowledgements, or none if one is invalid. The response lists the tokens whose leases are lost.
     pub(crate) fn acknowledge(
         &mut self,
         now: Time,
@@ -53,19 +53,23 @@ impl Consumer {
         }
         self.activate(now);
         self.account_retries(now, context);
-        let lost = acks.into_iter().filter(|ack| !self.apply(now, ack, context));
-        Ok(AcknowledgeResponse {
-            lost: lost.map(|ack| ack.token).collect(),
-        })
+        let mut lost = Vec::new();
+        for ack in acks {
+            if !self.apply_ack(now, &ack, context) {
+                lost.push(ack.token);
+            }
+        }
+        Ok(AcknowledgeResponse { lost })
     }
 
-    /// Returns whether the token works.
-    fn apply(&mut self, now: Time, ack: &Acknowledgement, context: &mut Context) -> bool {
+    /// Applies one acknowledgement. Returns false if its lease is lost: the token is unknown, or the queue has moved on without it.
+    fn apply_ack(&mut self, now: Time, ack: &Acknowledgement, context: &mut Context) -> bool {
         let action = ack.action();
         let Some(number) = self.tokens.number_of(&ack.token) else {
             return false;
         };
         let Some(subject) = self.queues.of_lease(number) else {
+            // The lease has ended. If it ended with an acknowledgement, a repeat of that succeeds.
             let acknowledges =
                 action == LeaseAction::Ack || (action == LeaseAction::Release && ack.done_through > 0);
             return acknowledges && self.tokens.is_acknowledged(number);
@@ -76,14 +80,15 @@ impl Consumer {
         } else {
             OperationIndex(ack.done_through)
         };
-        // A worker that gives a lease back wants another queue.
+        // A worker that releases a lease wants another queue, so the next lease opens one if it can.
         self.opens_next |= action == LeaseAction::Release;
-        let ready = self.queues.ready();
+        let ready = self.queues.next_turn();
         let settings = &self.settings;
         let done = self.queues.edit(&subject, |queue| {
             let done = queue.finish(through);
             let has_operations = queue.has_leased_operations();
-            // The HTTP API makes a release of `done_through` without an action. If that covers the lease, it can be repeated like an `ack`.
+            // The HTTP API turns `done_through` without an action into a release. If that finishes all operations of the lease, the
+            // worker may repeat it, like an `ack`.
             if action == LeaseAction::Release && done > 0 && !has_operations {
                 self.tokens.acknowledge(number);
             }
@@ -98,13 +103,15 @@ impl Consumer {
                 LeaseAction::Park => has_operations || !queue.cached.is_empty(),
                 LeaseAction::Ack | LeaseAction::Release => false,
             };
-            // The release of an expired lease does not undo its failure.
-            if action != LeaseAction::Release || done > 0 || matches!(queue.state, State::Leased { .. }) {
+            // If the lease has expired, the queue waits or is parked for that failure. A release without progress leaves it so.
+            let keeps_failure =
+                action == LeaseAction::Release && done == 0 && !matches!(queue.state, State::Leased { .. });
+            if !keeps_failure {
                 queue.state = ready;
             }
             if has_failed {
                 queue.fail();
-                queue.error = cut(&ack.error, ERROR_BYTES_MAX);
+                queue.error = truncated(&ack.error, ERROR_BYTES_MAX);
                 let delay = ack.delay_milliseconds.map(Duration::from_millis);
                 queue.state = if action == LeaseAction::Park {
                     State::Parked
@@ -112,11 +119,17 @@ impl Consumer {
                     after_failure(now, queue, delay, settings, context)
                 };
             }
-            if has_operations || has_failed {
+            let needs_reading_again = has_operations || has_failed;
+            if needs_reading_again {
                 queue.rewind();
-            } else if context.planted.has(Bug::QueueClosedEarly) && queue.cached.is_empty() {
-                queue.read_through = queue.last;
             }
+            plant!(
+                context.planted,
+                QueueClosedEarly,
+                if !needs_reading_again && queue.cached.is_empty() {
+                    queue.read_through = queue.last;
+                }
+            );
             queue.lease = None;
             done
         });
@@ -124,7 +137,7 @@ impl Consumer {
         true
     }
 
-    /// Ends the leases and waits whose time has passed.
+    /// Ends the leases and the backoffs whose time has passed.
     pub(super) fn expire(&mut self, now: Time, context: &mut Context) {
         for list in [List::LeasedFirst, List::LeasedRetry, List::Waiting] {
             while let Some(subject) = self.queues.due(list, now.0) {
@@ -134,10 +147,11 @@ impl Consumer {
     }
 
     fn expire_queue(&mut self, now: Time, subject: &Arc<str>, context: &mut Context) {
-        let ready = self.queues.ready();
+        let ready = self.queues.next_turn();
         let settings = &self.settings;
         self.queues.edit(subject, |queue| {
-            let was_leased = matches!(std::mem::replace(&mut queue.state, ready), State::Leased { .. });
+            let was_leased = matches!(queue.state, State::Leased { .. });
+            queue.state = ready;
             if was_leased && queue.has_leased_operations() {
                 queue.fail();
                 queue.rewind();
@@ -148,6 +162,7 @@ impl Consumer {
     }
 }
 
+/// Returns the state of a queue after a failed attempt: parked if it has used up its attempts, and otherwise waiting for its retry.
 fn after_failure(
     now: Time,
     queue: &Queue,
@@ -155,7 +170,8 @@ fn after_failure(
     settings: &Settings,
     context: &mut Context,
 ) -> State {
-    if (1..=queue.blamed).contains(&settings.max_attempts) {
+    let has_limit = settings.max_attempts > 0;
+    if has_limit && queue.single_failures >= settings.max_attempts {
         return State::Parked;
     }
     let wait = delay.unwrap_or_else(|| settings.backoff(queue.failures, context.random.random()));

@@ -1,4 +1,4 @@
-//! The matching operations after the position, as far as they were read.
+//! The matches after the position, as far as scans have read them. The position is not a field: it is the index before the first of them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,14 +15,16 @@ pub(super) struct Ahead {
     operations: VecDeque<Cached>,
     /// The number of `operations` of each queue.
     by_queue: BTreeMap<Arc<str>, usize>,
+    /// The weight of `operations`.
     pub(super) bytes: usize,
-    /// `operations` has all matches from the position to here.
+    /// `operations` has all matches from the position up to this index.
     pub(super) scanned: OperationIndex,
-    /// The number of the matches up to `scanned` that this value has had.
+    /// The number of matches that scans have found up to `scanned`, including those that the position has passed since.
     pub(super) seen: u64,
 }
 
 impl Ahead {
+    /// Begins at a position, with nothing scanned after it.
     pub(super) fn after(position: OperationIndex) -> Self {
         Self {
             scanned: position,
@@ -30,7 +32,7 @@ impl Ahead {
         }
     }
 
-    /// The position passes everything that does not match.
+    /// The index before the first match, or the end of what was scanned if there is no match.
     pub(super) fn position(&self) -> OperationIndex {
         self.first().map_or(self.scanned, |first| first.index() - 1)
     }
@@ -62,8 +64,8 @@ impl Ahead {
                 .map_or_else(|| subject.into(), |(queue, _)| Arc::clone(queue));
             *self.by_queue.entry(Arc::clone(&queue)).or_default() += 1;
             let weight = weight(&operation);
-            self.bytes = self.bytes + weight;
-            self.seen = self.seen + 1;
+            self.bytes += weight;
+            self.seen += 1;
             self.operations.push_back(Cached {
                 operation,
                 weight,

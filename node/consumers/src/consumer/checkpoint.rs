@@ -5,29 +5,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_application::table::Change;
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
 use super::Consumer;
-use super::acks::cut;
+use super::acks::truncated;
 use super::queue::State;
-use crate::Context;
 use crate::stored::{Row, Stored};
+use crate::{AT_ONCE, Context};
 
-/// Without workers and snapshots, a position that has passed no match is stored at this interval.
+/// If a consumer has no workers and its position passes only operations that do not match, the position is stored at this interval.
 const IDLE_POSITION_INTERVAL: Duration = Duration::from_mins(1);
-/// This many parked queues are stored with their attempts, and with this many bytes of their error.
+/// The oldest parked queues, up to this number, are stored with their attempts and their error.
 const EXPLAINED_MAX: usize = 256;
+/// This much of an error is stored.
 const ERROR_BYTES_MAX: usize = 200;
 
 impl Consumer {
-    /// Whether the next checkpoint has to look at it.
+    /// Whether the consumer may differ from its stored state, so that the next checkpoint has to compare them.
     pub(crate) fn may_have_changed(&self) -> bool {
         self.has_command || self.queues.is_edited || self.is_position_due()
     }
 
-    /// Has the position pass the committed operations that do not match. A consumer without workers rarely causes a checkpoint by that.
+    /// Scans up to `commit`, so that the position passes the operations that do not match. If the consumer has no workers, the new position
+    /// is stored only at [`IDLE_POSITION_INTERVAL`].
     pub(crate) fn follow_commit(&mut self, now: Time, commit: OperationIndex) {
         self.scan_through(commit);
         if self.is_active() {
@@ -37,7 +39,7 @@ impl Consumer {
         }
     }
 
-    /// Has the position pass the operations up to the committed `index` that do not match, and has it stored.
+    /// Scans up to the committed `index`, and has every move of the position stored until it gets there.
     pub(crate) fn store_position_through(&mut self, index: OperationIndex) {
         if index > self.store_through {
             self.store_through = index;
@@ -46,10 +48,11 @@ impl Consumer {
     }
 
     fn scan_through(&mut self, index: OperationIndex) {
-        self.reads.reach = self.reads.reach.max(index);
-        self.deadline = Time(0);
+        self.reads.wanted_through = self.reads.wanted_through.max(index);
+        self.deadline = AT_ONCE;
     }
 
+    /// Whether the position has moved in a way that is worth a checkpoint.
     fn is_position_due(&self) -> bool {
         self.stored.as_ref().is_some_and(|stored| {
             let has_moved = stored.position != self.ahead.position();
@@ -57,21 +60,15 @@ impl Consumer {
         })
     }
 
-    /// Its change for a checkpoint with this many bytes left, which then counts as stored. If it does not fit, it waits for the next.
+    /// Returns the consumer's change for a checkpoint, and from then on counts it as stored. Returns `None` if nothing has to be stored,
+    /// or if the change exceeds `bytes_left`. In the latter case, [`Self::may_have_changed`] stays true.
     pub(crate) fn checkpoint(&mut self, now: Time, bytes_left: usize, context: &Context) -> Option<Change> {
-        let mut current = self.to_stored(context);
-        if let Some(stored) = self
-            .stored
-            .as_ref()
-            .filter(|_| context.planted.has(Bug::ClosedQueueStaysStored))
-        {
-            for (subject, row) in &stored.rows {
-                current
-                    .rows
-                    .entry(Arc::clone(subject))
-                    .or_insert_with(|| row.clone());
-            }
-        }
+        let current = self.to_stored(context);
+        plant!(context.planted, ClosedQueueStaysStored, let current = {
+            let mut rows = self.stored.as_ref().map(|stored| stored.rows.clone()).unwrap_or_default();
+            rows.extend(current.rows);
+            Stored { rows, ..current }
+        });
         let differs = |stored: &Stored| stored.rows != current.rows || stored.settings != current.settings;
         // A command waits for a checkpoint, even if it has changed nothing that is stored.
         let is_due = self.has_command || self.is_position_due() || self.stored.as_ref().is_none_or(differs);
@@ -89,6 +86,7 @@ impl Consumer {
         change
     }
 
+    /// Returns the state that a checkpoint would store now.
     pub(crate) fn to_stored(&self, context: &Context) -> Stored {
         let parked = self
             .queues
@@ -99,36 +97,30 @@ impl Consumer {
         parked.sort_unstable();
         let first_unexplained = parked.get(EXPLAINED_MAX);
         let mut rows = BTreeMap::new();
-        // A queue that is leased or held may have nothing left.
-        for (subject, queue) in self
-            .queues
-            .all()
-            .iter()
-            .filter(|(_, queue)| queue.next <= queue.last)
-        {
-            if matches!(queue.state, State::Leased { .. }) && context.planted.has(Bug::CheckpointPassesLeased)
-            {
+        for (subject, queue) in self.queues.all() {
+            // A queue stays open while it is leased or held, even if all its operations are done.
+            if queue.next > queue.last {
                 continue;
             }
-            let is_parked = queue.state == State::Parked;
-            let is_explained = is_parked && first_unexplained.is_none_or(|first| queue.next < *first);
-            let (attempts, error) = if is_explained {
-                (queue.failures, cut(&queue.error, ERROR_BYTES_MAX))
-            } else {
-                Default::default()
-            };
-            let next = queue.next;
-            let time = queue.time;
-            rows.insert(
-                Arc::clone(subject),
-                Row {
-                    next,
-                    time,
-                    is_parked,
-                    attempts,
-                    error,
-                },
+            plant!(
+                context.planted,
+                CheckpointPassesLeased,
+                if let State::Leased { .. } = queue.state {
+                    continue;
+                }
             );
+            let mut row = Row {
+                next: queue.next,
+                time: queue.time,
+                is_parked: queue.state == State::Parked,
+                attempts: 0,
+                error: String::new(),
+            };
+            if row.is_parked && first_unexplained.is_none_or(|first| queue.next < *first) {
+                row.attempts = queue.failures;
+                row.error = truncated(&queue.error, ERROR_BYTES_MAX);
+            }
+            rows.insert(Arc::clone(subject), row);
         }
         Stored {
             settings: self.settings.clone(),

@@ -1,5 +1,6 @@
-//! The commands of an owner. Each changes the consumer in memory at once, so that its next checkpoint has the change, and no later one
-//! can undo it. What it has changed gets no lease until it is committed. If it never is, the epoch ends, and the memory with it.
+//! The commands of an owner. A command changes the consumer in memory at once, so that the next checkpoint has the change, and no later
+//! checkpoint can undo it. The consumer or the queues that it has changed are **held**: they get no lease until the command is committed.
+//! If it never is, the epoch ends, and the change is discarded with the rest of the memory.
 
 use std::collections::BTreeSet;
 
@@ -12,34 +13,35 @@ use super::ahead::Ahead;
 use super::queue::{Queue, State};
 use super::queues::List;
 use super::reading::Reads;
-use crate::Context;
 use crate::api::{Effect, Refusal, require};
 use crate::settings::{Order, Settings};
+use crate::{AT_ONCE, Context};
 
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;
 
 impl Consumer {
-    /// Gives no lease until this command is committed.
+    /// Holds the whole consumer until this command is committed.
     pub(crate) fn hold(&mut self, command: u64) {
         self.held_by = Some(command);
         self.has_command = true;
-        self.deadline = Time(0);
+        self.deadline = AT_ONCE;
     }
 
-    /// The commands up to this number are committed.
-    pub(crate) fn release(&mut self, committed: u64) {
+    /// Ends the holds of the commands up to this number, which are committed.
+    pub(crate) fn commands_committed(&mut self, committed: u64) {
         if self.held_by.take_if(|command| *command <= committed).is_some() {
-            self.deadline = Time(0);
+            self.deadline = AT_ONCE;
         }
         while let Some(subject) = self.queues.due(List::Held, committed) {
-            let ready = self.queues.ready();
+            let ready = self.queues.next_turn();
             self.queues.edit(&subject, |queue| queue.state = ready);
-            self.deadline = Time(0);
+            self.deadline = AT_ONCE;
         }
     }
 
-    /// Takes settings with the same order. Another filter applies from the position on.
+    /// Takes new settings, which have the same order. If the filter differs, it applies to the operations after the position. With the
+    /// order `subject`, open queues that it no longer selects are closed. With the order `log`, the open queue is read again.
     pub(crate) fn configure(&mut self, settings: Settings, context: &mut Context) {
         let before = std::mem::replace(&mut self.settings, settings);
         if before.filter == self.settings.filter {
@@ -54,8 +56,8 @@ impl Consumer {
         self.ahead = Ahead::after(position);
         for subject in self.queues.select(|_, _| true) {
             if self.settings.order == Order::Log {
-                // The one queue has other operations now.
-                let ready = self.queues.ready();
+                // The new filter selects other operations for the only queue, so it is read again. If it is parked, it stays so.
+                let ready = self.queues.next_turn();
                 self.queues.edit(&subject, |queue| {
                     let next = if queue.next <= queue.last {
                         queue.next
@@ -70,6 +72,7 @@ impl Consumer {
                     }
                 });
             } else if selection.matches(&subject) {
+                // The result of a refill that is in progress will be ignored, because it is of the old generation.
                 self.queues.edit(&subject, |queue| queue.is_reading = false);
             } else {
                 self.queues.close(&subject);
@@ -77,7 +80,7 @@ impl Consumer {
         }
     }
 
-    /// Begins again after `position`. Pulls go on waiting.
+    /// Forgets all queues and leases, and begins again after `position`. The pulls that wait go on waiting.
     pub(crate) fn reset(
         &mut self,
         now: Time,
@@ -94,7 +97,7 @@ impl Consumer {
         };
     }
 
-    /// Returns the number of queues that are retried.
+    /// Makes the selected queues that have failed ready again, and clears their failures. Returns their number.
     pub(crate) fn retry(
         &mut self,
         now: Time,
@@ -118,10 +121,11 @@ impl Consumer {
             };
             has_failed && (request.all || subjects.contains(subject))
         };
-        Ok(self.command(now, command, waits, Queue::forgive))
+        Ok(self.apply_command(now, command, waits, Queue::clear_failures))
     }
 
-    /// Returns the number of queues whose operations are dropped.
+    /// Counts the next operation of a failing queue as done if it has one of these indexes. If the members no longer keep that operation,
+    /// all operations of the queue that are gone are dropped with it. Returns the number of queues that have changed.
     pub(crate) fn drop_operations(
         &mut self,
         now: Time,
@@ -139,19 +143,23 @@ impl Consumer {
         };
         let mut dropped = 0;
         let mut is_countable = true;
-        let count = self.command(now, command, fails, |queue| {
-            dropped = dropped + 1;
-            is_countable = is_countable && queue.gone.is_none();
+        let count = self.apply_command(now, command, fails, |queue| {
+            dropped += 1;
+            is_countable &= queue.gone.is_none();
             let last = queue.gone.map_or(queue.next, |first| queue.last.min(first - 1));
             queue.lease = None;
             queue.skip_through(last);
         });
         self.done += dropped;
-        self.tally.take_if(|_| !is_countable);
+        if !is_countable {
+            // Nobody knows how many operations were gone, so the pending operations have to be counted again.
+            self.tally = None;
+        }
         Ok(count)
     }
 
-    fn command(
+    /// Changes the queues that a command `applies` to, and holds them until it is committed. Returns their number.
+    fn apply_command(
         &mut self,
         now: Time,
         command: u64,
@@ -168,7 +176,7 @@ impl Consumer {
             count += 1;
         }
         self.has_command |= count > 0;
-        // The queues find their next operations even without a worker.
+        // Only an active consumer refills its queues, and they have to find their next operations even if there is no worker.
         self.activate(now);
         count
     }

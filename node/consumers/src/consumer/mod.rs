@@ -1,8 +1,11 @@
 //! One consumer. `reading` brings operations from the log and moves the position, `pulls` leases them, `acks` ends the leases, and
 //! `commands` changes the consumer for its owner. `status` describes it, and `checkpoint` stores it.
+//!
+//! An operation moves from the log into `ahead`, from there into the cache of its `queue` when the position passes it, and then into a lease.
 
 mod acks;
 mod ahead;
+mod budget;
 mod checkpoint;
 mod commands;
 mod pulls;
@@ -19,21 +22,22 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{Time, UnixMicros};
 
-use crate::Context;
 use crate::api::{CallId, Effect, Refusal};
 use crate::read::{Generation, Purpose, Read, Selection};
 use crate::settings::Settings;
 use crate::stored::Stored;
+use crate::{AT_ONCE, Context};
 use ahead::Ahead;
 use pulls::{Pull, RetryShare};
 use queue::{Queue, State};
 use queues::{List, Queues};
-use reading::Reads;
+use reading::{Reads, WhenFull};
 use status::Tally;
 pub(crate) use status::check_listing;
 use tokens::Tokens;
 
-/// A consumer without a worker for this long frees its cache.
+/// A consumer is **active** for this long after the last call of a worker, or after a retry or a drop. Only an active consumer caches
+/// operations.
 const ACTIVE_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -41,19 +45,21 @@ pub(crate) struct Consumer {
     name: Arc<str>,
     pub(crate) settings: Settings,
     generation: Generation,
-    /// Also has the position.
+    /// The matches after the position, which also determine the position.
     ahead: Ahead,
     queues: Queues,
     reads: Reads,
-    /// In the order of their arrival.
+    /// The pulls that wait, in the order of their arrival.
     pulls: VecDeque<Pull>,
     tokens: Tokens,
-    /// The next lease opens a queue, if it can.
+    /// It is the turn of a queue that is not open yet to get the next lease.
     opens_next: bool,
     retry_share: RetryShare,
     /// The number of operations that were done in this generation.
     done: u64,
+    /// The count of pending operations, once a client has asked for the status.
     tally: Option<Tally>,
+    /// The number of the latest tally.
     last_tally: u64,
     /// The consumer gives no lease until the command with this number is committed.
     held_by: Option<u64>,
@@ -63,14 +69,14 @@ pub(crate) struct Consumer {
     has_passed_match: bool,
     /// While the stored position is before this operation, each move of the position is stored.
     store_through: OperationIndex,
-    /// The state that the checkpoints have, unless the next one replaces everything.
+    /// The state after the checkpoints so far. If it is `None`, the next checkpoint replaces the whole consumer.
     stored: Option<Stored>,
     pub(crate) stored_at: Time,
     served_since: Time,
     last_pull: UnixMicros,
-    /// `None` if it has no workers.
+    /// `None` if the consumer is not active.
     active_until: Option<Time>,
-    /// When it has to be polled. Every event sets it to 0.
+    /// When the consumer has to be polled. Every event sets it to [`AT_ONCE`].
     pub(crate) deadline: Time,
 }
 
@@ -106,11 +112,11 @@ impl Consumer {
             served_since: now,
             last_pull: UnixMicros::default(),
             active_until: None,
-            deadline: Time(0),
+            deadline: AT_ONCE,
         }
     }
 
-    /// A consumer of the committed table.
+    /// Restores a consumer from the committed table, at the beginning of an epoch.
     pub(crate) fn load(now: Time, name: Arc<str>, stored: Stored, context: &mut Context) -> Self {
         let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
         let mut rows: Vec<_> = stored
@@ -120,7 +126,7 @@ impl Consumer {
             .collect();
         rows.sort_by_key(|(_, row)| row.next);
         for (subject, row) in rows {
-            let mut queue = Queue::new(consumer.queues.ready(), row.next, row.time, stored.position);
+            let mut queue = Queue::new(consumer.queues.next_turn(), row.next, row.time, stored.position);
             if row.is_parked {
                 queue.state = State::Parked;
                 queue.single_through = row.next;
@@ -145,7 +151,7 @@ impl Consumer {
         self.ahead.bytes + self.queues.cached_bytes()
     }
 
-    /// The operations that a consumer without workers has read may have been dropped from the log since, and only a new scan can tell.
+    /// Discards the matches that an inactive consumer has scanned. The log may have dropped them since, and only a new scan can tell.
     fn forget_idle_scan(&mut self) {
         if !self.is_active() {
             self.ahead.clear();
@@ -155,14 +161,14 @@ impl Consumer {
     fn activate(&mut self, now: Time) {
         self.forget_idle_scan();
         self.active_until = Some(now + ACTIVE_FOR);
-        self.deadline = Time(0);
+        self.deadline = AT_ONCE;
     }
 
     pub(crate) fn cancel(&mut self, id: CallId) {
         self.pulls.retain(|pull| pull.id != id);
     }
 
-    /// Ends its reads. Returns the pulls that wait.
+    /// Abandons the consumer's reads. Returns the pulls that wait, which the caller has to answer.
     pub(crate) fn end(self, context: &mut Context) -> impl Iterator<Item = CallId> + use<> {
         context.effects.push(Effect::Forget(self.generation));
         self.pulls.into_iter().map(|pull| pull.id)
@@ -192,10 +198,10 @@ impl Consumer {
         let budget = if self.is_active() { budget } else { 0 };
         self.account_retries(now, context);
         self.expire(now, context);
-        self.pass_open_queues(budget, false);
+        self.pass_open_queues(budget, WhenFull::Wait);
         self.serve_pulls(now, budget, context);
-        self.read(now, budget, context);
-        self.count(context);
+        self.begin_reads(now, budget, context);
+        self.continue_tally(context);
         let timers = [List::LeasedFirst, List::LeasedRetry, List::Waiting].into_iter();
         let timers = timers.filter_map(|list| Some(Time(self.queues.list(list).first()?.0)));
         let times = timers.chain(self.pulls.iter().flat_map(Pull::times));

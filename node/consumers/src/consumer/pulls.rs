@@ -1,6 +1,8 @@
 //! Serves pulls in the order of their arrival, and chooses the queue of each lease.
 //!
-//! Nothing starves: leases alternate between the next queue that is not open yet and the open queue that has been ready longest. While
+//! A lease is a **retry** if the last attempt of its queue has failed, and otherwise a **first attempt**.
+//!
+//! No queue starves: leases alternate between the next queue that is not open yet and the open queue that has been ready longest. While
 //! first attempts wait, retries get at most a quarter of the leased time.
 
 use std::sync::Arc;
@@ -11,11 +13,14 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{Time, UnixMicros};
 
 use super::Consumer;
+use super::budget::{ONE_QUEUE_DIVISOR, PASSED_DIVISOR, PLENTY_DIVISOR};
 use super::queues::List;
+use super::reading::{Keep, WhenFull};
 use crate::Context;
-use crate::api::{CallId, Effect, Refusal, Response, require};
+use crate::api::{CallId, Refusal, Response, require};
 use crate::settings::milliseconds;
 
+/// Maximum number of pulls that wait at one consumer.
 const PULLS_MAX: usize = 256;
 /// Maximum number of leases in an answer, and of operations in a lease.
 const COUNT_MAX: usize = 1_024;
@@ -24,19 +29,24 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 const LEASE_BYTES: usize = 64;
 const WAIT_DEFAULT: Duration = Duration::from_secs(20);
 const WAIT_MAX: Duration = Duration::from_mins(1);
-/// While less than [`PLENTY_BYTES`] is in memory, a pull waits this long for reads of operations that were committed before it.
+/// While less than [`PLENTY_BYTES`] is in memory, a pull waits up to this long for reads of operations that were committed before it, so
+/// that its leases are fuller.
 const FILL_WAIT: Duration = Duration::from_millis(100);
 const PLENTY_BYTES: usize = 64 << 10;
-/// A pull gets no empty answer for this long while such reads may bring a lease, even if it does not want to wait.
+/// While such reads may still bring a lease, a pull waits up to this long before it gets an empty answer, even if it asked not to wait.
 const EMPTY_WAIT: Duration = Duration::from_secs(1);
+/// While first attempts wait, they get this many times as many leases and as much leased time as retries.
+const FIRST_ATTEMPTS_PER_RETRY: u32 = 3;
 
 /// A pull that waits.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pull {
     pub(super) id: CallId,
-    leases: usize,
-    operations: usize,
-    bytes: usize,
+    leases_max: usize,
+    /// Maximum number of operations in each lease.
+    operations_max: usize,
+    /// Maximum size of the whole answer. Its first operation may exceed it.
+    bytes_max: usize,
     /// The commit index at its arrival.
     commit: OperationIndex,
     arrived: Time,
@@ -44,6 +54,7 @@ pub(super) struct Pull {
 }
 
 impl Pull {
+    /// The times at which the pull may have to be answered.
     pub(super) fn times(&self) -> [Time; 3] {
         [self.arrived + FILL_WAIT, self.arrived + EMPTY_WAIT, self.until]
     }
@@ -52,12 +63,14 @@ impl Pull {
 /// The leased time of retries, compared with that of first attempts.
 #[derive(Debug, Default)]
 pub(super) struct RetryShare {
-    /// First attempts get this much leased time before the next retry.
+    /// The leased time that first attempts have to get before the next retry.
     debt: Duration,
+    /// The leased time up to this moment is included in `debt`.
     counted_at: Time,
 }
 
 impl Consumer {
+    /// Checks a pull, and has it wait. The next poll serves it.
     pub(crate) fn pull(
         &mut self,
         now: Time,
@@ -85,25 +98,26 @@ impl Consumer {
         }
         self.pulls.push_back(Pull {
             id,
-            leases: leases.max(1),
-            operations: operations.max(1),
-            bytes: if bytes == 0 { ANSWER_BYTES_MAX } else { bytes },
+            leases_max: leases.max(1),
+            operations_max: operations.max(1),
+            bytes_max: if bytes == 0 { ANSWER_BYTES_MAX } else { bytes },
             commit,
             arrived: now,
             until: now + wait,
         });
         self.last_pull = time;
-        self.reads.reach = self.reads.reach.max(commit);
+        self.reads.wanted_through = self.reads.wanted_through.max(commit);
         self.activate(now);
         Ok(())
     }
 
+    /// Gives leases to the pulls that wait, and answers those whose time is up.
     pub(super) fn serve_pulls(&mut self, now: Time, budget: usize, context: &mut Context) {
         while let Some(&pull) = self.pulls.front().filter(|_| self.held_by.is_none()) {
-            if now < pull.arrived + FILL_WAIT
-                && self.cached_bytes() < PLENTY_BYTES.min(budget / 16)
-                && self.is_reading_for(&pull)
-            {
+            let waits_for_more = now < pull.arrived + FILL_WAIT
+                && self.cached_bytes() < PLENTY_BYTES.min(budget / PLENTY_DIVISOR)
+                && self.is_reading_for(&pull);
+            if waits_for_more {
                 return;
             }
             let leases = self.lease_for(now, &pull, budget, context);
@@ -111,63 +125,69 @@ impl Consumer {
                 break;
             }
             self.pulls.pop_front();
-            context
-                .effects
-                .push(Effect::Answer(pull.id, Ok(self.answer(leases))));
+            context.answer(pull.id, Ok(self.pull_response(leases)));
         }
+        self.end_expired_pulls(now, context);
+    }
+
+    fn end_expired_pulls(&mut self, now: Time, context: &mut Context) {
         let mut pulls = std::mem::take(&mut self.pulls);
         pulls.retain(|pull| {
             let may_get_lease =
                 self.is_refilling() || (self.is_reading_for(pull) && self.ahead.first().is_none());
             let waits = now < pull.until || (now < pull.arrived + EMPTY_WAIT && may_get_lease);
             if !waits {
-                let answer = self
-                    .out_of_range()
-                    .map_or_else(|| Ok(self.answer(Vec::new())), Err);
-                context.effects.push(Effect::Answer(pull.id, answer));
+                let answer = match self.out_of_range() {
+                    Some(refusal) => Err(refusal),
+                    None => Ok(self.pull_response(Vec::new())),
+                };
+                context.answer(pull.id, answer);
             }
             waits
         });
         self.pulls = pulls;
     }
 
-    /// Answers the pulls that wait without a lease. Their workers pull again.
-    pub(crate) fn answer_pulls(&mut self, context: &mut Context) {
+    /// Gives all pulls that wait an empty answer. Their workers pull again.
+    pub(crate) fn answer_pulls_without_leases(&mut self, context: &mut Context) {
         for pull in std::mem::take(&mut self.pulls) {
-            context
-                .effects
-                .push(Effect::Answer(pull.id, Ok(self.answer(Vec::new()))));
+            context.answer(pull.id, Ok(self.pull_response(Vec::new())));
         }
     }
 
+    /// Whether reads may still bring operations that were committed before the pull arrived.
     fn is_reading_for(&self, pull: &Pull) -> bool {
-        self.is_refilling() || (self.ahead.scanned < pull.commit && self.reads.gone.is_none())
+        self.is_refilling() || (self.ahead.scanned < pull.commit && self.reads.gap.is_none())
     }
 
-    /// The error of a position that cannot move.
+    /// Returns the refusal for pulls if the position cannot move, because no member keeps the operations after it.
     pub(super) fn out_of_range(&self) -> Option<Refusal> {
-        let (first, _) = self.reads.gone.filter(|_| self.ahead.first().is_none())?;
-        let from = self.ahead.scanned + 1;
-        Some(Refusal::OutOfRange { from, first })
+        let gap = self.reads.gap.filter(|_| self.ahead.first().is_none())?;
+        Some(Refusal::OutOfRange {
+            from: self.ahead.scanned + 1,
+            first: gap.first_kept,
+        })
     }
 
-    fn answer(&self, leases: Vec<v1::Lease>) -> Response {
+    fn pull_response(&self, leases: Vec<v1::Lease>) -> Response {
         Response::Pull(v1::PullResponse {
             leases,
             lease_timeout_milliseconds: milliseconds(self.settings.lease_timeout),
         })
     }
 
+    /// Issues as many leases as the pull asks for, and as are possible now. They are sorted by their first operations.
     fn lease_for(&mut self, now: Time, pull: &Pull, budget: usize, context: &Context) -> Vec<v1::Lease> {
         let mut leases = Vec::new();
         let mut bytes = 0;
         if !self.first_attempts_wait(context) {
-            self.pass_open_queues(budget, true);
+            // Look for a queue to open behind the matches of the open ones.
+            self.pass_open_queues(budget, WhenFull::Pass);
         }
-        while leases.len() < pull.leases
-            && let Some(subject) = self.choose(context)
+        while leases.len() < pull.leases_max
+            && let Some(subject) = self.choose_queue(context)
         {
-            let wanted = self.fill(&subject, pull, budget, context);
+            let wanted = self.fill_queue(&subject, pull, budget, context);
             bytes += LEASE_BYTES + subject.len();
             let cached = self
                 .queues
@@ -177,11 +197,12 @@ impl Consumer {
                 .flat_map(|queue| &queue.cached);
             let mut count = 0;
             for cached in cached.take(wanted) {
-                if bytes + cached.weight > pull.bytes && (count > 0 || !leases.is_empty()) {
+                let is_first_of_answer = count == 0 && leases.is_empty();
+                if bytes + cached.weight > pull.bytes_max && !is_first_of_answer {
                     break;
                 }
-                bytes = bytes + cached.weight;
-                count = count + 1;
+                bytes += cached.weight;
+                count += 1;
             }
             if count == 0 {
                 break;
@@ -195,7 +216,7 @@ impl Consumer {
                 operations: queue.lease(number, count, until),
             }));
             self.pass_one(budget);
-            self.pass_open_queues(budget, false);
+            self.pass_open_queues(budget, WhenFull::Wait);
         }
         leases.sort_by_key(|lease| lease.operations.first().map(|first| first.index));
         leases
@@ -213,74 +234,72 @@ impl Consumer {
         !self.queues.list(List::First).is_empty() || self.can_open(context)
     }
 
-    /// The queue for the next lease. It is ready, and its next operation is cached.
-    fn choose(&mut self, context: &Context) -> Option<Arc<str>> {
+    /// Chooses the queue for the next lease, and opens it if necessary. The queue is ready, and its next operation is cached.
+    fn choose_queue(&mut self, context: &Context) -> Option<Arc<str>> {
         let first_attempts = self.queues.list(List::LeasedFirst).len();
         let retries = self.queues.list(List::LeasedRetry).len();
-        let has_share =
-            self.retry_share.debt.is_zero() && (retries == 0 || 3 * (retries + 1) <= first_attempts);
-        let retry = self
-            .queues
-            .list(List::Retry)
-            .first()
-            .filter(|_| has_share || !self.first_attempts_wait(context));
-        let ready = self
-            .queues
-            .list(List::First)
-            .first()
-            .into_iter()
-            .chain(retry)
-            .min();
-        let opens = (self.opens_next || ready.is_none()) && self.can_open(context);
-        let subject = Arc::clone(if opens {
-            &self.ahead.first()?.queue
+        let is_within_share = self.retry_share.debt.is_zero()
+            && (retries == 0 || FIRST_ATTEMPTS_PER_RETRY as usize * (retries + 1) <= first_attempts);
+        let retry = self.queues.list(List::Retry).first();
+        let retry = retry.filter(|_| is_within_share || !self.first_attempts_wait(context));
+        let first_attempt = self.queues.list(List::First).first();
+        let ready_longest = first_attempt.into_iter().chain(retry).min();
+        let opens = (self.opens_next || ready_longest.is_none()) && self.can_open(context);
+        let subject = if opens {
+            let subject = Arc::clone(&self.ahead.first()?.queue);
+            self.pass(Keep::InCache);
+            subject
         } else {
-            &ready?.1
-        });
-        if opens {
-            self.pass(true);
-        }
+            let (_turn, subject) = ready_longest?;
+            Arc::clone(subject)
+        };
         self.opens_next = !opens;
         Some(subject)
     }
 
-    /// Moves the position ahead until the queue has the operations for a lease. Returns how many the lease may have.
-    fn fill(&mut self, subject: &Arc<str>, pull: &Pull, budget: usize, context: &Context) -> usize {
+    /// Moves the position on until the queue has cached enough operations for a lease, or no more can be cached. The matches of other
+    /// queues on the way are passed too. Returns the maximum number of operations for the lease.
+    fn fill_queue(&mut self, subject: &Arc<str>, pull: &Pull, budget: usize, context: &Context) -> usize {
         while let Some(queue) = self.queues.all().get(subject) {
             if queue.next <= queue.single_through {
                 return 1;
             }
-            let lacks =
-                queue.cached.len() < pull.operations && queue.is_complete() && self.ahead.has_queue(subject);
+            let wants_more = queue.cached.len() < pull.operations_max
+                && queue.is_complete()
+                && self.ahead.has_queue(subject);
+            // The queue of the next match, if it is open.
             let next = self
                 .ahead
                 .first()
                 .and_then(|first| self.queues.all().get(&first.queue));
-            if !lacks
-                || self.queues.cached_bytes() >= budget / 2
+            if !wants_more
+                || self.queues.cached_bytes() >= budget / PASSED_DIVISOR
                 || (next.is_none() && !self.can_open(context))
             {
                 break;
             }
             let caches = next.is_none_or(|next| {
-                std::ptr::eq(next, queue) || (next.is_healthy() && next.cached_bytes < budget / 32)
+                std::ptr::eq(next, queue)
+                    || (next.is_healthy() && next.cached_bytes < budget / ONE_QUEUE_DIVISOR)
             });
-            self.pass(caches);
+            self.pass(if caches { Keep::InCache } else { Keep::OnlyInLog });
         }
-        pull.operations
+        pull.operations_max
     }
 
-    /// Counts the leased time since the last call. Every change of a lease follows such a call.
+    /// Adds the leased time since the last call to the [`RetryShare`]. It has to be called before any lease begins or ends, because it
+    /// assumes that the current leases have lasted since the last call.
     pub(super) fn account_retries(&mut self, now: Time, context: &Context) {
-        let elapsed = now - std::mem::replace(&mut self.retry_share.counted_at, now);
+        let elapsed = now - self.retry_share.counted_at;
+        self.retry_share.counted_at = now;
         let leased =
             |list| elapsed.saturating_mul(u32::try_from(self.queues.list(list).len()).unwrap_or(u32::MAX));
-        let is_unscanned = self.ahead.first().is_none() && self.ahead.scanned < self.reads.reach;
+        let is_unscanned = self.ahead.first().is_none() && self.ahead.scanned < self.reads.wanted_through;
         let others_wait =
             self.first_attempts_wait(context) || !self.queues.list(List::Unread).is_empty() || is_unscanned;
         let mut debt = self.retry_share.debt;
         if others_wait {
-            debt = debt.saturating_add(leased(List::LeasedRetry).saturating_mul(3));
+            debt = debt.saturating_add(leased(List::LeasedRetry).saturating_mul(FIRST_ATTEMPTS_PER_RETRY));
         } else if self.queues.list(List::LeasedFirst).is_empty() {
             debt = Duration::ZERO;
         }

@@ -1,4 +1,11 @@
-//! One open queue.
+//! One open queue. Its indexes divide its operations into ranges:
+//!
+//! | range | its operations are |
+//! | --- | --- |
+//! | before `next` | done |
+//! | from `next` to `read_through` | leased or cached |
+//! | after that, up to `last` | only in the log, so that a refill has to read them |
+//! | after the consumer's position | not part of the open queue yet |
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,31 +27,26 @@ impl Cached {
         OperationIndex(self.operation.index)
     }
 
-    fn stamp(&self) -> (OperationIndex, UnixMicros) {
+    fn index_and_time(&self) -> (OperationIndex, UnixMicros) {
         (self.index(), UnixMicros(self.operation.time_micros))
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// It can be leased once its next operation is cached. Lower turns come first.
-    Ready {
-        turn: u64,
-    },
-    Leased {
-        until: Time,
-    },
-    Waiting {
-        until: Time,
-    },
+    /// The queue can be leased once its next operation is cached. Lower turns come first.
+    Ready { turn: u64 },
+    /// A worker has a lease, which expires at this time.
+    Leased { until: Time },
+    /// The queue becomes ready at this time: after the backoff of a failure, or to look again for operations that are gone.
+    Waiting { until: Time },
+    /// The queue gets no lease until its owner retries it or drops its operation.
     Parked,
-    /// It becomes ready when the command with this number is committed.
-    Held {
-        command: u64,
-    },
+    /// The queue becomes ready when the command with this number is committed.
+    Held { command: u64 },
 }
 
-/// A lease whose token works. It has expired unless the queue is [`State::Leased`].
+/// A lease whose token is still accepted. It has expired unless the queue is [`State::Leased`].
 #[derive(Debug)]
 pub(super) struct Lease {
     pub(super) number: u64,
@@ -59,25 +61,27 @@ pub(super) struct Lease {
 #[derive(Debug)]
 pub(super) struct Queue {
     pub(super) state: State,
-    /// Its operations before this index are done. It is the index of one if that is leased or cached, or if the queue has failed.
+    /// The operations before this index are done. It is the index of the queue's next operation if that is leased or cached, or if the
+    /// queue has failed. Otherwise, it may be lower.
     pub(super) next: OperationIndex,
     /// The time of `next`, or of an earlier operation.
     pub(super) time: UnixMicros,
     /// The queue has no operation between this index and the position.
     pub(super) last: OperationIndex,
-    /// Its operations from `next` to here are leased or cached.
+    /// The operations from `next` up to this index are leased or cached.
     pub(super) read_through: OperationIndex,
     pub(super) cached: VecDeque<Cached>,
     pub(super) cached_bytes: usize,
     pub(super) lease: Option<Lease>,
     /// Failed attempts since the last progress or retry.
     pub(super) failures: u32,
-    /// Those of them that had a single operation.
-    pub(super) blamed: u32,
+    /// The number of those `failures` whose lease had a single operation. Only they count towards `max_attempts`.
+    pub(super) single_failures: u32,
+    /// Why the last attempt has failed.
     pub(super) error: String,
-    /// Operations up to here were in a lease that failed, so each gets a lease of its own.
+    /// The operations up to this index were in a lease that failed, so each gets a lease of its own. That finds the one at fault.
     pub(super) single_through: OperationIndex,
-    /// At the last read, the members had only the operations from this index on.
+    /// Set if the last refill found that no member keeps the next operation. The members keep the operations from this index on.
     pub(super) gone: Option<OperationIndex>,
     /// A read for this queue alone is in progress.
     pub(super) is_reading: bool,
@@ -96,7 +100,7 @@ impl Queue {
             cached_bytes: 0,
             lease: None,
             failures: 0,
-            blamed: 0,
+            single_failures: 0,
             error: String::new(),
             single_through: OperationIndex(0),
             gone: None,
@@ -145,7 +149,12 @@ impl Queue {
             matches!(self.state, State::Ready { .. }),
             "a queue has one lease at a time"
         );
-        let operations = self.cached.iter().take(count).map(Cached::stamp).collect();
+        let operations = self
+            .cached
+            .iter()
+            .take(count)
+            .map(Cached::index_and_time)
+            .collect();
         self.lease = Some(Lease {
             number,
             operations,
@@ -161,7 +170,10 @@ impl Queue {
         let Some(lease) = &mut self.lease else { return 0 };
         let count = lease.operations.partition_point(|(index, _)| *index <= through);
         let last = lease.operations.drain(..count).next_back();
-        lease.has_failed &= count == 0;
+        if count > 0 {
+            // After progress, another failure is a new one.
+            lease.has_failed = false;
+        }
         if let Some((last, _)) = last {
             self.skip_through(last);
         }
@@ -176,25 +188,30 @@ impl Queue {
         }
         self.read_through = self.read_through.max(last);
         self.gone = None;
-        self.forgive();
+        self.clear_failures();
         self.find_next();
     }
 
-    /// Forgets the failures.
-    pub(super) fn forgive(&mut self) {
+    pub(super) fn clear_failures(&mut self) {
         self.failures = 0;
-        self.blamed = 0;
+        self.single_failures = 0;
         self.error = String::new();
     }
 
+    /// Updates `next` and `time` after the lease, the cache or `read_through` has changed.
     pub(super) fn find_next(&mut self) {
         let leased = self
             .lease
             .as_ref()
             .and_then(|lease| lease.operations.front().copied());
-        let known = leased.or_else(|| self.cached.front().map(Cached::stamp));
-        (self.next, self.time) = known.unwrap_or((self.read_through + 1, self.time));
-        // A lease knows its next operation even if the queue was rewound.
+        match leased.or_else(|| self.cached.front().map(Cached::index_and_time)) {
+            Some((index, time)) => {
+                self.next = index;
+                self.time = time;
+            }
+            None => self.next = self.read_through + 1,
+        }
+        // After a rewind, the lease may know a next operation that is beyond `read_through`.
         self.read_through = self.read_through.max(self.next - 1);
     }
 
@@ -217,12 +234,12 @@ impl Queue {
         self.read_through = self.next - 1;
     }
 
-    /// Counts a failed attempt of the lease.
+    /// Counts the lease as a failed attempt, unless it was already counted.
     pub(super) fn fail(&mut self) {
         if let Some(lease) = self.lease.as_mut().filter(|lease| !lease.has_failed) {
             let last = lease.operations.back().map_or(self.next, |(index, _)| *index);
             self.single_through = self.single_through.max(last);
-            self.blamed = self.blamed.saturating_add(lease.is_single.into());
+            self.single_failures = self.single_failures.saturating_add(lease.is_single.into());
             self.failures = self.failures.saturating_add(1);
             lease.has_failed = true;
         }

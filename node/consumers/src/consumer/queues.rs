@@ -9,30 +9,35 @@ use crate::stored::ROW_BYTES;
 /// Maximum size of the rows of a consumer, so that it fits into one checkpoint.
 const ROWS_BYTES_MAX: usize = 512 << 10;
 
-/// Each queue is in at most one list. A list is sorted by turn, time or command.
+/// Each queue is in at most one list. A list is sorted by the turn, time or command in the [`State`] of its queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum List {
-    /// Can be leased for a first attempt.
+    /// The queue can be leased for a first attempt.
     First,
-    /// Can be leased again after a failure.
+    /// The queue can be leased again after a failure.
     Retry,
-    /// Ready for a first attempt, but its next operation has to be read.
+    /// The queue is ready for a first attempt, but its next operation has to be read.
     Unread,
-    /// Likewise after a failure.
+    /// The queue is ready for a retry, but its next operation has to be read.
     UnreadRetry,
-    /// Ready, and the read of its next operation is in progress.
+    /// The queue is ready, and the read of its next operation is in progress.
     Reading,
-    /// Ready, but the last read did not find its next operation.
+    /// The queue is ready, but the last read found that no member keeps its next operation.
     Gone,
+    /// The queue is leased for a first attempt.
     LeasedFirst,
+    /// The queue is leased for a retry.
     LeasedRetry,
+    /// The queue is in [`State::Waiting`].
     Waiting,
+    /// The queue is in [`State::Held`]. This variant has to be the last, because it determines the number of lists.
     Held,
 }
 
-/// All that the table derives from a queue.
+/// The facts about a queue that [`Queues`] keeps in its lists and totals. An edit compares them before and after.
 #[derive(Debug, Clone, Copy, Default)]
 struct Summary {
+    /// Its list, and its key in that list.
     listed: Option<(List, u64)>,
     lease: Option<u64>,
     cached_bytes: usize,
@@ -40,7 +45,8 @@ struct Summary {
 
 impl Summary {
     fn of(queue: &Queue) -> Self {
-        let listed = match (queue.state, queue.failures > 0) {
+        let has_failed = queue.failures > 0;
+        let listed = match (queue.state, has_failed) {
             (State::Ready { turn }, _) if queue.gone.is_some() => {
                 (!queue.is_reading).then_some((List::Gone, turn))
             }
@@ -65,12 +71,14 @@ impl Summary {
     }
 }
 
-/// Queues change only through [`Queues::edit`], which keeps everything else in step.
+/// The open queues of a consumer. A queue changes only through [`Queues::edit`], which updates the lists and totals.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     by_subject: BTreeMap<Arc<str>, Queue>,
     lists: [BTreeSet<(u64, Arc<str>)>; List::Held as usize + 1],
+    /// The subject of each lease's queue, by the number of the lease.
     by_lease: BTreeMap<u64, Arc<str>>,
+    /// The size of the queues in a checkpoint, without their errors.
     rows_bytes: usize,
     cached_bytes: usize,
     last_turn: u64,
@@ -107,7 +115,7 @@ impl Queues {
         selected.map(|(subject, _)| Arc::clone(subject)).collect()
     }
 
-    /// The queue whose token has this number.
+    /// The subject of the queue whose lease has this number.
     pub(super) fn of_lease(&self, number: u64) -> Option<Arc<str>> {
         self.by_lease.get(&number).cloned()
     }
@@ -116,8 +124,8 @@ impl Queues {
         self.cached_bytes
     }
 
-    /// The state of a queue that becomes ready now, behind all others.
-    pub(super) fn ready(&mut self) -> State {
+    /// Returns the state for a queue that becomes ready now. Its turn is after those of all others.
+    pub(super) fn next_turn(&mut self) -> State {
         self.last_turn += 1;
         State::Ready { turn: self.last_turn }
     }

@@ -1,67 +1,102 @@
 //! Brings operations from the log into memory, and moves the position.
 //!
-//! A **scan** reads the matches after the position. The position passes those of open queues, which cache them as far as the budget
-//! allows. A queue that lacks some of its operations gets them later by a **refill**, so a long or failing queue costs no memory.
-//!
-//! | share of the budget | is for |
-//! | --- | --- |
-//! | 1/8 | a scan |
-//! | 1/2 | the operations that the position has passed. Refills may use all, so that they are not kept out |
-//! | 1/4 | retries, so that they do not keep first attempts out |
-//! | 1/32 | one queue. Beyond that it has so many operations that reading them again is cheap |
+//! A **scan** reads the matches after the position. The position **passes** a match by handing it to its queue, which caches it if the
+//! [budget](super::budget) allows. A queue gets the operations that it has not cached later, by a read that is called a **refill**. So a
+//! long or failing queue costs no memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{Time, UnixMicros};
 
 use super::Consumer;
+use super::budget::{
+    NEXT_SCAN_DIVISOR, ONE_QUEUE_DIVISOR, PASSED_DIVISOR, REFILL_ALL_DIVISOR, RETRIES_DIVISOR, SCAN_DIVISOR,
+};
 use super::queue::{Cached, Queue, State};
 use super::queues::List;
-use crate::Context;
 use crate::api::Effect;
 use crate::read::{Found, Purpose, Read, weight};
 use crate::settings::Order;
+use crate::{AT_ONCE, Context};
 
-/// A consumer without workers scans for its open queues at this interval, and operations that are gone are looked for again.
+/// An inactive consumer waits this long after a scan that has found matches. Any consumer waits this long before it looks again for
+/// operations that are gone.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The wait after a read has failed.
 const FAILURE_WAIT: Duration = Duration::from_millis(100);
-/// The size of a scan without workers.
+/// The size of a scan of an inactive consumer.
 const IDLE_SCAN_BYTES: usize = 16 << 10;
 /// Maximum number of refills of single queues at a time.
 const REFILLS_MAX: usize = 8;
-/// After a refill of all queues that has brought little, this many queues are refilled singly.
+/// After a refill of all queues that has brought little, this many queues are refilled singly before the next.
 const SINGLE_REFILLS: usize = 64;
+/// A refill of all queues has brought little unless queues have taken more than an eighth of its operations.
+const USEFUL_REFILL_DIVISOR: usize = 8;
+/// A scan that waits for a match is replaced if the size that is wanted now differs from its own by more than this factor.
+const SCAN_RESIZE_FACTOR: usize = 2;
+/// A read ends once it has its size, so a read of this size returns one operation.
+const ONE_OPERATION_BYTES: usize = 1;
+
+/// Where a match is kept when the position passes it.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Keep {
+    /// Its queue caches it, unless the queue lacks earlier operations.
+    InCache,
+    /// A refill has to read it again.
+    OnlyInLog,
+}
+
+/// How the position treats a match that its queue would cache if the caches were not full.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum WhenFull {
+    /// The position waits for room, which saves reading the match again.
+    Wait,
+    /// The position passes the match without caching it, because a pull needs a queue that comes after it.
+    Pass,
+}
+
+/// Operations after the position that no member keeps.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Gap {
+    /// The members keep the operations from this index on.
+    pub(super) first_kept: OperationIndex,
+    /// The next scan looks for the missing operations at this time.
+    look_again: Time,
+}
 
 /// The reads in progress, and when the next may begin.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     scan: Option<Read>,
-    /// Somebody wants to know of the matches up to this committed operation. Beyond it, a scan waits for a match.
-    pub(super) reach: OperationIndex,
-    /// Unless it is active, the consumer does not scan before this.
+    /// A pull, a status or a checkpoint needs to know the matches up to this committed index. A scan that begins after it has no end, and
+    /// waits for a match.
+    pub(super) wanted_through: OperationIndex,
+    /// An inactive consumer does not scan before this time.
     pub(super) idle_until: Time,
-    /// Nothing is read before this.
+    /// After a failed read, no scan or refill begins before this time.
     failed_until: Time,
-    /// At the last scan, the members had only the operations from this index on. The next begins at this time.
-    pub(super) gone: Option<(OperationIndex, Time)>,
+    /// Set if the last scan found that its operations are gone.
+    pub(super) gap: Option<Gap>,
+    /// The number of refills of single queues that are in progress.
     refills: usize,
     is_refilling_all: bool,
+    /// This many queues have to be refilled singly before the next refill of all.
     single_refills_left: usize,
     /// The budget at the last poll.
     budget: usize,
 }
 
 impl Reads {
+    /// The times at which a read may become possible.
     pub(super) fn times(&self) -> impl Iterator<Item = Time> {
         [self.idle_until, self.failed_until]
             .into_iter()
-            .chain(self.gone.map(|(_, again)| again))
+            .chain(self.gap.map(|gap| gap.look_again))
     }
 
     /// Whether a scan is in progress that ends without waiting for a match.
@@ -71,49 +106,52 @@ impl Reads {
 }
 
 impl Consumer {
-    /// Moves the position past the matches of open queues. Unless it `must` find another queue, it waits for room in the cache, because
-    /// an operation that is not cached has to be read again.
-    pub(super) fn pass_open_queues(&mut self, budget: usize, must: bool) {
+    /// Moves the position past the next matches for as long as their queues are open.
+    pub(super) fn pass_open_queues(&mut self, budget: usize, when_full: WhenFull) {
         while let Some(queue) = self
             .ahead
             .first()
             .and_then(|first| self.queues.all().get(&first.queue))
         {
             let would_cache = queue.is_complete() && queue.is_healthy() && budget > 0;
-            let is_long = queue.cached_bytes >= budget / 32;
-            let is_full = self.queues.cached_bytes() >= budget / 2;
+            let is_long = queue.cached_bytes >= budget / ONE_QUEUE_DIVISOR;
+            let is_full = self.queues.cached_bytes() >= budget / PASSED_DIVISOR;
             let waits = match self.settings.order {
-                Order::Subject => is_full && !is_long && !must,
+                Order::Subject => is_full && !is_long && matches!(when_full, WhenFull::Wait),
+                // There is no other queue to find after the match.
                 Order::Log => is_long,
             };
             if would_cache && waits {
                 return;
             }
-            self.pass(would_cache && !is_long && !is_full);
+            let caches = would_cache && !is_long && !is_full;
+            self.pass(if caches { Keep::InCache } else { Keep::OnlyInLog });
         }
     }
 
-    /// Moves the position past one match of an open queue. Each lease does that, because refills can keep the cache full for long, and the
-    /// subjects behind that match would starve.
+    /// Moves the position past one match of an open queue, even if the caches are full. Each lease does that, because refills can keep the
+    /// caches full for long, and the subjects after that match would starve.
     pub(super) fn pass_one(&mut self, budget: usize) {
         let first = self
             .ahead
             .first()
             .filter(|_| self.settings.order == Order::Subject);
         if let Some(queue) = first.and_then(|first| self.queues.all().get(&first.queue)) {
-            let has_room = queue.cached_bytes < budget / 32 && self.queues.cached_bytes() < budget;
-            self.pass(queue.is_healthy() && has_room);
+            let has_room =
+                queue.cached_bytes < budget / ONE_QUEUE_DIVISOR && self.queues.cached_bytes() < budget;
+            let caches = queue.is_healthy() && has_room;
+            self.pass(if caches { Keep::InCache } else { Keep::OnlyInLog });
         }
     }
 
     /// Moves the position past the next match, and opens its queue if necessary.
-    pub(super) fn pass(&mut self, caches: bool) {
+    pub(super) fn pass(&mut self, keep: Keep) {
         let Some(first) = self.ahead.pop() else { return };
         let subject = Arc::clone(&first.queue);
         let index = first.index();
         if !self.queues.all().contains_key(&subject) {
             let queue = Queue::new(
-                self.queues.ready(),
+                self.queues.next_turn(),
                 index,
                 UnixMicros(first.operation.time_micros),
                 index - 1,
@@ -122,11 +160,15 @@ impl Consumer {
         }
         self.has_passed_match = true;
         self.queues.edit(&subject, |queue| {
-            if caches && queue.is_complete() {
-                queue.push(first);
-            } else if queue.is_complete() {
-                queue.read_through = index - 1;
-                queue.find_next();
+            if queue.is_complete() {
+                match keep {
+                    Keep::InCache => queue.push(first),
+                    Keep::OnlyInLog => {
+                        // The queue has no unread operation before this one, so its refill can begin here.
+                        queue.read_through = index - 1;
+                        queue.find_next();
+                    }
+                }
             }
             queue.last = index;
         });
@@ -140,7 +182,7 @@ impl Consumer {
     }
 
     /// Begins the reads that are needed.
-    pub(super) fn read(&mut self, now: Time, budget: usize, context: &mut Context) {
+    pub(super) fn begin_reads(&mut self, now: Time, budget: usize, context: &mut Context) {
         self.reads.budget = budget;
         if now < self.reads.failed_until {
             return;
@@ -153,46 +195,53 @@ impl Consumer {
         }
     }
 
+    /// Begins a scan if more matches are wanted, and no suitable scan is in progress.
     fn scan(&mut self, now: Time, budget: usize, context: &mut Context) {
-        let (is_wanted, bytes) = if self.is_active() {
-            (self.ahead.bytes <= budget / 16, budget / 8)
+        let is_active = self.is_active();
+        let is_wanted = if is_active {
+            self.ahead.bytes <= budget / NEXT_SCAN_DIVISOR
         } else {
-            (
-                self.ahead.first().is_none() && now >= self.reads.idle_until,
-                IDLE_SCAN_BYTES,
-            )
+            self.ahead.first().is_none() && now >= self.reads.idle_until
+        };
+        let bytes = if is_active {
+            budget / SCAN_DIVISOR
+        } else {
+            IDLE_SCAN_BYTES
         };
         let from = self.ahead.scanned + 1;
-        let to = Some(self.reads.reach).filter(|reach| *reach >= from);
-        // A scan that waits for a match is replaced by one that ends, and when workers come or go.
+        let to = Some(self.reads.wanted_through).filter(|wanted| *wanted >= from);
+        // A scan with an end is never replaced. A scan that waits for a match is replaced if one with an end is needed, or one with
+        // another start or size. The size changes when workers come or go.
         let scan = self.reads.scan.as_ref();
-        let sizes = bytes / 2..=bytes * 2 + 1;
+        let sizes = bytes / SCAN_RESIZE_FACTOR..=bytes * SCAN_RESIZE_FACTOR + 1;
         let is_new = scan.is_none_or(|scan| {
             scan.to.is_none() && (to.is_some() || scan.from != from || !sizes.contains(&scan.bytes_max))
         });
-        if is_wanted && is_new && self.reads.gone.is_none_or(|(_, again)| now >= again) {
+        if is_wanted && is_new && self.reads.gap.is_none_or(|gap| now >= gap.look_again) {
             let read = self.read_of(Purpose::Scan, self.settings.selection(), from, to, bytes);
             self.reads.scan = Some(read.clone());
             context.effects.push(Effect::Read(read));
         }
     }
 
-    /// Many queues that lack operations usually lack them in the same part of the log. So one read for all is tried first.
+    /// Returns the next refill, if one may begin, and counts it as in progress. If many queues lack operations, they usually lack them in
+    /// the same part of the log, so one read for all of them is tried first.
     fn next_refill(&mut self, budget: usize) -> Option<Read> {
         if self.reads.is_refilling_all || self.reads.refills >= REFILLS_MAX {
             return None;
         }
         let queues = &self.queues;
         let cached = self.queues.cached_bytes();
-        // Beyond its share, a kind of queue is refilled only if none of that kind can be leased.
-        let first = |unread, read, share| {
-            let has_room = cached < share || queues.list(read).is_empty();
+        // Returns the first queue of the list `unread`. If more than `share` is cached, it does so only if no queue of the list `leasable`
+        // is left.
+        let first = |unread, leasable, share| {
+            let has_room = cached < share || queues.list(leasable).is_empty();
             queues.list(unread).first().filter(|_| has_room)
         };
         let candidates = [
             first(List::Unread, List::First, budget),
-            first(List::UnreadRetry, List::Retry, budget / 4),
-            // Looking for what is gone may take long, so it gets one slot.
+            first(List::UnreadRetry, List::Retry, budget / RETRIES_DIVISOR),
+            // A search for operations that are gone may take long, so it begins only while no other refill is in progress.
             first(List::Gone, List::First, budget).filter(|_| self.reads.refills == 0),
         ];
         let subject = Arc::clone(&candidates.into_iter().flatten().min()?.1);
@@ -200,6 +249,7 @@ impl Consumer {
         let from = queue.read_through + 1;
         let last = queue.last;
         let reads_ahead = queue.is_healthy() && queue.gone.is_none() && cached < budget;
+        // The queues that are about to need the cache share the budget equally.
         let sharing = queues.count(&[List::First, List::Unread, List::Reading, List::LeasedFirst]);
         if reads_ahead && queues.list(List::Unread).len() > REFILLS_MAX && self.reads.single_refills_left == 0
         {
@@ -210,23 +260,27 @@ impl Consumer {
                 self.settings.selection(),
                 from,
                 to,
-                budget / 16,
+                budget / REFILL_ALL_DIVISOR,
             ));
         }
         self.reads.refills += 1;
         self.reads.single_refills_left = self.reads.single_refills_left.saturating_sub(1);
         self.queues.edit(&subject, |queue| queue.is_reading = true);
-        let bytes = if reads_ahead { budget / sharing.max(32) } else { 1 };
+        let bytes = if reads_ahead {
+            budget / sharing.max(ONE_QUEUE_DIVISOR)
+        } else {
+            ONE_OPERATION_BYTES
+        };
         let selection = self.settings.selection_of(&subject);
         Some(self.read_of(Purpose::Refill(subject), selection, from, Some(last), bytes))
     }
 
-    /// Takes a result. Whatever has happened since the read began, it tells the truth about its part of the log.
+    /// Takes the result of a read. The consumer may have changed since the read began, but the result is still true of its part of the log.
     pub(crate) fn found(&mut self, now: Time, read: &Read, found: Found, context: &Context) {
         if read.generation != self.generation {
             return;
         }
-        self.deadline = Time(0);
+        self.deadline = AT_ONCE;
         if found == Found::Failed {
             self.reads.failed_until = now + FAILURE_WAIT;
         }
@@ -254,13 +308,20 @@ impl Consumer {
                 if !operations.is_empty() {
                     self.reads.idle_until = now + IDLE_INTERVAL;
                 }
-                self.reads.gone = None;
+                self.reads.gap = None;
                 self.ahead.extend(operations, through, &self.settings);
             }
-            Found::Gone { first } if context.planted.has(Bug::GoneSkipped) => {
-                self.ahead.extend(Vec::new(), first - 1, &self.settings);
+            Found::Gone { first } => {
+                plant!(
+                    context.planted,
+                    GoneSkipped,
+                    return self.ahead.extend(Vec::new(), first - 1, &self.settings)
+                );
+                self.reads.gap = Some(Gap {
+                    first_kept: first,
+                    look_again: now + IDLE_INTERVAL,
+                });
             }
-            Found::Gone { first } => self.reads.gone = Some((first, now + IDLE_INTERVAL)),
             Found::Count(_) | Found::Failed => {}
         }
     }
@@ -269,6 +330,7 @@ impl Consumer {
         self.reads.refills -= 1;
         self.queues.edit(subject, |queue| {
             queue.is_reading = false;
+            // The result is of no use if the queue has moved on meanwhile.
             if !matches!(queue.state, State::Ready { .. }) || queue.read_through + 1 != from {
                 return;
             }
@@ -292,6 +354,7 @@ impl Consumer {
         });
     }
 
+    /// Distributes the result of a refill of all queues among the healthy queues whose cached operations it continues.
     fn refilled_all(&mut self, from: OperationIndex, found: Found) {
         self.reads.is_refilling_all = false;
         self.reads.single_refills_left = SINGLE_REFILLS;
@@ -316,7 +379,7 @@ impl Consumer {
                 if operation.index <= queue.read_through.0 {
                     return;
                 }
-                if queue.cached_bytes > budget / 32 {
+                if queue.cached_bytes > budget / ONE_QUEUE_DIVISOR {
                     takers.remove(&subject);
                 } else {
                     queue.push(cached(operation, &subject));
@@ -324,13 +387,14 @@ impl Consumer {
                 }
             });
         }
+        // The remaining queues have taken all their operations up to `through`.
         for subject in &takers {
             self.queues.edit(subject, |queue| {
                 queue.read_through = queue.read_through.max(through.min(queue.last));
                 queue.find_next();
             });
         }
-        if used > count / 8 {
+        if used > count / USEFUL_REFILL_DIVISOR {
             self.reads.single_refills_left = 0;
         }
     }

@@ -8,32 +8,36 @@ use raftlog_time::Time;
 
 use super::Consumer;
 use super::queue::{Queue, State};
-use crate::Context;
 use crate::api::{Effect, Refusal, require};
 use crate::read::{Found, Purpose, Read};
 use crate::settings::milliseconds;
+use crate::{AT_ONCE, Context};
 
 const LISTED_DEFAULT: usize = 1_000;
 const LISTED_MAX: usize = 10_000;
 /// A list of queues ends after this many bytes of subjects and errors.
 const LIST_BYTES_MAX: usize = 2 << 20;
 
-/// A count of pending operations. It begins with those at one moment, adds later matches, and subtracts what was done since. So each
-/// operation is counted once, however often clients ask.
+/// A running count of pending operations. It begins with the operations that were pending when it was created, adds later matches, and
+/// subtracts the operations that were done since. So each operation is counted once, however often clients ask.
 #[derive(Debug)]
 pub(super) struct Tally {
+    /// Tells the results of this tally's reads from those of an earlier tally.
     number: u64,
-    /// The queues of that moment that are not counted yet, with their first and last index.
+    /// The queues that were open at the beginning, and whose operations still have to be counted in the log. Each has its subject, and its
+    /// first and last index.
     uncounted: Vec<(Arc<str>, OperationIndex, OperationIndex)>,
-    /// The operations of the other queues of that moment.
+    /// The number of operations in the other queues that were open at the beginning.
     in_queues: u64,
-    /// The values of [`Consumer::done`] at that moment, and the number of matches that the position had passed.
+    /// The value of [`Consumer::done`] at the beginning.
     done_before: u64,
+    /// The number of matches that the position had passed at the beginning.
     passed_before: u64,
     /// The value that [`Ahead::seen`](super::Ahead::seen) will have once the scan has reached `through`.
     seen: u64,
+    /// The matches up to this index are counted.
     through: OperationIndex,
-    /// A client waits for the count up to here.
+    /// A client has asked for the count up to this index.
     wanted: OperationIndex,
     is_reading: bool,
 }
@@ -58,11 +62,11 @@ fn state_of(queue: &Queue) -> QueueState {
 }
 
 impl Consumer {
-    /// Begins the reads for a status that covers the operations up to `commit`.
-    pub(crate) fn look(&mut self, commit: OperationIndex) {
-        self.reads.reach = self.reads.reach.max(commit);
-        self.reads.idle_until = Time(0);
-        self.deadline = Time(0);
+    /// Has the next poll begin the reads for a status that covers the operations up to `commit`.
+    pub(crate) fn prepare_status(&mut self, commit: OperationIndex) {
+        self.reads.wanted_through = self.reads.wanted_through.max(commit);
+        self.reads.idle_until = AT_ONCE;
+        self.deadline = AT_ONCE;
         self.forget_idle_scan();
         let tally = self.tally.get_or_insert_with(|| {
             self.last_tally += 1;
@@ -90,7 +94,7 @@ impl Consumer {
     }
 
     /// Whether waiting would not improve the status.
-    pub(crate) fn is_settled(&self, commit: OperationIndex) -> bool {
+    pub(crate) fn is_status_ready(&self, commit: OperationIndex) -> bool {
         let is_scanned =
             self.ahead.scanned >= commit || self.ahead.first().is_some() || !self.reads.is_scanning();
         is_scanned
@@ -98,8 +102,8 @@ impl Consumer {
             && !(self.is_active() && self.is_refilling())
     }
 
-    /// Begins the next read of the count.
-    pub(super) fn count(&mut self, context: &mut Context) {
+    /// Begins the next read of the tally: first one for each uncounted queue, and then one for the matches that were not scanned.
+    pub(super) fn continue_tally(&mut self, context: &mut Context) {
         let Some(tally) = self.tally.as_mut().filter(|tally| !tally.is_reading) else {
             return;
         };
@@ -109,7 +113,7 @@ impl Consumer {
         }
         let (selection, from, to) = match tally.uncounted.last() {
             Some((subject, first, last)) => (self.settings.selection_of(subject), *first, *last),
-            // A scan counts as well.
+            // A scan that is in progress counts the matches too, so the tally waits for it.
             None if tally.through >= tally.wanted || self.reads.is_scanning() => return,
             None => (self.settings.selection(), tally.through + 1, tally.wanted),
         };
@@ -120,6 +124,7 @@ impl Consumer {
             .push(Effect::Read(self.read_of(purpose, selection, from, Some(to), 0)));
     }
 
+    /// Takes the result of a read of the tally. If the read has failed, the tally is discarded.
     pub(super) fn counted(&mut self, read: &Read, found: &Found) {
         let Some(tally) = self
             .tally
@@ -131,19 +136,25 @@ impl Consumer {
         tally.is_reading = false;
         match (found, tally.uncounted.pop(), read.to) {
             (Found::Count(count), Some(_), _) => tally.in_queues += count,
-            (Found::Count(count), None, Some(to)) => (tally.seen, tally.through) = (tally.seen + count, to),
+            (Found::Count(count), None, Some(to)) => {
+                tally.seen += count;
+                tally.through = to;
+            }
             _ => self.tally = None,
         }
     }
 
+    /// The number of operations that are not done, if the tally has counted those up to `commit`.
     fn pending(&self, commit: OperationIndex) -> Option<u64> {
         let tally = self.tally.as_ref().filter(|tally| tally.uncounted.is_empty())?;
+        // Either the tally's own reads or the scans may have got further.
         let (through, seen) = (tally.through, tally.seen).max((self.ahead.scanned, self.ahead.seen));
         let all = tally.in_queues + seen - tally.passed_before;
         all.checked_sub(self.done - tally.done_before)
             .filter(|_| through >= commit)
     }
 
+    /// Returns the settings and the status, as clients get them.
     pub(crate) fn describe(&self, now: Time, commit: OperationIndex, context: &Context) -> v1::Consumer {
         let mut status = v1::ConsumerStatus {
             position: self.ahead.position().0,
@@ -155,12 +166,12 @@ impl Consumer {
         };
         let queues = || self.queues.all().values();
         for queue in queues() {
-            *match state_of(queue) {
-                QueueState::Leased => &mut status.leased,
-                QueueState::Waiting => &mut status.waiting,
-                QueueState::Parked => &mut status.parked,
-                QueueState::Ready | QueueState::Unspecified => &mut status.ready,
-            } += 1;
+            match state_of(queue) {
+                QueueState::Leased => status.leased += 1,
+                QueueState::Waiting => status.waiting += 1,
+                QueueState::Parked => status.parked += 1,
+                QueueState::Ready | QueueState::Unspecified => status.ready += 1,
+            }
         }
         if let Some(Refusal::OutOfRange { first, .. }) = self.out_of_range() {
             status.next_kept_index = first.0;
@@ -174,9 +185,12 @@ impl Consumer {
             .ahead
             .first()
             .map(|first| (first.operation.index, first.operation.time_micros));
+        // The time of an operation that is gone is unknown, which the status shows as 0.
         let gone = is_out_of_range.then_some((status.position + 1, 0));
-        (status.oldest_pending_index, status.oldest_pending_time_micros) =
-            in_queues.or(ahead).or(gone).unwrap_or_default();
+        if let Some((index, time)) = in_queues.or(ahead).or(gone) {
+            status.oldest_pending_index = index;
+            status.oldest_pending_time_micros = time;
+        }
         let is_blocked = self
             .ahead
             .first()
@@ -194,6 +208,7 @@ impl Consumer {
         }
     }
 
+    /// Returns one page of the open queues, in the order of their next operations.
     pub(crate) fn list_queues(&self, request: &v1::ListQueuesRequest) -> v1::ListQueuesResponse {
         let is_selected = |queue: &Queue| {
             // A held queue may have nothing left.

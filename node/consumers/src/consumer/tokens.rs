@@ -1,8 +1,8 @@
-//! The tokens of leases.
+//! The tokens of leases. A token is a random prefix, followed by the number of the lease. Leases are numbered consecutively.
 
 use std::collections::BTreeMap;
 
-/// Maximum number of runs of acknowledged leases that are remembered. Each lease that ends otherwise begins a new run.
+/// Maximum number of remembered runs. A run is a range of consecutive leases that were all acknowledged.
 const RUNS_MAX: usize = 4_096;
 
 #[derive(Debug)]
@@ -29,10 +29,12 @@ impl Tokens {
         (self.last, format!("{}{}", self.prefix, self.last))
     }
 
+    /// The number of a token's lease, or `None` if the token has another prefix or is malformed.
     pub(super) fn number_of(&self, token: &str) -> Option<u64> {
         token.strip_prefix(&self.prefix)?.parse().ok()
     }
 
+    /// Remembers that a lease was acknowledged, and joins it with the runs before and after it.
     pub(super) fn acknowledge(&mut self, number: u64) {
         let last = self.acknowledged.remove(&(number + 1)).unwrap_or(number);
         match self.acknowledged.range_mut(..number).next_back() {

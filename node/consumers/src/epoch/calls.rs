@@ -9,9 +9,9 @@ use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
-use super::Epoch;
 use super::views::View;
-use crate::api::{Call, CallId, Effect, Refusal, Request, Response, require, start_of};
+use super::{CallKind, Epoch};
+use crate::api::{Call, CallId, Intake, Refusal, Request, Response, require, start_of};
 use crate::consumer::{Consumer, check_listing};
 use crate::owner;
 use crate::settings::{Settings, check_name};
@@ -22,13 +22,18 @@ const OWNED_MAX: usize = 32;
 /// Maximum number of calls that wait for a commit or for a status.
 const WAITING_MAX: usize = 1_024;
 
-/// How a call goes on.
+/// The step that follows once a call has been checked and applied.
 enum Next {
-    /// Its consumer answers it.
-    Pull,
+    /// The pull waits at its consumer, which answers it.
+    AwaitLease,
+    /// The acknowledgements are answered at once.
     Acknowledged(v1::AcknowledgeResponse),
-    Answer(Box<Response>),
-    View(View),
+    /// The response is sent when all commands so far are committed.
+    AwaitCommit(Box<Response>),
+    /// The response has a status, which may need reads first.
+    AwaitView(View),
+    /// Nothing was applied, because the driver has to look up the start first.
+    LookUpStart,
 }
 
 /// The consumer with this name, if the caller may use it.
@@ -46,32 +51,47 @@ fn usable<'a>(
     Ok(consumer)
 }
 
-/// The position before the start of a call.
-fn position_of(call: &Call) -> Result<OperationIndex, Refusal> {
+/// Returns the position just before the start that a call asks for, or `None` if the driver has to look up the start first.
+fn position_of(call: &Call) -> Result<Option<OperationIndex>, Refusal> {
     let next = call.commit + 1;
-    let first = match (start_of(&call.request), &call.start) {
-        (Some(At::New(true)), _) => next,
-        (Some(At::Index(index)), _) => {
+    let first = match start_of(&call.request) {
+        Some(At::New(true)) => next,
+        Some(At::Index(index)) => {
             require(
                 index <= next.0,
                 &format!("start {index} is beyond the next operation, {next}: give a lower index, or 'new'"),
             )?;
             OperationIndex(index)
         }
-        (Some(At::First(true) | At::TimeMicros(_)), Some(found)) => found.clone()?.min(next),
+        Some(At::First(true) | At::TimeMicros(_)) => match &call.start {
+            Some(found) => found.clone()?.min(next),
+            None => return Ok(None),
+        },
         _ => {
             return Err(Refusal::Invalid(
                 "start is required: give 'first', 'new', an index or a time".into(),
             ));
         }
     };
-    Ok(first.saturating_sub(1))
+    Ok(Some(first.saturating_sub(1)))
+}
+
+/// The name of the consumer that a request may change, if the request is a command.
+fn changed_consumer(request: &Request) -> Option<&String> {
+    match request {
+        Request::Declare(v1::DeclareConsumerRequest { name, .. })
+        | Request::Delete(v1::DeleteConsumerRequest { name })
+        | Request::Retry(v1::RetryQueuesRequest { name, .. })
+        | Request::Drop(v1::DropOperationsRequest { name, .. })
+        | Request::Reset(v1::ResetConsumerRequest { name, .. }) => Some(name),
+        _ => None,
+    }
 }
 
 impl Epoch {
-    pub(crate) fn call(&mut self, now: Time, id: CallId, mut call: Call, context: &mut Context) {
+    pub(crate) fn call(&mut self, now: Time, id: CallId, mut call: Call, context: &mut Context) -> Intake {
         let before = self.last_command;
-        let is_busy = self.viewers.len() + self.answers.len() >= WAITING_MAX;
+        let is_busy = self.viewers.len() + self.held_answers.len() >= WAITING_MAX;
         let busy = Refusal::Busy("too many calls about consumers are in progress: try again later");
         let is_of_worker = matches!(call.request, Request::Pull(_) | Request::Acknowledge(_));
         let next = if is_busy && !is_of_worker {
@@ -79,34 +99,32 @@ impl Epoch {
         } else {
             self.begin_call(now, id, &mut call, context)
         };
-        let is_command = self.last_command > before;
-        if let (
-            true,
-            Request::Declare(v1::DeclareConsumerRequest { name, .. })
-            | Request::Delete(v1::DeleteConsumerRequest { name })
-            | Request::Retry(v1::RetryQueuesRequest { name, .. })
-            | Request::Drop(v1::DropOperationsRequest { name, .. })
-            | Request::Reset(v1::ResetConsumerRequest { name, .. }),
-        ) = (is_command, &call.request)
+        let kind = if self.last_command > before {
+            CallKind::Command
+        } else {
+            CallKind::Other
+        };
+        if let CallKind::Command = kind
+            && let Some(name) = changed_consumer(&call.request)
         {
-            self.commands.insert(name.clone(), self.last_command);
+            self.uncommitted_commands.insert(name.clone(), self.last_command);
         }
         match next {
-            Ok(Next::Pull) => {}
-            Ok(Next::Acknowledged(answer)) => context
-                .effects
-                .push(Effect::Answer(id, Ok(Response::Acknowledge(answer)))),
-            Ok(Next::Answer(response)) => self.answer(id, is_command, Ok(*response)),
-            Ok(Next::View(view)) => self.view(now, id, is_command, view, call),
-            // These do not depend on any command.
-            Err(refusal @ (Refusal::Invalid(_) | Refusal::Busy(_))) => {
-                context.effects.push(Effect::Answer(id, Err(refusal)));
-            }
-            Err(_) if is_busy => context.effects.push(Effect::Answer(id, Err(busy))),
-            Err(refusal) => self.answer(id, false, Err(refusal)),
+            Ok(Next::AwaitLease) => {}
+            Ok(Next::Acknowledged(response)) => context.answer(id, Ok(Response::Acknowledge(response))),
+            Ok(Next::AwaitCommit(response)) => self.answer_after_commit(id, kind, Ok(*response)),
+            Ok(Next::AwaitView(view)) => self.view(now, id, kind, view, call),
+            Ok(Next::LookUpStart) => return Intake::StartNeeded(Box::new(call)),
+            // These refusals reveal no uncommitted command, so they need not wait.
+            Err(refusal @ (Refusal::Invalid(_) | Refusal::Busy(_))) => context.answer(id, Err(refusal)),
+            // The refusal of a worker's call would have to wait, and there is no room for that.
+            Err(_) if is_busy => context.answer(id, Err(busy)),
+            Err(refusal) => self.answer_after_commit(id, CallKind::Other, Err(refusal)),
         }
+        Intake::Taken
     }
 
+    /// Checks a call, and applies it to the state in memory. A call that changes a consumer advances `last_command`.
     fn begin_call(
         &mut self,
         now: Time,
@@ -124,63 +142,62 @@ impl Epoch {
         let command = self.next_command();
         Ok(match &call.request {
             Request::Pull(request) => {
-                usable(&mut self.consumers, caller, &request.name)?.pull(
-                    now,
-                    id,
-                    request,
-                    call.commit,
-                    call.time,
-                )?;
-                Next::Pull
+                let consumer = usable(&mut self.consumers, caller, &request.name)?;
+                consumer.pull(now, id, request, call.commit, call.time)?;
+                Next::AwaitLease
             }
-            Request::Declare(request) => {
-                let created = self.declare(now, request, call, context)?;
-                Next::View(View::Declared(request.name.clone(), created))
-            }
-            Request::Get(request) => Next::View(View::One(request.name.clone())),
-            Request::List(_) => Next::View(View::All),
+            Request::Declare(request) => self.declare(now, request, call, context)?,
+            Request::Get(request) => Next::AwaitView(View::One(request.name.clone())),
+            Request::List(_) => Next::AwaitView(View::All),
             Request::Queues(request) => {
                 check_listing(request)?;
-                Next::View(View::Queues(request.clone()))
+                Next::AwaitView(View::Queues(request.clone()))
             }
             Request::Delete(request) => {
                 usable(&mut self.consumers, caller, &request.name)?;
                 self.last_command = command?;
                 if let Some((name, consumer)) = self.consumers.remove_entry(request.name.as_str()) {
                     for pull in consumer.end(context) {
-                        self.answer(pull, false, Err(Refusal::NoSuchConsumer(request.name.clone())));
+                        let refusal = Refusal::NoSuchConsumer(request.name.clone());
+                        self.answer_after_commit(pull, CallKind::Other, Err(refusal));
                     }
                     self.deleted.insert(name);
                 }
-                Next::Answer(Box::new(Response::Delete(v1::DeleteConsumerResponse {})))
+                Next::AwaitCommit(Box::new(Response::Delete(v1::DeleteConsumerResponse {})))
             }
             Request::Retry(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
                 let queues = consumer.retry(now, command?, request)?;
-                self.last_command += u64::from(queues > 0);
-                Next::Answer(Box::new(Response::Retry(v1::RetryQueuesResponse { queues })))
+                if queues > 0 {
+                    self.last_command += 1;
+                }
+                Next::AwaitCommit(Box::new(Response::Retry(v1::RetryQueuesResponse { queues })))
             }
             Request::Drop(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
                 let queues = consumer.drop_operations(now, command?, &request.indexes)?;
-                self.last_command += u64::from(queues > 0);
-                Next::Answer(Box::new(Response::Drop(v1::DropOperationsResponse { queues })))
+                if queues > 0 {
+                    self.last_command += 1;
+                }
+                Next::AwaitCommit(Box::new(Response::Drop(v1::DropOperationsResponse { queues })))
             }
             Request::Reset(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
-                let position = position_of(call)?;
-                let mut settings = consumer.settings.clone();
+                let Some(position) = position_of(call)? else {
+                    return Ok(Next::LookUpStart);
+                };
                 self.last_command = command?;
+                let mut settings = consumer.settings.clone();
                 settings.start = start_of(&call.request);
                 consumer.reset(now, settings, position, context);
                 consumer.hold(self.last_command);
-                Next::View(View::Reset(request.name.clone()))
+                Next::AwaitView(View::Reset(request.name.clone()))
             }
             Request::Acknowledge(_) => unreachable!("it was handled above"),
         })
     }
 
-    /// The number of the next command, if one can be committed.
+    /// Returns the number of the next command, or a refusal if the log has no room for a checkpoint.
     fn next_command(&self) -> Result<u64, Refusal> {
         let full = "the log or a disk is nearly full, so consumers cannot be changed; pulls and acks go on: see 'raftctl explain'";
         if self.is_full {
@@ -190,22 +207,20 @@ impl Epoch {
         }
     }
 
-    /// Returns whether the consumer is new.
+    /// Creates a consumer, or changes the settings of an existing one.
     fn declare(
         &mut self,
         now: Time,
         request: &v1::DeclareConsumerRequest,
         call: &Call,
         context: &mut Context,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<Next, Refusal> {
         let name = &request.name;
         let caller = &call.caller;
         let command = self.next_command();
         let given = request.settings.clone().unwrap_or_default();
         let consumer = match usable(&mut self.consumers, caller, name) {
-            Err(Refusal::NoSuchConsumer(_)) => {
-                return self.create(now, name, &given, call, context).map(|()| true);
-            }
+            Err(Refusal::NoSuchConsumer(_)) => return self.create(now, name, &given, call, context),
             existing => existing?,
         };
         let settings = access::declared(caller, &consumer.settings, &given)?;
@@ -218,13 +233,16 @@ impl Epoch {
         if settings != consumer.settings {
             self.last_command = command?;
             if settings.owner != consumer.settings.owner || settings.filter != consumer.settings.filter {
-                // The pulls that wait were checked against the earlier settings.
-                consumer.answer_pulls(context);
+                // The permissions of the waiting pulls were checked against the earlier settings.
+                consumer.answer_pulls_without_leases(context);
             }
             consumer.configure(settings, context);
             consumer.hold(self.last_command);
         }
-        Ok(false)
+        Ok(Next::AwaitView(View::Declared {
+            name: name.clone(),
+            created: false,
+        }))
     }
 
     fn create(
@@ -234,11 +252,13 @@ impl Epoch {
         given: &v1::ConsumerSettings,
         call: &Call,
         context: &mut Context,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Next, Refusal> {
         let caller = &call.caller;
         access::may_name(caller, name)?;
         let settings = access::declared(caller, &Settings::new(owner::of(caller)), given)?;
-        let position = position_of(call)?;
+        let Some(position) = position_of(call)? else {
+            return Ok(Next::LookUpStart);
+        };
         if self.consumers.len() >= GROUPS_MAX {
             return Err(Refusal::TooManyConsumers("the cluster", GROUPS_MAX));
         }
@@ -254,6 +274,9 @@ impl Epoch {
         let mut consumer = Consumer::new(now, name.into(), settings, position, context);
         consumer.hold(self.last_command);
         self.consumers.insert(name.into(), consumer);
-        Ok(())
+        Ok(Next::AwaitView(View::Declared {
+            name: name.to_owned(),
+            created: true,
+        }))
     }
 }

@@ -1,7 +1,7 @@
 //! All consumers during one epoch, and their checkpoints.
 //!
-//! Commands are numbered. An answer that may show the effect of a command waits until that is committed, so no client learns of a
-//! state that a change of leader could undo.
+//! Commands are numbered within the epoch. A command is committed when the checkpoint that has its change is. An answer that may show the
+//! effect of a command is held until then, so no client learns of a state that a change of leader could undo.
 
 mod calls;
 mod views;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use raftlog_application::codec::DecodeError;
 use raftlog_application::table::{CHANGES_BYTES_MAX, Change, Changes, Group, Table};
-use raftlog_planted::Bug;
+use raftlog_planted::plant;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 use replicate_log::Checkpoint;
@@ -20,20 +20,30 @@ use replicate_log::Checkpoint;
 use crate::api::{CallId, Effect, Refusal, Response};
 use crate::consumer::Consumer;
 use crate::read::{Found, Read};
-use crate::{CHECKPOINT_INTERVAL, Context, stored};
+use crate::{AT_ONCE, CHECKPOINT_INTERVAL, Context, stored};
 use views::Viewer;
 
 /// This many consumers get a whole [`Limits::cache_bytes`](crate::Limits::cache_bytes) each.
 const FULL_CACHES: usize = 8;
-/// Positions pass the operations that do not match at this interval, all at once, so that they share their checkpoints.
+/// At this interval, positions move past the operations that do not match. All move at the same time, so that one checkpoint stores them.
 const POSITION_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Serving,
-    /// The node waits for the last checkpoint.
+    /// The node is about to transfer its leadership, and waits for the last checkpoint.
     HandingOver,
+    /// The last checkpoint was sent.
     HandedOver,
+}
+
+/// Tells how a waiting call fails if the epoch ends.
+#[derive(Debug, Clone, Copy)]
+enum CallKind {
+    /// The call has changed a consumer. Its checkpoint may still be committed, so its outcome is unknown.
+    Command,
+    /// The call has changed nothing.
+    Other,
 }
 
 /// An answer that waits for the commit of a command.
@@ -41,8 +51,7 @@ enum Phase {
 struct HeldAnswer {
     command: u64,
     id: CallId,
-    /// The call was a command, whose outcome is unknown if the epoch ends.
-    is_command: bool,
+    kind: CallKind,
     answer: Result<Response, Refusal>,
 }
 
@@ -53,24 +62,27 @@ pub(crate) struct Epoch {
     consumers: BTreeMap<Arc<str>, Consumer>,
     /// Consumers that the next checkpoint removes. None of them is in `consumers`.
     deleted: BTreeSet<Arc<str>>,
+    /// The number of the last command that was applied in memory.
     last_command: u64,
-    /// The commands up to this are committed.
-    committed: u64,
-    /// The last command of each consumer, until it is committed.
-    commands: BTreeMap<String, u64>,
-    /// While a checkpoint is uncommitted: what `committed` becomes by it.
+    /// The commands up to this number are committed.
+    committed_command: u64,
+    /// The number of the last command of each consumer, while that is uncommitted.
+    uncommitted_commands: BTreeMap<String, u64>,
+    /// Set while a checkpoint is uncommitted. Its commit makes the commands up to this number committed.
     in_flight: Option<u64>,
+    /// The earliest time for the next checkpoint.
     next_checkpoint: Time,
-    /// Something has changed since the last checkpoint.
+    /// A consumer may have changed since the last checkpoint.
     wants_checkpoint: bool,
     /// Positions have to be stored up to this committed operation, unless a match holds them back.
     store_through: OperationIndex,
     /// When the positions next follow the commit index.
     next_positions: Time,
+    /// The log or a disk is too full for checkpoints.
     is_full: bool,
     viewers: Vec<Viewer>,
     /// In ascending order of their commands.
-    answers: VecDeque<HeldAnswer>,
+    held_answers: VecDeque<HeldAnswer>,
 }
 
 impl Epoch {
@@ -89,8 +101,8 @@ impl Epoch {
             consumers: consumers.collect(),
             deleted: BTreeSet::new(),
             last_command: 0,
-            committed: 0,
-            commands: BTreeMap::new(),
+            committed_command: 0,
+            uncommitted_commands: BTreeMap::new(),
             in_flight: None,
             next_checkpoint: now,
             wants_checkpoint: false,
@@ -98,36 +110,39 @@ impl Epoch {
             next_positions: now,
             is_full: false,
             viewers: Vec::new(),
-            answers: VecDeque::new(),
+            held_answers: VecDeque::new(),
         })
     }
 
     /// Fails all calls that wait.
     pub(crate) fn end(self, context: &mut Context) {
         let mut calls: Vec<_> = self
-            .answers
+            .held_answers
             .iter()
-            .map(|held| (held.id, held.is_command))
+            .map(|held| (held.id, held.kind))
             .collect();
-        calls.extend(self.viewers.iter().map(|viewer| (viewer.id, viewer.is_command)));
+        calls.extend(self.viewers.iter().map(|viewer| (viewer.id, viewer.kind)));
         for consumer in self.consumers.into_values() {
-            calls.extend(consumer.end(context).map(|id| (id, false)));
+            calls.extend(consumer.end(context).map(|id| (id, CallKind::Other)));
         }
-        for (id, is_command) in calls {
-            let refusal = if is_command {
-                Refusal::LeadershipLost
-            } else {
-                Refusal::NotLeading
+        for (id, kind) in calls {
+            let refusal = match kind {
+                CallKind::Command => Refusal::LeadershipLost,
+                CallKind::Other => Refusal::NotLeading,
             };
-            context.effects.push(Effect::Answer(id, Err(refusal)));
+            context.answer(id, Err(refusal));
         }
     }
 
-    pub(crate) fn committed(&mut self) {
-        self.committed = self.in_flight.take().unwrap_or(self.committed);
-        self.commands.retain(|_, command| *command > self.committed);
+    /// Notes that the node has committed the checkpoint in flight. The next poll sends the answers that have waited for it.
+    pub(crate) fn checkpoint_committed(&mut self) {
+        if let Some(command) = self.in_flight.take() {
+            self.committed_command = command;
+        }
+        self.uncommitted_commands
+            .retain(|_, command| *command > self.committed_command);
         for consumer in self.consumers.values_mut() {
-            consumer.release(self.committed);
+            consumer.commands_committed(self.committed_command);
         }
     }
 
@@ -203,12 +218,13 @@ impl Epoch {
         if now >= self.checkpoint_deadline() {
             self.checkpoint(now, context);
         }
-        let is_early = context.planted.has(Bug::CommandAnsweredEarly);
+        let answer_through = self.committed_command;
+        plant!(context.planted, CommandAnsweredEarly, let answer_through = u64::MAX);
         while let Some(held) = self
-            .answers
-            .pop_front_if(|held| held.command <= self.committed || is_early)
+            .held_answers
+            .pop_front_if(|held| held.command <= answer_through)
         {
-            context.effects.push(Effect::Answer(held.id, held.answer));
+            context.answer(held.id, held.answer);
         }
     }
 
@@ -224,15 +240,17 @@ impl Epoch {
 
     fn checkpoint_deadline(&self) -> Time {
         // No command is accepted while the log is full, but one that was accepted before has to reach the node.
-        let is_wanted = self.committed < self.last_command || (self.wants_checkpoint && !self.is_full);
+        let is_wanted =
+            self.committed_command < self.last_command || (self.wants_checkpoint && !self.is_full);
         match self.phase {
-            Phase::HandingOver if self.in_flight.is_none() => Time(0),
+            Phase::HandingOver if self.in_flight.is_none() => AT_ONCE,
             Phase::Serving if self.in_flight.is_none() && is_wanted => self.next_checkpoint,
             _ => Time::NEVER,
         }
     }
 
-    /// Sends the changes of whole consumers: first those with commands, then those that were stored longest ago.
+    /// Sends a checkpoint with the changes of as many consumers as fit. Consumers with commands come first, and then those that were stored
+    /// longest ago. The change of one consumer is never split.
     fn checkpoint(&mut self, now: Time, context: &mut Context) {
         let deleted = std::mem::take(&mut self.deleted);
         let mut changes = Changes(
@@ -251,6 +269,7 @@ impl Epoch {
         for consumer in changed {
             let change = consumer.checkpoint(now, CHANGES_BYTES_MAX.saturating_sub(bytes), context);
             if consumer.may_have_changed() {
+                // Its change does not fit.
                 break;
             }
             bytes += change.as_ref().map_or(0, Change::bytes);
@@ -266,7 +285,7 @@ impl Epoch {
         self.in_flight = Some(if has_all_commands {
             self.last_command
         } else {
-            self.committed
+            self.committed_command
         });
         if is_last {
             self.phase = Phase::HandedOver;
@@ -279,11 +298,11 @@ impl Epoch {
     }
 
     /// Answers a call once all commands so far are committed.
-    fn answer(&mut self, id: CallId, is_command: bool, answer: Result<Response, Refusal>) {
-        self.answers.push_back(HeldAnswer {
+    fn answer_after_commit(&mut self, id: CallId, kind: CallKind, answer: Result<Response, Refusal>) {
+        self.held_answers.push_back(HeldAnswer {
             command: self.last_command,
             id,
-            is_command,
+            kind,
             answer,
         });
     }

@@ -1,4 +1,5 @@
-//! Calls whose answer has a status. They wait briefly for the reads that make it exact.
+//! Calls whose answer is a **view**: the status of consumers, or a list of queues. Such a call, a **viewer**, waits briefly for the reads
+//! that make its view exact.
 
 use std::time::Duration;
 
@@ -6,8 +7,8 @@ use raftlog_proto::v1::{self, ConsumerCaller};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
-use super::Epoch;
-use crate::api::{Call, CallId, Effect, Refusal, Response};
+use super::{CallKind, Epoch};
+use crate::api::{Call, CallId, Refusal, Response};
 use crate::consumer::Consumer;
 use crate::settings::check_name;
 use crate::{Context, access};
@@ -18,29 +19,31 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 /// The view that a call asks for, with the name of the consumer.
 #[derive(Debug)]
 pub(super) enum View {
-    /// With whether the consumer was created.
-    Declared(String, bool),
+    Declared { name: String, created: bool },
     Reset(String),
     One(String),
     All,
     Queues(v1::ListQueuesRequest),
 }
 
+/// A call that waits for its view.
 #[derive(Debug)]
 pub(super) struct Viewer {
     pub(super) id: CallId,
-    pub(super) is_command: bool,
+    pub(super) kind: CallKind,
+    /// It is answered at this time at the latest.
     pub(super) until: Time,
     view: View,
     caller: ConsumerCaller,
+    /// The view has to cover the operations up to this index.
     commit: OperationIndex,
 }
 
 impl Viewer {
-    /// `None` if it asks for all consumers.
+    /// The name of the consumer that the call asks for, or `None` if it asks for all.
     fn name(&self) -> Option<&str> {
         match &self.view {
-            View::Declared(name, _)
+            View::Declared { name, .. }
             | View::Reset(name)
             | View::One(name)
             | View::Queues(v1::ListQueuesRequest { name, .. }) => Some(name),
@@ -56,10 +59,11 @@ impl Viewer {
 }
 
 impl Epoch {
-    pub(super) fn view(&mut self, now: Time, id: CallId, is_command: bool, view: View, call: Call) {
+    /// Has a call wait for its view, and asks its consumers for the reads that the view needs.
+    pub(super) fn view(&mut self, now: Time, id: CallId, kind: CallKind, view: View, call: Call) {
         let viewer = Viewer {
             id,
-            is_command,
+            kind,
             until: now + WAIT_MAX,
             view,
             caller: call.caller,
@@ -67,28 +71,30 @@ impl Epoch {
         };
         for (name, consumer) in &mut self.consumers {
             if viewer.shows(name, consumer) {
-                consumer.look(viewer.commit);
+                consumer.prepare_status(viewer.commit);
             }
         }
         self.viewers.push(viewer);
     }
 
+    /// Answers the viewers whose views are exact, or whose time is up.
     pub(super) fn answer_viewers(&mut self, now: Time, context: &mut Context) {
         for viewer in std::mem::take(&mut self.viewers) {
             let mut shown = self
                 .consumers
                 .iter()
                 .filter(|(name, consumer)| viewer.shows(name, consumer));
-            if now >= viewer.until || shown.all(|(_, consumer)| consumer.is_settled(viewer.commit)) {
+            if now >= viewer.until || shown.all(|(_, consumer)| consumer.is_status_ready(viewer.commit)) {
                 let response = self.response(now, &viewer, context);
-                // Another consumer's command waits for as long as the log is nearly full, and workers have to start meanwhile.
-                if viewer
+                // The view of one consumer does not wait for the commands of others. Those stay uncommitted for as long as the log is
+                // nearly full, and workers have to be able to declare their consumers and start meanwhile.
+                let shows_only_committed = viewer
                     .name()
-                    .is_some_and(|name| !self.commands.contains_key(name))
-                {
-                    context.effects.push(Effect::Answer(viewer.id, response));
+                    .is_some_and(|name| !self.uncommitted_commands.contains_key(name));
+                if shows_only_committed {
+                    context.answer(viewer.id, response);
                 } else {
-                    self.answer(viewer.id, viewer.is_command, response);
+                    self.answer_after_commit(viewer.id, viewer.kind, response);
                 }
             } else {
                 self.viewers.push(viewer);
@@ -111,7 +117,7 @@ impl Epoch {
         let describe = |consumer: &Consumer| consumer.describe(now, viewer.commit, context);
         let one = |name| find(name).map(describe).map(Some);
         Ok(match &viewer.view {
-            View::Declared(name, created) => Response::Declare(v1::DeclareConsumerResponse {
+            View::Declared { name, created } => Response::Declare(v1::DeclareConsumerResponse {
                 consumer: one(name)?,
                 created: *created,
             }),

@@ -1,4 +1,5 @@
-//! Takes a call to the core, and its answer back. No lease stays with a client that has gone before its answer.
+//! Takes the call of a client to the core, and returns its answer. Two things that need the log are added on the way: the index of a start,
+//! and how much of the retention a consumer has used.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,83 +8,29 @@ use std::time::Duration;
 use raftlog_consumers::{Call, CallId, Refusal, Request, Response, start_of};
 use raftlog_process::clock;
 use raftlog_proto::v1::consumer_start::At;
-use raftlog_proto::v1::{self, ConsumerCaller, ConsumerStall, LeaseAction};
+use raftlog_proto::v1::{self, ConsumerCaller, ConsumerStall, ConsumerStatus};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::ConsumerRuntime;
+use super::events::{Caller, CancelOnDrop, Event, Reply};
 use super::history::Missing;
-use super::metrics::Acknowledged;
-use super::task::Event;
+use super::metrics::ActionCounts;
 
 /// A call waits this long for an epoch, because a node leads a moment before its epoch begins.
 const EPOCH_WAIT: Duration = Duration::from_secs(1);
-/// Maximum time to find a start, for which other members may be asked.
+/// Maximum time to look up a start, for which other members may have to be asked.
 const START_WAIT: Duration = Duration::from_secs(8);
 /// Maximum time that a scrape waits for the status of consumers.
 const SCRAPE_WAIT: Duration = Duration::from_secs(2);
-const START_UNKNOWN: Refusal =
+const START_LOOKUP_FAILED: Refusal =
     Refusal::Busy("the operation to start with cannot be looked up now: try again");
 
-/// Waits for the answer to a call.
-#[derive(Debug)]
-pub(super) struct Caller {
-    answer: oneshot::Sender<AnswerInTransit>,
-    /// The consumer, if the call is a pull.
-    pulled: Option<String>,
-}
-
-/// An answer on its way. Its leases are released if it is dropped.
-#[derive(Debug)]
-struct AnswerInTransit {
-    result: Option<Result<Response, Refusal>>,
-    pulled: Option<(String, Arc<ConsumerRuntime>)>,
-}
-
-/// Cancels a pull if it is dropped before its answer.
-struct Waiting<'a>(&'a ConsumerRuntime, Option<CallId>);
-
-impl Caller {
-    pub(super) fn answer(self, result: Result<Response, Refusal>, consumers: &Arc<ConsumerRuntime>) {
-        let _ = self.answer.send(AnswerInTransit {
-            result: Some(result),
-            pulled: self.pulled.map(|name| (name, Arc::clone(consumers))),
-        });
-    }
-}
-
-impl Drop for AnswerInTransit {
-    fn drop(&mut self) {
-        if let (Some(Ok(Response::Pull(pulled))), Some((name, consumers))) =
-            (self.result.take(), self.pulled.take())
-            && !pulled.leases.is_empty()
-        {
-            let release = |lease: v1::Lease| v1::Acknowledgement {
-                token: lease.token,
-                action: LeaseAction::Release.into(),
-                ..Default::default()
-            };
-            let acks = pulled.leases.into_iter().map(release).collect();
-            let request = Request::Acknowledge(v1::AcknowledgeRequest { name, acks });
-            let call = Box::new(call(administrator(), request, OperationIndex(0)));
-            let _ = consumers.events.send(Event::Tell(consumers.next_call(), call));
-        }
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        if let Some(pull) = self.1 {
-            let _ = self.0.events.send(Event::Cancel(pull));
-        }
-    }
-}
-
 impl ConsumerRuntime {
-    /// Answers a call that arrived at the leader when its commit index was `commit`. If its start is a time, the node knows that the
-    /// operations up to `before_start` are earlier.
+    /// Answers a call that arrived at the leader when its commit index was `commit`. If the start of the request is a time, the node knows
+    /// that the operations up to `before_start` are earlier than that time.
     pub(in crate::runtime) async fn call(
         &self,
         caller: ConsumerCaller,
@@ -91,30 +38,27 @@ impl ConsumerRuntime {
         commit: OperationIndex,
         before_start: Option<OperationIndex>,
     ) -> Result<Response, Refusal> {
-        let acknowledged = Acknowledged::of(&request);
-        let mut call = call(caller, request, commit);
-        let mut response = match start_of(&call.request) {
-            // Most declarations find their consumer, and ignore the start. The core tells by this refusal that it needs one.
-            Some(start @ (At::First(true) | At::TimeMicros(_))) => {
-                call.start = Some(Err(START_UNKNOWN));
-                match self.ask(call.clone()).await {
-                    Err(refusal) if refusal == START_UNKNOWN => {
-                        let found = timeout(START_WAIT, self.find(start, commit, before_start)).await;
-                        call.start = Some(found.unwrap_or(Err(START_UNKNOWN)));
-                        self.ask(call).await?
-                    }
-                    answer => answer?,
+        let actions = ActionCounts::of(&request);
+        let mut call = new_call(caller, request, commit);
+        // A start is looked up only if the core asks for it, which it does at most once. Most declarations find that their consumer
+        // exists, and ignore the start.
+        let mut response = loop {
+            match self.ask_core(call).await? {
+                Reply::Answer(answer) => break answer.take()?,
+                Reply::StartNeeded(returned) => {
+                    call = returned;
+                    let found = timeout(START_WAIT, self.look_up_start(&call, before_start)).await;
+                    call.start = Some(found.unwrap_or(Err(START_LOOKUP_FAILED)));
                 }
             }
-            _ => self.ask(call).await?,
         };
-        self.metrics.count(&acknowledged);
+        self.metrics.count_acknowledgements(&actions);
         self.add_retention(&mut response).await?;
         Ok(response)
     }
 
-    /// Updates the metrics of each consumer. There are none unless the node confirms afterwards that it is in contact with its cluster:
-    /// a node that hangs cannot end the epoch.
+    /// Updates the metrics of each consumer. They are removed unless the node confirms, after the status was taken, that it is in contact
+    /// with its cluster. A node that hangs cannot end the epoch, so its replicator would otherwise show outdated metrics.
     pub(in crate::runtime) async fn gather_metrics(&self) {
         let list = async {
             self.has_epoch.borrow().then_some(())?;
@@ -135,52 +79,57 @@ impl ConsumerRuntime {
         self.metrics.show(consumers.unwrap_or_default(), clock::wall());
     }
 
-    fn next_call(&self) -> CallId {
+    pub(super) fn next_call(&self) -> CallId {
         CallId(self.last_call.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    async fn ask(&self, call: Call) -> Result<Response, Refusal> {
+    /// Sends a call to the task, and waits for its reply.
+    async fn ask_core(&self, call: Box<Call>) -> Result<Reply, Refusal> {
         let slot = Arc::clone(&self.arriving).try_acquire_owned();
         let slot =
             slot.map_err(|_| Refusal::Busy("too many calls about consumers are arriving: try again later"))?;
         if !*self.has_epoch.borrow() {
-            // Without an epoch, the core refuses the call.
+            // If no epoch begins in time, the core refuses the call.
             let _ = timeout(EPOCH_WAIT, self.has_epoch.subscribe().wait_for(|has| *has)).await;
         }
         let id = self.next_call();
-        let (answer, answered) = oneshot::channel();
+        let (reply, replied) = oneshot::channel();
         let pulled = match &call.request {
             Request::Pull(pull) => Some(pull.name.clone()),
             _ => None,
         };
-        let mut waiting = Waiting(self, pulled.is_some().then_some(id));
+        let cancel = CancelOnDrop::new(&self.events, pulled.is_some().then_some(id));
         let _ = self
             .events
-            .send(Event::Call(id, Box::new(call), Caller { answer, pulled }, slot));
-        let result = answered.await.ok().and_then(|mut answer| answer.result.take());
-        waiting.1 = None;
-        result.unwrap_or(Err(Refusal::NotLeading))
+            .send(Event::Call(id, call, Caller { reply, pulled }, slot));
+        let reply = replied.await;
+        cancel.disarm();
+        reply.map_err(|_task_has_ended| Refusal::NotLeading)
     }
 
-    /// The oldest operation that a member keeps, or the first at a time.
-    async fn find(
+    /// Finds the index of a call's start: the first operation at or after a time, or for "first" the oldest that any member keeps.
+    async fn look_up_start(
         &self,
-        start: At,
-        commit: OperationIndex,
+        call: &Call,
         before_start: Option<OperationIndex>,
     ) -> Result<OperationIndex, Refusal> {
-        let time = match start {
-            At::TimeMicros(time) => Some(UnixMicros(time)),
+        let time = match start_of(&call.request) {
+            Some(At::TimeMicros(time)) => Some(UnixMicros(time)),
             _ => None,
         };
-        match self.history.first_since(time.unwrap_or_default(), commit).await {
+        match self
+            .history
+            .first_since(time.unwrap_or_default(), call.commit)
+            .await
+        {
             Ok(index) => Ok(index),
+            // The operations that are gone do not matter if the start is "first", or if they are all earlier than the time.
             Err(Missing::Gone { first }) if time.is_none() || Some(first - 1) <= before_start => Ok(first),
             Err(Missing::Gone { first }) => Err(Refusal::OutOfRange {
                 from: first - 1,
                 first,
             }),
-            Err(Missing::Failed) => Err(START_UNKNOWN),
+            Err(Missing::Failed) => Err(START_LOOKUP_FAILED),
         }
     }
 
@@ -203,14 +152,15 @@ impl ConsumerRuntime {
             return Ok(());
         }
         let now = clock::wall();
-        let oldest = behind.iter().map(|status| {
-            let time = Some(UnixMicros(status.oldest_pending_time_micros)).filter(|time| time.0 > 0);
-            (
-                OperationIndex(status.oldest_pending_index),
-                now - time.unwrap_or(now),
-            )
-        });
-        let oldest = oldest.collect();
+        let index_and_age = |status: &ConsumerStatus| {
+            let age = match status.oldest_pending_time_micros {
+                // The time is unknown.
+                0 => Duration::ZERO,
+                time => now - UnixMicros(time),
+            };
+            (OperationIndex(status.oldest_pending_index), age)
+        };
+        let oldest = behind.iter().map(|status| index_and_age(status)).collect();
         let used = self.handle.retention_used(oldest).await;
         for (status, used) in behind.into_iter().zip(used.map_err(|_| Refusal::NotLeading)?) {
             status.retention_used = if status.stalled() == ConsumerStall::OutOfRange {
@@ -223,18 +173,18 @@ impl ConsumerRuntime {
     }
 }
 
-fn call(caller: ConsumerCaller, request: Request, commit: OperationIndex) -> Call {
-    Call {
+pub(super) fn new_call(caller: ConsumerCaller, request: Request, commit: OperationIndex) -> Box<Call> {
+    Box::new(Call {
         caller,
         request,
         commit,
         time: clock::wall(),
         start: None,
-    }
+    })
 }
 
-/// The caller of this process's own calls.
-fn administrator() -> ConsumerCaller {
+/// The caller of the calls that this process makes itself.
+pub(super) fn administrator() -> ConsumerCaller {
     ConsumerCaller {
         admin: true,
         views_all: true,

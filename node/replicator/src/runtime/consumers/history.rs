@@ -1,7 +1,8 @@
-//! Answers the questions of consumers with the reader of this replicator, or with that of another member if this log lacks the range.
+//! Carries out the reads of consumers, as [questions](Question) about the log. The reader of this replicator answers them. If its log lacks
+//! the start of a range, another member is asked.
 //!
-//! Every step does a bounded amount of work in a slot. Slots are given in the order of arrival, and a consumer has few reads at a time,
-//! so none starves another. Watches have no part in them.
+//! A question is answered in steps. Each step does a bounded amount of work, and holds a slot of a semaphore meanwhile. Slots are given in
+//! the order of arrival, and a consumer has few reads at a time, so no consumer starves another. Watches do not use these slots.
 
 use std::sync::Arc;
 
@@ -21,11 +22,12 @@ use tokio::sync::{Semaphore, watch};
 use super::members::Members;
 use super::question::{Part, Question, Wanted};
 
-/// Maximum number of steps at a time that read operations, and that count them. A count may take long.
+/// Maximum number of concurrent steps that read operations.
 const READS_MAX: usize = 8;
+/// Maximum number of concurrent steps that count operations. They have their own slots, because a count may take long.
 const COUNTS_MAX: usize = 4;
-/// Maximum number of questions of other members at a time.
-const GUESTS_MAX: usize = 32;
+/// Maximum number of concurrent questions from other members.
+const MEMBER_QUESTIONS_MAX: usize = 32;
 /// No operation has a lower [`weight`].
 const WEIGHT_MIN: usize = 256;
 
@@ -35,7 +37,8 @@ pub(in crate::runtime) struct History {
     pub(super) members: Members,
     reads: Semaphore,
     counts: Semaphore,
-    guests: Semaphore,
+    member_questions: Semaphore,
+    /// Counts the questions that other members have answered for this one.
     member_reads: Counter,
 }
 
@@ -44,7 +47,7 @@ pub(in crate::runtime) struct History {
 pub(super) enum Missing {
     /// The start of its range is not kept, but the operations from `first` on are.
     Gone { first: OperationIndex },
-    /// It may have one later.
+    /// The read has failed for now, and may succeed later.
     Failed,
 }
 
@@ -57,7 +60,7 @@ impl From<ReadError> for Missing {
     }
 }
 
-/// The operations of one result.
+/// Collects the selected operations for one result.
 struct Selected<'a> {
     selection: &'a Selection,
     operations: Vec<LoggedOperation>,
@@ -91,7 +94,7 @@ impl History {
             members: Members::new(),
             reads: Semaphore::new(READS_MAX),
             counts: Semaphore::new(COUNTS_MAX),
-            guests: Semaphore::new(GUESTS_MAX),
+            member_questions: Semaphore::new(MEMBER_QUESTIONS_MAX),
             member_reads,
         }
     }
@@ -102,27 +105,27 @@ impl History {
 
     /// Carries out a read of the core.
     pub(super) async fn read(&self, read: Read) -> Found {
-        let is_count = matches!(read.purpose, Purpose::Count(_));
+        let wanted = match read.purpose {
+            Purpose::Count(_) => Wanted::Count,
+            _ => Wanted::Operations(read.bytes_max),
+        };
         let question = Question {
             selection: read.selection,
             from: read.from,
             to: read.to.unwrap_or(OperationIndex::MAX),
-            wanted: if is_count {
-                Wanted::Count
-            } else {
-                Wanted::Operations(read.bytes_max)
-            },
+            wanted,
         };
-        let operations = |Part {
-                              operations, through, ..
-                          }| Found::Operations { operations, through };
-        let found = if is_count {
+        let operations = |part: Part| Found::Operations {
+            operations: part.operations,
+            through: part.through,
+        };
+        let found = if let Wanted::Count = wanted {
             self.count_all(question).await.map(Found::Count)
         } else if read.to.is_some() {
             self.answer(&question).await.map(operations)
         } else {
             let own = self.wait_for_match(&question, read.bytes_max).await;
-            self.or_elsewhere(own, &question).await.map(operations)
+            self.ask_members_if_gone(own, &question).await.map(operations)
         };
         found.unwrap_or_else(|missing| match missing {
             Missing::Gone { first } => Found::Gone { first },
@@ -130,7 +133,7 @@ impl History {
         })
     }
 
-    /// The first operation at or after a time, or the one after `commit`.
+    /// The first operation at or after a time. If there is none up to `commit`, it is the one after `commit`.
     pub(super) async fn first_since(
         &self,
         time: UnixMicros,
@@ -145,13 +148,15 @@ impl History {
         Ok(self.answer(&question).await?.through + 1)
     }
 
-    /// Answers another member from this log alone, as far as that is committed. `None` if the question is invalid.
+    /// Answers the question of another member from the committed part of this log alone. Returns `None` if the question is invalid, and an
+    /// answer without an outcome if it cannot be answered now.
     pub(in crate::runtime) async fn answer_member(&self, question: HistoryQuestion) -> Option<HistoryAnswer> {
         let mut question = Question::decode(question).filter(|it| filter_of(&it.selection).is_ok())?;
-        let Ok(_slot) = self.guests.try_acquire() else {
+        let Ok(_slot) = self.member_questions.try_acquire() else {
             return Some(HistoryAnswer { outcome: None });
         };
         let asked = question.to;
+        // In the protocol, the first index 0 says that this member has not received the operations yet.
         let behind = Outcome::FirstIndex(0);
         question.to = asked.min(*self.commits().borrow());
         if question.from > question.to {
@@ -161,7 +166,7 @@ impl History {
         }
         let is_since = matches!(question.wanted, Wanted::Since(_));
         let outcome = match self.answer_here(&question).await {
-            // The operation at that time is among those that have not arrived here.
+            // All operations here are earlier than the time, so the one that is looked for has not arrived yet.
             Ok(part) if is_since && part.through == question.to && question.to < asked => Some(behind),
             Ok(part) => Some(Outcome::Part(part.encode())),
             Err(Missing::Gone { first }) => Some(Outcome::FirstIndex(first.0)),
@@ -170,7 +175,7 @@ impl History {
         Some(HistoryAnswer { outcome })
     }
 
-    /// Takes what the node has found out at the other members.
+    /// Takes the answer that the node has got from the other members for the question with this ID.
     pub(in crate::runtime) fn deliver(&self, id: u64, answer: HistoryAnswer) {
         self.members.deliver(id, answer);
     }
@@ -179,12 +184,13 @@ impl History {
         let mut count = 0;
         while question.from <= question.to {
             let part = self.answer(&question).await?;
-            count = count + part.count;
+            count += part.count;
             question.from = part.through + 1;
         }
         Ok(count)
     }
 
+    /// Waits until the range is committed here, and then answers for its beginning.
     async fn answer(&self, question: &Question) -> Result<Part, Missing> {
         let mut commits = self.commits();
         let is_committed = commits.wait_for(|commit| *commit >= question.to).await.is_ok();
@@ -192,11 +198,15 @@ impl History {
             return Err(Missing::Failed);
         }
         let own = self.answer_here(question).await;
-        self.or_elsewhere(own, question).await
+        self.ask_members_if_gone(own, question).await
     }
 
-    /// Asks the other members for the part of the range that this log lacks.
-    async fn or_elsewhere(&self, own: Result<Part, Missing>, question: &Question) -> Result<Part, Missing> {
+    /// Returns the `own` answer, unless it says that this log has dropped the start of the range. Then it asks the other members for that.
+    async fn ask_members_if_gone(
+        &self,
+        own: Result<Part, Missing>,
+        question: &Question,
+    ) -> Result<Part, Missing> {
         let Err(Missing::Gone { first }) = own else {
             return own;
         };
@@ -211,6 +221,7 @@ impl History {
                 Part::decode(&part, &question).ok_or(Missing::Failed)
             }
             Outcome::FirstIndex(other) => {
+                // No member has the start. The next operation that anybody keeps is either here or at another member.
                 let other = Some(OperationIndex(other)).filter(|other| *other > question.from);
                 let first = other.map_or(first, |other| other.min(first));
                 Err(Missing::Gone { first })
@@ -218,12 +229,12 @@ impl History {
         }
     }
 
-    /// The range is committed here.
+    /// Answers from this log alone. The range has to be committed here.
     async fn answer_here(&self, question: &Question) -> Result<Part, Missing> {
         let Question { from, to, .. } = *question;
         match question.wanted {
             Wanted::Operations(bytes_max) => {
-                // The limit spares the index the search for more matches than a result can have.
+                // With a limit, the index does not search for more matches than a result can hold.
                 let limit = Some((bytes_max / WEIGHT_MIN + 1) as u64);
                 let mut cursor = self
                     .reader
@@ -242,7 +253,8 @@ impl History {
         }
     }
 
-    /// Sleeps until a match is committed, unless there is history to go through. Other operations do not wake a read with a filter.
+    /// Answers a scan that has no end. It reads the operations that are already committed, and if none of them matches, it sleeps until a
+    /// match is committed. A read with a filter is not woken by other operations.
     async fn wait_for_match(&self, question: &Question, bytes_max: usize) -> Result<Part, Missing> {
         let mut cursor = self.reader.read(question.from, filter_of(&question.selection)?);
         let mut drops = self.reader.log().dropped();
@@ -255,7 +267,8 @@ impl History {
                     return Ok(part);
                 }
             }
-            // Only this cursor knows that nothing has matched among the operations that retention is dropping.
+            // Retention is dropping operations, and only this cursor knows that none of them matches. The core has to learn that now, or
+            // its next scan would begin among operations that are gone.
             if has_dropped && cursor.next() > question.from {
                 return Ok(Part {
                     through: cursor.next() - 1,
@@ -272,7 +285,8 @@ impl History {
         }
     }
 
-    /// One step of a cursor that has returned no match yet. A failure after some progress shows at the next read.
+    /// Takes one step of a cursor that has returned no match yet. If the step fails after some progress, that progress is returned, and the
+    /// next read meets the failure again.
     async fn collect(
         &self,
         cursor: &mut Cursor,
@@ -296,13 +310,18 @@ impl History {
         })
     }
 
-    /// The index has no operations without a subject, so a selection that includes them is counted by what it leaves out.
+    /// Counts the selected operations in the beginning of the range. The index has no operations without a subject. If the selection
+    /// includes those, the index counts the operations that are not selected, and they are subtracted.
     async fn count(&self, question: &Question) -> Result<Part, Missing> {
         let _slot = self.counts.acquire().await;
-        let (filter, is_left_out) = match (filter_of(&question.selection)?, &question.selection) {
-            (Some(filter), _) => (Some(filter), false),
-            (None, Selection::Subject(_)) => (None, true),
-            (None, Selection::Filter(_)) => (Filter::new(&[], &["$".into()]).expect("a valid prefix"), true),
+        let filter = filter_of(&question.selection)?;
+        let counts_unselected = filter.is_none();
+        let filter = match (filter, &question.selection) {
+            (Some(filter), _) => Some(filter),
+            // The selection is the operations without a subject, so all that have one are unselected.
+            (None, Selection::Subject(_)) => None,
+            // An empty filter selects everything but the reserved subjects.
+            (None, Selection::Filter(_)) => Filter::new(&[], &["$".into()]).expect("a valid prefix"),
         };
         let (matches, through) = self
             .reader
@@ -312,12 +331,12 @@ impl History {
         Ok(Part {
             through,
             operations: Vec::new(),
-            count: if is_left_out { all - matches } else { matches },
+            count: if counts_unselected { all - matches } else { matches },
         })
     }
 }
 
-/// `None` if operations without a subject are selected, so that all have to be read.
+/// The filter for the subject index. It is `None` if operations without a subject are selected, so that the whole log has to be read.
 fn filter_of(selection: &Selection) -> Result<Option<Filter>, Missing> {
     let filter = match selection {
         Selection::Filter(filter) => Filter::new(&filter.subjects, &filter.prefixes),

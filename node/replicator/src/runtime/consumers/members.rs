@@ -1,5 +1,5 @@
-//! Asks the replicators of other members. This replicator has neither their addresses nor credentials, so its node does that: the
-//! request goes on the node's stream, and the answer comes by a call.
+//! Asks the replicators of other members. This replicator has neither their addresses nor credentials, so its node asks for it. The request
+//! goes out on the node's stream, and the node brings the answer with the call `DeliverHistory`.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 /// Maximum number of requests at a time.
 const REQUESTS_MAX: usize = 8;
-/// Longer than the node waits for the member that answered last, and then for the others.
+/// Maximum time for an answer. It is longer than the node needs to ask first the member that answered last, and then the others.
 const ANSWER_MAX: Duration = Duration::from_secs(8);
 
 type ToNode = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
@@ -26,7 +26,7 @@ pub(super) struct Members {
 #[derive(Debug, Default)]
 struct State {
     node: Option<ToNode>,
-    /// The IDs are random, so that an answer for an earlier process matches none.
+    /// The requests that wait, by ID. The IDs are random, so that an answer that is meant for an earlier process matches none.
     waiting: HashMap<u64, oneshot::Sender<HistoryAnswer>>,
 }
 
@@ -58,11 +58,9 @@ impl Members {
         {
             let mut state = self.state();
             let message = Some(Message::History(request));
-            state
-                .node
-                .as_ref()?
-                .try_send(Ok(ReplicateLogResponse { message }))
-                .ok()?;
+            let node = state.node.as_ref()?;
+            node.try_send(Ok(ReplicateLogResponse { message })).ok()?;
+            // Forget the requests that have timed out or were abandoned.
             state.waiting.retain(|_, answer| !answer.is_closed());
             state.waiting.insert(id, answer);
         }

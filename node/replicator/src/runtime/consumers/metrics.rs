@@ -1,4 +1,4 @@
-//! The metrics of consumers. They have neither subjects nor the errors of workers.
+//! The metrics of consumers. No label contains a subject or the error of a worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
@@ -14,7 +14,7 @@ use raftlog_consumers::Request;
 use raftlog_proto::v1::{Consumer, ConsumerStall, ConsumerStatus};
 use raftlog_time::UnixMicros;
 
-/// By the number of their `LeaseAction`.
+/// The labels of actions, indexed by the number of their `LeaseAction`.
 const ACTIONS: [&str; 5] = ["ack", "nack", "park", "release", "extend"];
 
 /// Names and values of labels.
@@ -22,7 +22,7 @@ type Labels<const N: usize> = [(&'static str, String); N];
 type Fraction = Gauge<f64, AtomicU64>;
 
 raftlog_metrics::declare! {
-    pub(super) struct OfAll {
+    pub(super) struct Totals {
         /// Operations that this replicator has given to workers, including repeats
         pub(super) leased: Counter = "raftlog_consumer_leased_operations",
         /// Acknowledgements of workers, including those whose lease was lost, by action
@@ -41,7 +41,7 @@ raftlog_metrics::declare! {
 }
 
 raftlog_metrics::declare! {
-    struct OfEach {
+    struct PerConsumer {
         /// On the leader, by consumer: the operations up to this index are done, except those in open queues
         position: Family<Labels<1>, Gauge> = "raftlog_consumer_position",
         /// On the leader, by consumer: operations that are not done; absent until they are counted
@@ -65,16 +65,16 @@ raftlog_metrics::declare! {
 
 #[derive(Debug, Default)]
 pub(super) struct Metrics {
-    pub(super) all: OfAll,
-    each: OfEach,
-    /// The consumers that `each` has.
+    pub(super) totals: Totals,
+    per_consumer: PerConsumer,
+    /// The names of the consumers that `per_consumer` has series for.
     shown: Mutex<BTreeSet<String>>,
 }
 
 /// The number of acknowledgements of each action in a request.
-pub(super) struct Acknowledged([u64; ACTIONS.len()]);
+pub(super) struct ActionCounts([u64; ACTIONS.len()]);
 
-impl Acknowledged {
+impl ActionCounts {
     pub(super) fn of(request: &Request) -> Self {
         let mut counts = [0; ACTIONS.len()];
         if let Request::Acknowledge(request) = request {
@@ -90,38 +90,37 @@ impl Acknowledged {
 
 impl Metrics {
     pub(super) fn register(&self, registry: &mut Registry) {
-        self.all.register(registry);
-        self.each.register(registry);
+        self.totals.register(registry);
+        self.per_consumer.register(registry);
     }
 
-    pub(super) fn count(&self, acknowledged: &Acknowledged) {
-        for (action, count) in ACTIONS
-            .into_iter()
-            .zip(acknowledged.0)
-            .filter(|(_, count)| *count > 0)
-        {
-            self.all
-                .acknowledgements
-                .get_or_create(&[("action", action)])
-                .inc_by(count);
+    pub(super) fn count_acknowledgements(&self, counts: &ActionCounts) {
+        for (action, count) in ACTIONS.into_iter().zip(counts.0) {
+            if count > 0 {
+                self.totals
+                    .acknowledgements
+                    .get_or_create(&[("action", action)])
+                    .inc_by(count);
+            }
         }
     }
 
-    /// Shows exactly these consumers. One that stays is never absent meanwhile, because another scrape may be in progress.
+    /// Shows exactly these consumers. The series of a consumer that stays are updated in place, because another scrape may be reading them.
     pub(super) fn show(&self, consumers: Vec<Consumer>, now: UnixMicros) {
         let statuses: BTreeMap<_, _> = consumers.into_iter().map(|it| (it.name, it.status)).collect();
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
         for name in shown.iter().filter(|name| !statuses.contains_key(*name)) {
-            self.each.show(name, None, now);
+            self.per_consumer.show(name, None, now);
         }
         for (name, status) in &statuses {
-            self.each.show(name, status.as_ref(), now);
+            self.per_consumer.show(name, status.as_ref(), now);
         }
         *shown = statuses.into_keys().collect();
     }
 }
 
-impl OfEach {
+impl PerConsumer {
+    /// Sets the series of a consumer, or removes them if there is no status.
     fn show(&self, name: &str, status: Option<&ConsumerStatus>, now: UnixMicros) {
         let labels = [("consumer", name.to_owned())];
         let with = |label, value: &str| [("consumer", name.to_owned()), (label, value.to_owned())];
@@ -131,7 +130,7 @@ impl OfEach {
             (&self.oldest_index, status.map(|it| it.oldest_pending_index)),
             (&self.waiting_pulls, status.map(|it| it.waiting_pulls.into())),
         ] {
-            set(family, &labels, value.map(gauged));
+            set(family, &labels, value.map(gauge_value));
         }
         for (family, value) in [
             (&self.oldest_age, status.and_then(|it| oldest_age(it, now))),
@@ -158,6 +157,7 @@ impl OfEach {
     }
 }
 
+/// The age of the oldest pending operation: zero if none is pending, and `None` if its time is unknown.
 fn oldest_age(status: &ConsumerStatus, now: UnixMicros) -> Option<Duration> {
     match (status.oldest_pending_index, status.oldest_pending_time_micros) {
         (0, _) => Some(Duration::ZERO),
@@ -166,6 +166,7 @@ fn oldest_age(status: &ConsumerStatus, now: UnixMicros) -> Option<Duration> {
     }
 }
 
+/// Zero while a pull waits. If there has been no pull, it is the time for which this leader has served the consumer.
 fn last_pull_age(status: &ConsumerStatus, now: UnixMicros) -> Duration {
     match (status.waiting_pulls, status.last_pull_time_micros) {
         (1.., _) => Duration::ZERO,
@@ -186,6 +187,6 @@ fn set<L: Clone + Hash + Eq, N, A: Atomic<N> + Default>(
     }
 }
 
-pub(super) fn gauged(value: impl TryInto<i64>) -> i64 {
+pub(super) fn gauge_value(value: impl TryInto<i64>) -> i64 {
     value.try_into().unwrap_or(i64::MAX)
 }

@@ -1,10 +1,11 @@
 //! The runtime around the [core of consumers](raftlog_consumers).
 //!
-//! `task` owns the core. `calls` passes the calls of clients to it, and the driver passes the node's messages by a [`Link`]. Neither the
-//! driver nor retention ever waits for consumers. `history` carries out the core's reads, each a `question`, from this log or by asking
-//! other `members`.
+//! `task` owns the core, and gets its input as `events`. `calls` sends it the calls of clients, and the replicator's driver sends it the
+//! node's messages through a [`Link`]. Neither the driver nor retention ever waits for consumers. `history` carries out the core's reads. It
+//! turns each into a `question`, which this log answers, or else one of the other `members`.
 
 mod calls;
+mod events;
 mod history;
 mod members;
 mod metrics;
@@ -15,32 +16,33 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use prometheus_client::registry::Registry;
-use raftlog_proto::v1::ReplicateLogResponse;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator_log::reader::OperationReader;
-use replicate_log::{Checkpoint, ConsumersControl, Progress, StreamId};
+use replicate_log::{ConsumersControl, StreamId};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::handle::{Handle, ToNode};
+use events::{Event, EventSender, NodeStream};
 use history::History;
 use metrics::Metrics;
-use task::{Event, Task};
+use task::Task;
 
-/// Maximum number of the node's messages that wait for the task. A table has fewer parts.
+/// Maximum number of the node's messages that wait for the task. The largest table is loaded in fewer parts than this.
 const CONTROLS_MAX: usize = 512;
-/// Maximum number of calls that the core has not taken yet. It bounds those that it has.
+/// Maximum number of calls that the core has not taken yet. The core has its own limits for the calls that it has taken.
 const ARRIVING_CALLS_MAX: usize = 8_192;
 
-/// The consumers of this replicator, for gRPC and HTTP.
+/// The way to the consumers of this replicator, for its gRPC service and its metrics. The task shares it with them.
 #[derive(Debug)]
 pub(super) struct ConsumerRuntime {
     handle: Handle,
     history: Arc<History>,
-    /// Bounded by [`CONTROLS_MAX`], and by the calls in progress, each of which adds at most two events.
-    events: mpsc::UnboundedSender<Event>,
+    /// The number of queued events is bounded by [`CONTROLS_MAX`], and by the calls in progress, each of which adds at most two.
+    events: EventSender,
     /// An epoch has begun and not ended, though it may be handing over.
     has_epoch: watch::Sender<bool>,
     is_awaited: AtomicBool,
+    /// Has [`ARRIVING_CALLS_MAX`] permits.
     arriving: Arc<Semaphore>,
     last_call: AtomicU64,
     metrics: Metrics,
@@ -49,23 +51,16 @@ pub(super) struct ConsumerRuntime {
 /// Passes the messages of the node's current stream to the task.
 #[derive(Debug)]
 pub(super) struct Link {
-    events: mpsc::UnboundedSender<Event>,
+    events: EventSender,
+    /// Has [`CONTROLS_MAX`] permits.
     controls: Arc<Semaphore>,
     stream: Option<StreamId>,
     /// The last operation of the latest snapshot.
     snapshot: watch::Sender<OperationIndex>,
 }
 
-/// The parts of the node's stream that consumers need.
-#[derive(Debug)]
-struct NodeStream {
-    messages: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
-    checkpoint: watch::Sender<Option<Checkpoint>>,
-    progress: watch::Sender<Progress>,
-}
-
 impl ConsumerRuntime {
-    /// Also returns the driver's end, and the task, which never ends.
+    /// Also returns the link for the driver, and the future of the task, which never ends.
     pub(super) fn new(
         node: NodeNumber,
         handle: Handle,
@@ -82,7 +77,7 @@ impl ConsumerRuntime {
         };
         let consumers = Arc::new(Self {
             handle,
-            history: Arc::new(History::new(reader, metrics.all.member_reads.clone())),
+            history: Arc::new(History::new(reader, metrics.totals.member_reads.clone())),
             events,
             has_epoch: watch::Sender::new(false),
             is_awaited: AtomicBool::new(false),
@@ -109,16 +104,17 @@ impl ConsumerRuntime {
 }
 
 impl Link {
-    /// Takes the current stream. Every change ends the epoch.
+    /// Notes which stream of the node is the current one. Any change of the stream ends the epoch.
     pub(super) fn follow(&mut self, current: Option<(StreamId, &ToNode)>) {
         let stream = current.map(|(stream, _)| stream);
-        if std::mem::replace(&mut self.stream, stream) != stream {
+        if self.stream != stream {
+            self.stream = stream;
             let node = current.map(|(_, to_node)| NodeStream {
                 messages: to_node.messages.clone(),
                 checkpoint: to_node.checkpoint.clone(),
                 progress: to_node.progress.clone(),
             });
-            // The process ends with the task.
+            // This fails only if the task has ended, and then the process ends too.
             let _ = self.events.send(Event::Stream(node));
         }
     }
@@ -127,7 +123,8 @@ impl Link {
         self.snapshot.send_replace(index);
     }
 
-    /// Passes on a message, unless it is of another stream. Returns false if too many wait; the stream has to end then.
+    /// Passes on a message of the current stream, and ignores those of others. Returns false if too many messages wait. The caller then has
+    /// to end the stream.
     pub(super) fn pass(&self, stream: StreamId, control: ConsumersControl) -> bool {
         if self.stream != Some(stream) {
             return true;

@@ -8,7 +8,7 @@ use raftlog_proto::v1::{self, LoggedOperation, history_question};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 
-/// Another member gets at most this much and one more operation at a time.
+/// An answer for another member ends with the operation that reaches this size.
 const SENT_BYTES_MAX: u32 = 1 << 20;
 
 /// A question about the committed operations from `from` to `to`.
@@ -24,17 +24,19 @@ pub(super) struct Question {
 pub(super) enum Wanted {
     /// The selected operations, until they have this weight.
     Operations(usize),
-    /// Their number.
+    /// The number of the selected operations.
     Count,
-    /// The last operation before this time, as [`Part::through`].
+    /// The last operation before this time. The answer is in [`Part::through`].
     Since(UnixMicros),
 }
 
-/// The answer for the start of the range.
+/// The answer to a question, for the range from its first index up to `through`. That may be less than the whole range.
 #[derive(Debug, Default)]
 pub(super) struct Part {
     pub(super) through: OperationIndex,
+    /// The answer to [`Wanted::Operations`].
     pub(super) operations: Vec<LoggedOperation>,
+    /// The answer to [`Wanted::Count`].
     pub(super) count: u64,
 }
 
@@ -59,7 +61,7 @@ impl Question {
         }
     }
 
-    /// `None` if it is invalid.
+    /// Returns `None` if the question is invalid.
     pub(super) fn decode(question: v1::HistoryQuestion) -> Option<Self> {
         let selection = match question.selection? {
             history_question::Selection::Filter(filter) => Selection::Filter(Arc::new(filter)),
@@ -95,7 +97,7 @@ impl Part {
         }
     }
 
-    /// `None` unless it can be an answer to the question, because the core relies on that.
+    /// Returns `None` unless the part is a possible answer to the question. The core asserts that, so it must not get any other.
     pub(super) fn decode(part: &v1::HistoryPart, question: &Question) -> Option<Self> {
         let mut last = question.from - 1;
         let through = OperationIndex(part.through_index);
@@ -105,7 +107,7 @@ impl Part {
         }
         let mut operations = Vec::new();
         for encoded in &part.operations {
-            // From a slice, so that the operation gets a copy, and does not keep the whole message in memory.
+            // Decoding from a slice copies the data, so the operation does not keep the whole message in memory.
             let operation = LoggedOperation::decode(&encoded[..]).ok()?;
             let index = OperationIndex(operation.index);
             if index <= last || index > through || !question.selection.matches(&operation.subject) {

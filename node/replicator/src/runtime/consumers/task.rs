@@ -6,51 +6,43 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use raftlog_consumers::{Call, CallId, Effect, Found, Generation, Limits, Purpose, Read, Response};
+use raftlog_consumers::{
+    CallId, ConsumerCore, Effect, Found, Generation, Intake, Limits, Purpose, Read, Request, Response,
+};
 use raftlog_planted::Planted;
 use raftlog_process::clock;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_time::Time;
 use replicate_log::{ConsumersControl, Progress};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use super::calls::Caller;
-use super::metrics::gauged;
-use super::{ConsumerRuntime, NodeStream};
+use super::ConsumerRuntime;
+use super::calls::{administrator, new_call};
+use super::events::{Caller, Event, NodeStream};
+use super::metrics::gauge_value;
 
-/// Maximum number of further events before the core is polled.
+/// After one event, the task takes up to this many more that are already waiting, before it polls the core.
 const BATCH_EVENTS: usize = 4_096;
-
-/// The permits bound the queue.
-#[derive(Debug)]
-pub(super) enum Event {
-    /// The previous stream of the node has ended, and this one has begun.
-    Stream(Option<NodeStream>),
-    Control(ConsumersControl, OwnedSemaphorePermit),
-    Call(CallId, Box<Call>, Caller, OwnedSemaphorePermit),
-    /// A call whose answer nobody needs.
-    Tell(CallId, Box<Call>),
-    /// The client of a pull has gone.
-    Cancel(CallId),
-}
 
 /// The generation of a read, and its number.
 type ReadId = (Generation, u64);
 
 pub(super) struct Task {
     node: NodeNumber,
-    core: raftlog_consumers::ConsumerCore,
+    core: ConsumerCore,
     shared: Arc<ConsumerRuntime>,
     stream: Option<NodeStream>,
+    /// The calls that the core has taken, and not answered yet.
     callers: HashMap<CallId, Caller>,
     /// The reads whose results are needed. The core has at most a dozen for each consumer.
     reads: BTreeMap<ReadId, (Read, AbortHandle)>,
+    /// The tasks that carry out the reads.
     reading: JoinSet<(ReadId, Found)>,
     last_read: u64,
-    /// A part of the next table was invalid. Its epoch must not begin with the other parts.
+    /// A part of the next table was invalid, so no epoch must begin from the other parts.
     is_table_invalid: bool,
     /// An invalid table was reported, and no epoch has begun since.
     has_warned: bool,
@@ -60,7 +52,7 @@ impl Task {
     pub(super) fn new(node: NodeNumber, shared: Arc<ConsumerRuntime>) -> Self {
         Self {
             node,
-            core: raftlog_consumers::ConsumerCore::new(Limits::default(), Planted::default(), rand::random()),
+            core: ConsumerCore::new(Limits::default(), Planted::default(), rand::random()),
             shared,
             stream: None,
             callers: HashMap::new(),
@@ -83,7 +75,7 @@ impl Task {
         loop {
             tokio::select! {
                 Ok(()) = snapshots.changed() => self.core.snapshot_taken(*snapshots.borrow()),
-                Some(event) = events.recv() => self.take(event),
+                Some(event) = events.recv() => self.take_event(event),
                 Some(result) = self.reading.join_next() => self.take_result(result),
                 () = &mut timer, if deadline != Time::NEVER => deadline = Time::NEVER,
                 else => return,
@@ -92,22 +84,23 @@ impl Task {
                 self.take_result(result);
             }
             for event in std::iter::from_fn(|| events.try_recv().ok()).take(BATCH_EVENTS) {
-                self.take(event);
+                self.take_event(event);
             }
             let now = clock::now();
             let commit = *commit.borrow();
             for effect in self.core.poll(now, commit) {
-                self.act(effect);
+                self.carry_out(effect);
             }
             self.publish();
             let next = self.core.deadline();
-            if std::mem::replace(&mut deadline, next) != next && next != Time::NEVER {
+            if next != deadline && next != Time::NEVER {
                 timer.as_mut().reset(Instant::now() + (next - now));
             }
+            deadline = next;
         }
     }
 
-    fn take(&mut self, event: Event) {
+    fn take_event(&mut self, event: Event) {
         match event {
             Event::Stream(stream) => {
                 self.control(ConsumersControl::End);
@@ -116,11 +109,15 @@ impl Task {
                 self.stream = stream;
             }
             Event::Control(control, _slot) => self.control(control),
-            Event::Call(id, call, caller, _slot) => {
-                self.callers.insert(id, caller);
-                self.core.call(clock::now(), id, *call);
+            Event::Call(id, call, caller, _slot) => match self.core.call(clock::now(), id, *call) {
+                Intake::Taken => _ = self.callers.insert(id, caller),
+                Intake::StartNeeded(call) => caller.ask_for_start(call),
+            },
+            Event::Release(request) => {
+                // The call has no caller, so its answer is discarded. An acknowledgement needs no commit index.
+                let call = new_call(administrator(), Request::Acknowledge(request), OperationIndex(0));
+                self.core.call(clock::now(), self.shared.next_call(), *call);
             }
-            Event::Tell(id, call) => self.core.call(clock::now(), id, *call),
             Event::Cancel(id) => {
                 if self.callers.remove(&id).is_some() {
                     self.core.cancel(id);
@@ -129,6 +126,7 @@ impl Task {
         }
     }
 
+    /// Passes a message of the node to the core. After an invalid part of a table, the other parts are skipped, and no epoch begins.
     fn control(&mut self, control: ConsumersControl) {
         let control = match control {
             ConsumersControl::Load(_) if self.is_table_invalid => return,
@@ -142,12 +140,16 @@ impl Task {
             self.is_table_invalid = taken.is_err();
         } else if is_boundary {
             self.is_table_invalid = false;
-            self.has_warned &= !self.core.is_serving();
-            self.shared.has_epoch.send_replace(self.core.is_serving());
+            let is_serving = self.core.is_serving();
+            if is_serving {
+                self.has_warned = false;
+            }
+            self.shared.has_epoch.send_replace(is_serving);
         }
         if let Err(error) = taken
-            && !std::mem::replace(&mut self.has_warned, true)
+            && !self.has_warned
         {
+            self.has_warned = true;
             warn!(
                 %error,
                 "Node {}: its replicator serves no consumers, because their table is invalid: {error}; transfer leadership to another \
@@ -169,20 +171,21 @@ impl Task {
         }
     }
 
-    fn act(&mut self, effect: Effect) {
+    fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Answer(id, answer) => {
                 if let Ok(Response::Pull(pulled)) = &answer {
                     let operations = pulled.leases.iter().map(|lease| lease.operations.len() as u64);
-                    self.shared.metrics.all.leased.inc_by(operations.sum());
+                    self.shared.metrics.totals.leased.inc_by(operations.sum());
                 }
                 if let Some(caller) = self.callers.remove(&id) {
-                    caller.answer(answer, &self.shared);
+                    caller.answer(answer, &self.shared.events);
                 }
             }
             Effect::Read(read) => {
                 if read.purpose == Purpose::Scan {
-                    self.abort(read.generation, |read| read.purpose == Purpose::Scan);
+                    // A scan replaces the previous scan of its generation.
+                    self.abort_reads(read.generation, |read| read.purpose == Purpose::Scan);
                 }
                 self.last_read += 1;
                 let id = (read.generation, self.last_read);
@@ -191,33 +194,36 @@ impl Task {
                 let task = self.reading.spawn(async move { (id, history.read(asked).await) });
                 self.reads.insert(id, (read, task));
             }
-            Effect::Forget(generation) => self.abort(generation, |_| true),
+            Effect::Forget(generation) => self.abort_reads(generation, |_| true),
             Effect::Checkpoint(checkpoint) => {
                 if let Some(stream) = &self.stream {
                     stream.checkpoint.send_replace(Some(checkpoint));
-                    self.shared.metrics.all.checkpoints.inc();
+                    self.shared.metrics.totals.checkpoints.inc();
                 }
             }
         }
     }
 
-    fn abort(&mut self, generation: Generation, is_needless: impl Fn(&Read) -> bool) {
+    fn abort_reads(&mut self, generation: Generation, is_needless: impl Fn(&Read) -> bool) {
         let all: RangeInclusive<ReadId> = (generation, 0)..=(generation, u64::MAX);
         for (_, (_, task)) in self.reads.extract_if(all, |_, (read, _)| is_needless(read)) {
             task.abort();
         }
     }
 
+    /// Updates the metrics, and tells the node if workers have begun or ceased to wait for new operations.
     fn publish(&self) {
-        let metrics = &self.shared.metrics.all;
+        let metrics = &self.shared.metrics.totals;
+        metrics.cached_bytes.set(gauge_value(self.core.cached_bytes()));
+        metrics.calls.set(gauge_value(self.callers.len()));
+        metrics.reads.set(gauge_value(self.reads.len()));
         let is_awaited = self.core.is_awaited();
-        metrics.cached_bytes.set(gauged(self.core.cached_bytes()));
-        metrics.calls.set(gauged(self.callers.len()));
-        metrics.reads.set(gauged(self.reads.len()));
-        if self.shared.is_awaited.swap(is_awaited, Ordering::AcqRel) != is_awaited
+        let was_awaited = self.shared.is_awaited.swap(is_awaited, Ordering::AcqRel);
+        if is_awaited != was_awaited
             && let Some(stream) = &self.stream
         {
-            // Every progress tells the node, so the last is sent again. The default is none that was reported.
+            // Each report of progress carries `is_awaited` to the node, so the last report is sent again. The default value means that
+            // there has been no report yet.
             stream
                 .progress
                 .send_if_modified(|progress| *progress != Progress::default());

@@ -1,0 +1,25 @@
+//! How a consumer divides its **budget**: the memory, by [`weight`](crate::weight), for operations that it has read and not leased yet.
+//!
+//! Each constant is a divisor, so a share is `budget / DIVISOR`.
+
+/// A scan reads an eighth of the budget, which leaves most of it to the open queues.
+pub(super) const SCAN_DIVISOR: usize = 8;
+
+/// The next scan begins when half of a scan is left, so that its result can arrive before the matches run out.
+pub(super) const NEXT_SCAN_DIVISOR: usize = 16;
+
+/// The operations that the position passes fill the caches of the queues to half of the budget. Refills may use all of it, so that there
+/// is always room for them.
+pub(super) const PASSED_DIVISOR: usize = 2;
+
+/// Queues that have failed are refilled only while less than a quarter is cached, so that they leave room for first attempts.
+pub(super) const RETRIES_DIVISOR: usize = 4;
+
+/// One queue caches a 32nd of the budget. A longer queue has so many operations that one read brings many, so reading them again is cheap.
+pub(super) const ONE_QUEUE_DIVISOR: usize = 32;
+
+/// A refill of all queues reads half as much as a scan. Some of its operations belong to no queue that needs them.
+pub(super) const REFILL_ALL_DIVISOR: usize = 16;
+
+/// A pull waits for reads only while less than a 16th is in memory. With more, the next scan may not even begin.
+pub(super) const PLENTY_DIVISOR: usize = NEXT_SCAN_DIVISOR;

@@ -1,0 +1,122 @@
+//! The messages between the task that owns the core and the rest of the replicator: events on their way in, and replies on their way out.
+//!
+//! A client may go away at any moment. The types here clean up when they are dropped, so that no lease stays with such a client.
+
+use raftlog_consumers::{Call, CallId, Refusal, Response};
+use raftlog_proto::v1::{self, LeaseAction, ReplicateLogResponse};
+use replicate_log::{Checkpoint, ConsumersControl, Progress};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+
+pub(super) type EventSender = mpsc::UnboundedSender<Event>;
+
+/// An event for the task. The channel is unbounded, so the frequent events carry a permit that limits their number.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// The node's previous stream has ended. The next stream has begun, if there is one.
+    Stream(Option<NodeStream>),
+    /// A message of the node.
+    Control(ConsumersControl, OwnedSemaphorePermit),
+    /// The call of a client.
+    Call(CallId, Box<Call>, Caller, OwnedSemaphorePermit),
+    /// The client of a pull has gone before the pull was answered.
+    Cancel(CallId),
+    /// The client of a pull has gone after the pull was answered. The request releases the leases of that answer.
+    Release(v1::AcknowledgeRequest),
+}
+
+/// The parts of the node's stream on which the task sends.
+#[derive(Debug)]
+pub(super) struct NodeStream {
+    pub(super) messages: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
+    pub(super) checkpoint: watch::Sender<Option<Checkpoint>>,
+    pub(super) progress: watch::Sender<Progress>,
+}
+
+/// The task's end of a call that waits for its reply.
+#[derive(Debug)]
+pub(super) struct Caller {
+    pub(super) reply: oneshot::Sender<Reply>,
+    /// The name of the consumer, if the call is a pull.
+    pub(super) pulled: Option<String>,
+}
+
+/// The task's reply to a call.
+#[derive(Debug)]
+pub(super) enum Reply {
+    Answer(Box<AnswerInTransit>),
+    /// The core has returned the call, because it needs [`Call::start`].
+    StartNeeded(Box<Call>),
+}
+
+/// An answer on its way from the task to its call. If it is dropped before it is taken, its leases are released.
+#[derive(Debug)]
+pub(super) struct AnswerInTransit {
+    /// `None` once it was taken.
+    result: Option<Result<Response, Refusal>>,
+    /// If the call is a pull: the name of the consumer, and the way to release the leases.
+    pulled: Option<(String, EventSender)>,
+}
+
+/// Cancels a pull if it is dropped before [`CancelOnDrop::disarm`].
+pub(super) struct CancelOnDrop<'a> {
+    events: &'a EventSender,
+    pull: Option<CallId>,
+}
+
+impl Caller {
+    pub(super) fn answer(self, result: Result<Response, Refusal>, events: &EventSender) {
+        let answer = AnswerInTransit {
+            result: Some(result),
+            pulled: self.pulled.map(|name| (name, events.clone())),
+        };
+        // If the client has gone, this drops the answer.
+        let _ = self.reply.send(Reply::Answer(Box::new(answer)));
+    }
+
+    pub(super) fn ask_for_start(self, call: Box<Call>) {
+        // If the client has gone, nothing is left to do, because the core has changed nothing.
+        let _ = self.reply.send(Reply::StartNeeded(call));
+    }
+}
+
+impl AnswerInTransit {
+    pub(super) fn take(mut self) -> Result<Response, Refusal> {
+        self.result.take().expect("an answer is taken once")
+    }
+}
+
+impl Drop for AnswerInTransit {
+    fn drop(&mut self) {
+        if let Some(Ok(Response::Pull(response))) = self.result.take()
+            && !response.leases.is_empty()
+            && let Some((name, events)) = self.pulled.take()
+        {
+            let release = |lease: v1::Lease| v1::Acknowledgement {
+                token: lease.token,
+                action: LeaseAction::Release.into(),
+                ..Default::default()
+            };
+            let acks = response.leases.into_iter().map(release).collect();
+            let _ = events.send(Event::Release(v1::AcknowledgeRequest { name, acks }));
+        }
+    }
+}
+
+impl<'a> CancelOnDrop<'a> {
+    /// `pull` is `None` if the call is not a pull. Such a call is never cancelled.
+    pub(super) fn new(events: &'a EventSender, pull: Option<CallId>) -> Self {
+        Self { events, pull }
+    }
+
+    pub(super) fn disarm(mut self) {
+        self.pull = None;
+    }
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(pull) = self.pull {
+            let _ = self.events.send(Event::Cancel(pull));
+        }
+    }
+}
