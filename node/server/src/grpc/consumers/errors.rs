@@ -10,7 +10,8 @@ use tonic::{Code, Status};
 
 use super::methods::Kind;
 
-/// Words the errors that leave the outcome open. The parts that consumers share with submissions would speak of sessions.
+/// Rewords a timeout or a broken connection for the client of a consumer. The original messages are shared with submissions, and give
+/// advice about sessions.
 pub(super) fn for_client(kind: Kind, status: Status) -> Status {
     let has_outcome = matches!(kind, Kind::Command | Kind::Acknowledge);
     let (reason, what) = match error::reason_of(&status).as_deref() {
@@ -42,9 +43,9 @@ pub(super) fn for_client(kind: Kind, status: Status) -> Status {
 /// The error for a call that the replicator of this node has refused, or not answered.
 pub(super) fn of_replicator(status: &Status, node: NodeNumber) -> Status {
     match error::reason_of(status).as_deref() {
-        // These are about the node, and not about the client.
+        // The replicator has refused this node, so the client is not at fault.
         Some(reason::UNAUTHENTICATED | reason::WRONG_MEMBER) => no_replicator(status.message()),
-        // Without the metadata of the replicator's connection.
+        // The client gets the replicator's error, but not the metadata of the connection to the replicator.
         Some(_) => Status::with_details(status.code(), status.message(), status.details().to_vec().into()),
         None if error::never_sent(status) => no_replicator(raftlog_text::root_cause(status)),
         None if status.code() == Code::Unimplemented => feature_unavailable(Holdback::OldReplicator(node)),

@@ -1,4 +1,4 @@
-//! The leader passes a call to its replicator, with what the client may do and with its commit index.
+//! The leader's part of a call: it passes the call to its replicator, together with the client's permissions and its own commit index.
 
 use std::time::Duration;
 
@@ -22,11 +22,12 @@ use super::{ConsumerRouter, errors, identity};
 use crate::grpc::operations::Route;
 use crate::grpc::origin::Origin;
 
-/// A leader serves consumers a moment after its election, and after its replicator has connected. A call waits this long for that.
+/// A leader serves consumers only a moment after its election, and after its replicator has connected. A call is repeated for this long.
 const PATIENCE: Duration = Duration::from_secs(1);
 const RETRY_WAIT: Duration = Duration::from_millis(25);
 
 impl ConsumerRouter {
+    /// Has this node's replicator answer a call. The call is repeated briefly while the replicator does not serve consumers yet.
     pub(super) async fn lead(&self, mut request: Request, origin: &Origin) -> Result<Response, Status> {
         let guard = &self.node.guard;
         let kind = Kind::of(&request);
@@ -34,13 +35,13 @@ impl ConsumerRouter {
         loop {
             self.check_level(&Route::ThisNode).await?;
             let caller = guard.consumer_caller(identity(origin));
-            // Its tokens would be lost by then.
+            // Acknowledgements are not repeated: a replicator that begins to serve consumers knows none of their tokens.
             if kind == Kind::Acknowledge {
                 return self.ask_replicator(request, caller, origin).await;
             }
             let answer = tokio::select! {
                 biased;
-                // The replicator has checked the pull against the earlier rules. It is checked again, and ends at once.
+                // The access rules have changed while the pull waits. It is sent again with the new permissions, and does not wait again.
                 () = guard.consumer_caller_changed(identity(origin), &caller), if kind == Kind::Pull => {
                     if let Request::Pull(pull) = &mut request {
                         pull.wait_milliseconds = Some(0);
@@ -50,14 +51,14 @@ impl ConsumerRouter {
                 answer = self.ask_replicator(request.clone(), caller.clone(), origin) => answer,
             };
             let reason = answer.as_ref().err().and_then(error::reason_of);
-            let (Some(reason::NO_LEADER | reason::NO_REPLICATOR), next) =
-                (reason.as_deref(), Instant::now() + RETRY_WAIT)
-            else {
+            if !matches!(reason.as_deref(), Some(reason::NO_LEADER | reason::NO_REPLICATOR)) {
                 return answer;
-            };
+            }
+            let next = Instant::now() + RETRY_WAIT;
             let status = self.node.core.published();
             let is_in_time = origin.execute_until().is_none_or(|until| next < until);
-            if !(status.role == Role::Leader && is_in_time && (next < patient_until || status.is_founding)) {
+            let is_patient = next < patient_until || status.is_founding;
+            if !(status.role == Role::Leader && is_in_time && is_patient) {
                 return answer;
             }
             tokio::time::sleep_until(next).await;
@@ -106,7 +107,7 @@ impl ConsumerRouter {
         answer.into_inner().response.ok_or_else(errors::broken)
     }
 
-    /// The value of [`BEFORE_START`].
+    /// If the start of the request is a time, returns an index up to which all operations are earlier: see [`BEFORE_START`].
     async fn before_start(&self, request: &Request) -> Option<OperationIndex> {
         let At::TimeMicros(time) = start_of(request)? else {
             return None;
@@ -121,8 +122,10 @@ impl ConsumerRouter {
             return Ok(OperationIndex(0));
         }
         let _asking = self.asking.acquire().await;
-        // A lease of a deposed leader is only a repeat, but its status would be outdated.
-        let index = self.node.core.commit_index(kind != Kind::Pull).await;
+        // A pull needs no confirmation that this node still leads: the leases of a deposed leader only cause repeated deliveries. A status
+        // from such a leader would be outdated.
+        let confirms_leadership = kind != Kind::Pull;
+        let index = self.node.core.commit_index(confirms_leadership).await;
         index.ok_or_else(|| errors::no_leader("this node could not confirm that it still leads: try again"))
     }
 }

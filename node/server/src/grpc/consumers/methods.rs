@@ -21,9 +21,9 @@ const FIELDS_MAX: usize = 16_384;
 pub(super) enum Kind {
     Pull,
     Acknowledge,
-    /// It changes nothing.
+    /// The call changes nothing.
     View,
-    /// It is answered once it is committed.
+    /// The call may change a consumer, and is answered once that change is committed.
     Command,
 }
 
@@ -63,7 +63,7 @@ macro_rules! methods {
             request.map_err(|error| Status::internal(error.to_string()))
         }
 
-        /// The message with its prefix.
+        /// Encodes the message, with the prefix that gRPC gives it.
         pub(super) fn encode(response: &Response) -> Vec<u8> {
             let mut data = Vec::new();
             match response {
@@ -154,7 +154,7 @@ pub(super) fn changed_consumer(request: &Request) -> Option<&String> {
     }
 }
 
-/// Whether the answer says that a consumer was created or deleted, or that a command has moved its queues.
+/// Whether the call belongs in the audit log: it has created, deleted or reset a consumer, or has retried or dropped in some queue.
 pub(super) fn is_audited(response: &Response) -> bool {
     match response {
         Response::Declare(response) => response.created,

@@ -1,4 +1,4 @@
-//! The way of every call about consumers, of gRPC and of the HTTP API: to the leader, and from there to its replicator, which decides.
+//! Routes every call about consumers, from gRPC or from the HTTP API, to the leader, and from there to its replicator, which answers it.
 //!
 //! These calls have their own budgets and connections, so that workers never take those of writers. Dropping a call cancels it at the
 //! leader and at the replicator.
@@ -50,8 +50,11 @@ const REQUEST_BYTES_MAX: usize = 6 << 20;
 const ANSWERS_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of long answers that wait for that budget.
 const WAITING_ANSWERS_MAX: usize = 64;
-/// Maximum number of calls in the queue of the core. Submissions are refused if that queue is full.
+/// Maximum number of these calls in the queue of the node's core. They must not fill it, because submissions would then be refused.
 const ASKING_MAX: usize = 256;
+/// [`Slots`] lets its calls use half of the connections that it is given. Watches are given all connections of the port, and pulls half of
+/// them. So pulls may use a quarter, and another quarter is always left for writers.
+const PULL_CONNECTIONS_DIVISOR: usize = 2;
 
 raftlog_metrics::declare! {
     struct Metrics {
@@ -66,15 +69,19 @@ raftlog_metrics::declare! {
     }
 }
 
-/// Serves the calls about consumers.
+/// Takes the calls about consumers that arrive at this node, applies the node's limits, and passes them on.
 pub(crate) struct ConsumerRouter {
     node: OperationsService,
+    /// The way to the leader.
     forwarder: Forwarder,
+    /// The way to this node's replicator.
     upstream: Upstream,
     leader: watch::Receiver<Option<MemberId>>,
     limits: Limits,
     pulls: Arc<Slots>,
+    /// Has [`ASKING_MAX`] permits.
     asking: Semaphore,
+    /// The memory for long answers.
     answers: Arc<Budget>,
     metrics: Metrics,
 }
@@ -94,10 +101,9 @@ impl ConsumerRouter {
             upstream,
             leader,
             limits: Limits::new(&node.metrics),
-            // Pulls get a quarter of the connections, because watches may have half.
             pulls: Slots::new(
                 PULLS_MAX,
-                connections_max / 2,
+                connections_max / PULL_CONNECTIONS_DIVISOR,
                 &metrics.pulls,
                 &Counter::default(),
             ),
@@ -133,10 +139,10 @@ impl ConsumerRouter {
             }
             _ => {}
         }
-        answer.inspect_err(|status| self.count(status))
+        answer.inspect_err(|status| self.count_refusal(status))
     }
 
-    fn count(&self, refused: &Status) {
+    fn count_refusal(&self, refused: &Status) {
         let reason = reason_of(refused);
         self.metrics.refusals.get_or_create(&Reason { reason }).inc();
     }
@@ -170,12 +176,12 @@ impl ConsumerRouter {
         Ok((response, share))
     }
 
-    /// A pull may wait for long, so it has a slot, and ends when its leader or this node goes.
+    /// Passes on a pull. It may wait for long, so it needs a slot, and it ends if the leader changes or this node stops.
     async fn pull(&self, request: Request, origin: &Origin) -> Result<Response, Status> {
         let slot = self.pulls.take(streams::Kind::Following, origin.from);
         let _slot = slot.map_err(errors::too_many_pulls)?;
         if self.answers.waiting() > 0 {
-            // The leases would expire while their answer waits, so the pull waits instead.
+            // The memory for answers is used up. Leases would expire while their answer waits for it, so the pull waits first.
             self.answers
                 .share_for(identity(origin).as_client(origin.from))
                 .grow(1)
@@ -219,7 +225,7 @@ impl ConsumerRouter {
         let hop = Hop {
             leader,
             origin,
-            // The creator of a consumer is its owner, also without access rules.
+            // The creator of a consumer becomes its owner, so the leader needs its name even if there are no access rules.
             needed: match request {
                 Request::Declare(_) => Needed::Submitter,
                 _ => Needed::Identity,

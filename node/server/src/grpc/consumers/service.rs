@@ -60,7 +60,9 @@ async fn serve(consumers: &ConsumerRouter, mut request: Request<Body>) -> Result
         let message = messages.only(&consumers.limits.arriving_calls).await?;
         Ok::<_, Status>((methods::decode(method, message)?, origin))
     };
-    let (request, origin) = reading.await.inspect_err(|status| consumers.count(status))?;
+    let (request, origin) = reading
+        .await
+        .inspect_err(|status| consumers.count_refusal(status))?;
     let (response, share) = consumers.call(request, &origin).await?;
     let data = methods::encode(&response);
     Ok(if share.bytes() == 0 {
@@ -82,7 +84,7 @@ fn check_encoding(request: &Request<Body>) -> Result<(), Status> {
     Err(status)
 }
 
-/// A response that keeps its share until it is written. It is aborted if its client is too slow.
+/// Returns a response that keeps its share of the memory until it is written. It is aborted if its client is too slow.
 fn paced(data: Vec<u8>, share: Share) -> Response<Body> {
     let (mut outlet, body) = Outlet::open(None);
     tokio::spawn(async move {
