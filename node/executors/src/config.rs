@@ -1,4 +1,4 @@
-//! Who executes, and how many operations an executor gets at a time.
+//! The settings that say which replicators execute, and how many operations an executor gets at a time.
 
 use clap::ValueEnum;
 use raftlog_planted::Planted;
@@ -8,6 +8,8 @@ use crate::snapshot_header::ExecutorKind;
 
 /// Limits for the operations that are handed to the executor at a time.
 const RUN_OPERATIONS_MAX: usize = 4096;
+/// An executor has room for this many runs, so that the next is already there when it finishes one.
+const RUNS_AT_EXECUTOR: usize = 2;
 const RUN_BYTES_MAX: usize = 1 << 20;
 
 /// Which replicators execute operations.
@@ -48,8 +50,8 @@ impl ExecutionConfig {
             executor: ExecutorKind::Log,
             execute_on: ExecuteOn::EveryNode,
             parks: false,
-            executing_bytes_max: 2 * RUN_BYTES_MAX,
-            executing_operations_max: 2 * RUN_OPERATIONS_MAX,
+            executing_bytes_max: RUNS_AT_EXECUTOR * RUN_BYTES_MAX,
+            executing_operations_max: RUNS_AT_EXECUTOR * RUN_OPERATIONS_MAX,
             planted: Planted::default(),
         }
     }
@@ -61,15 +63,15 @@ impl ExecutionConfig {
 
     /// Lets the executor have more than this many operations and bytes, so that it can tell when its window holds others back.
     pub fn feed_window(&mut self, operations: usize, bytes: usize) {
-        self.executing_operations_max = operations + 2 * RUN_OPERATIONS_MAX;
-        self.executing_bytes_max = bytes + 2 * RUN_BYTES_MAX;
+        self.executing_operations_max = operations + RUNS_AT_EXECUTOR * RUN_OPERATIONS_MAX;
+        self.executing_bytes_max = bytes + RUNS_AT_EXECUTOR * RUN_BYTES_MAX;
     }
 
     /// The operations and bytes that the executor gets at a time: a run costs less than single operations.
     pub fn run_max(&self) -> (usize, usize) {
         (
-            (self.executing_operations_max / 2).min(RUN_OPERATIONS_MAX),
-            (self.executing_bytes_max / 2).min(RUN_BYTES_MAX),
+            (self.executing_operations_max / RUNS_AT_EXECUTOR).min(RUN_OPERATIONS_MAX),
+            (self.executing_bytes_max / RUNS_AT_EXECUTOR).min(RUN_BYTES_MAX),
         )
     }
 }

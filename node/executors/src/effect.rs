@@ -55,7 +55,7 @@ pub enum Order {
     Revoke,
     /// The executor `http` or `exec` begins an epoch with these parked operations. It precedes the first [`Order::Execute`] of the epoch.
     TakeOver {
-        /// What earlier epochs have left behind.
+        /// The state that earlier epochs have left.
         takeover: Takeover,
         /// As in [`Run`].
         leader_term: Option<Term>,
@@ -99,7 +99,7 @@ pub enum Order {
     RestoreAbort(u64),
 }
 
-/// What an executor reports, or an administrator asks of it.
+/// A report of the executor, or the command of an administrator.
 #[derive(Debug)]
 pub enum ExecutorEvent {
     /// The executor has executed everything up to here, with effects that survive a kill of this process.

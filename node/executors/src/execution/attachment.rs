@@ -173,13 +173,11 @@ impl Attachment {
         outstanding: &mut Outstanding,
         effects: &mut dyn Effects,
     ) {
-        let node = config.node;
-        let after = position.index;
         let before = outstanding.executed().index;
-        if after != before {
+        if position.index != before {
             effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutorGoesOn {
-                node,
-                after,
+                node: config.node,
+                after: position.index,
                 before,
             }));
         }

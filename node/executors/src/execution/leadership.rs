@@ -197,12 +197,10 @@ impl Leadership {
                 }
                 self.role = Role::Leads(term);
                 self.led = Some(term);
-                let node = config.node;
-                let after = outstanding.executed().index;
                 effects.push(ExecutionEffect::Notice(ExecutionNotice::ExecutesForAll {
-                    node,
+                    node: config.node,
                     term,
-                    after,
+                    after: outstanding.executed().index,
                 }));
             }
             _ if is_ahead => self.continue_after_mark(outstanding),

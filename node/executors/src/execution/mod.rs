@@ -1,5 +1,8 @@
 //! Hands committed operations to the executor, in order and in runs of limited size. It reads the log, and
 //! never changes it.
+//!
+//! A **run** is the consecutive operations of one order. An operation is **outstanding** from then until the executor reports it as
+//! executed. `leadership` explains **marks**.
 
 mod attachment;
 mod copying;
@@ -76,7 +79,7 @@ impl Execution {
         }
     }
 
-    /// Checks what the fields of its parts state, in constant time.
+    /// Asserts the invariants that are documented at the fields of its parts. It takes constant time.
     pub fn assert_invariants(&self, commit: OperationIndex) {
         self.outstanding.assert_invariants(commit);
         self.leadership
@@ -122,7 +125,7 @@ impl Execution {
         self.leadership.retries_parked();
     }
 
-    /// What was done after the mark no longer counts. The executor must have no operations.
+    /// Moves the executed position back to the mark, so that later operations are executed again. The executor must have no operations.
     pub(crate) fn go_back_to_mark(&mut self) {
         self.leadership.continue_after_mark(&mut self.outstanding);
     }
@@ -228,7 +231,7 @@ impl Execution {
         }
     }
 
-    /// All that the executor `none` does. It reads no operation, so it takes the same time for any number of them.
+    /// Does the work of the executor `none`: it moves the executed index to the commit index. No operation is read, so it takes constant time.
     fn count_as_executed(&mut self, log: &Reader<'_>) {
         let before = self.executed();
         let commit = log.commit();
@@ -262,9 +265,13 @@ impl Execution {
 
     fn hand_out(&mut self, mut operations: Vec<Operation>, effects: &mut dyn Effects) {
         let stops_at_end = self.copying == Copying::Draining || self.is_full();
-        let end = stops_at_end.then(|| operations.iter().position(Operation::ends_submission));
-        if let Some(end) = end.flatten() {
-            // The others follow the request for the copy, or wait for room.
+        let submission_end = if stops_at_end {
+            operations.iter().position(Operation::ends_submission)
+        } else {
+            None
+        };
+        if let Some(end) = submission_end {
+            // The later operations are handed out after the request for the copy, or when there is room.
             operations.truncate(end + 1);
         }
         self.outstanding.hand_out(&operations);
@@ -273,7 +280,7 @@ impl Execution {
             operations,
             leader_term,
         }));
-        if end.flatten().is_some() {
+        if submission_end.is_some() {
             self.copying.drained(effects);
         }
     }
@@ -295,7 +302,7 @@ impl Execution {
         self.deadline = wake_at.map(|wake_at| (after, wake_at));
     }
 
-    /// The earliest deadline after the executed index. That of a state which execution does not continue from is left out.
+    /// The earliest deadline of the state machine. A deadline that it has reported for another index than the executed one does not count.
     pub fn wake_at(&self) -> Option<UnixMicros> {
         let (after, wake_at) = self.deadline?;
         (after == self.executed().index).then_some(wake_at)

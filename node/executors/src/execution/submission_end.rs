@@ -45,6 +45,7 @@ impl SubmissionEnd {
         if self.reading {
             return None;
         }
+        // An operation without attributes is a submission of its own.
         if position.attributes_hash == 0 {
             return Some(position);
         }

@@ -14,7 +14,7 @@ const COMMANDS_MAX: usize = 64;
 
 #[derive(Debug)]
 enum Pending {
-    /// The executor has not answered. It skips this operation; 0 for other commands.
+    /// The executor has not answered yet. The index is that of the operation that the command skips, and 0 for other commands.
     AtExecutor(OperationIndex),
     /// The executor has applied it to this many operations.
     Applied(u64, Wait),
@@ -59,7 +59,7 @@ impl Commands {
         }
     }
 
-    /// A save has begun or ended.
+    /// Moves the changes of all commands on to the next step, because a save has begun or ended.
     pub(super) fn reach(&mut self, step: Step) {
         for pending in self.0.values_mut() {
             if let Pending::Applied(_, wait) = pending {

@@ -1,6 +1,6 @@
 //! The steps by which a change of the parked set becomes durable. It takes them in this order, and never goes back:
 //!
-//! | step | the change | what waits for it |
+//! | step | the change | these wait for it |
 //! | --- | --- | --- |
 //! | 1 [`Step::Changed`] | is in memory. The durable executed index is held before it | |
 //! | 2 [`Step::Saving`] | is in the save that has begun: copies first, then the errors, then the manifest | |
@@ -45,11 +45,11 @@ pub(super) enum Durable {
 /// Waits until some changes are durable.
 #[derive(Debug)]
 pub(super) struct Wait {
-    /// That of the last of them.
+    /// The step of the last of the changes.
     pub(super) step: Step,
-    /// The last operation that they skip; 0 if they skip none.
+    /// The last operation that the changes skip; 0 if they skip none.
     skips: OperationIndex,
-    /// The version of the report that has them, once they are saved.
+    /// The version of the report that has the changes, once they are saved.
     version: Option<u64>,
 }
 

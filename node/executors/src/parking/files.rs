@@ -21,6 +21,8 @@ use crate::effect::{Effects, ExecutionEffect};
 
 /// ID of the operations on these files. Those of the log count from 1.
 pub const PARKING_FILES: OpId = OpId(u64::MAX - 1);
+/// Opening reads this much at a time, so that each read has at least one whole frame.
+const OPEN_READ_BYTES: usize = 2 * FRAME_BYTES_MAX;
 /// About this many bytes are read or written at a time.
 pub(super) const STEP_BYTES: usize = 1 << 20;
 
@@ -57,7 +59,7 @@ impl Copies {
     }
 }
 
-/// What the pending operation is for.
+/// The purpose of the pending disk operation.
 #[derive(Debug)]
 enum Purpose {
     Append(FileName, Frames),
@@ -130,7 +132,7 @@ impl Files {
         while copies.bytes < manifest.file_bytes {
             let start = copies.bytes;
             let left = usize::try_from(manifest.file_bytes - start).unwrap_or(usize::MAX);
-            let mut data = match read(disk, name, start, left.min(2 * FRAME_BYTES_MAX)) {
+            let mut data = match read(disk, name, start, left.min(OPEN_READ_BYTES)) {
                 Err(error) if error.kind == DiskErrorKind::Missing => Bytes::new(),
                 read => read?,
             };
@@ -150,8 +152,9 @@ impl Files {
                 ));
             }
         }
-        // The process may have ended before the name of the manifest was on disk.
         files.current = copies;
+        // The process may have ended before the rename of the manifest was durable. So the other file is kept until the manifest has been
+        // written again.
         files.other = Other::Replaced;
         files.manifest = Some(Bytes::new());
         Ok((files, Some((manifest, set))))
@@ -191,14 +194,12 @@ impl Files {
 
     /// Appends copies to the spare file if there is one, and otherwise to the current file.
     pub(super) fn append(&mut self, frames: Frames, effects: &mut dyn Effects) {
-        let Copies {
-            name: file,
-            bytes: offset,
-            ..
-        } = *match &self.other {
+        let target = match &self.other {
             Other::Spare(spare) => spare,
             _ => &self.current,
         };
+        let file = target.name;
+        let offset = target.bytes;
         let data = frames.iter().map(|(_, frame)| &frame[..]).collect::<Vec<_>>();
         let data = Bytes::from(data.concat());
         let op = match offset {
@@ -296,7 +297,7 @@ impl Files {
         true
     }
 
-    /// Removes a file that is no longer needed; whether there is one.
+    /// Begins to remove the file that is no longer needed. Returns false if there is none.
     pub(super) fn tidy(&mut self, effects: &mut dyn Effects) -> bool {
         let is_useless = matches!(self.other, Other::Useless);
         if is_useless {
@@ -331,16 +332,19 @@ impl Files {
 
     /// Repeats an operation that has failed for lack of space.
     pub(super) fn retry(&mut self, effects: &mut dyn Effects) {
-        match (std::mem::take(&mut self.waits_for_space), &self.pending) {
-            // It was for a spare file that is abandoned.
-            (true, Some((_, Purpose::Append(file, _))))
+        if !std::mem::take(&mut self.waits_for_space) {
+            return;
+        }
+        match &self.pending {
+            // The append was for a spare file that has been abandoned since.
+            Some((_, Purpose::Append(file, _)))
                 if *file != self.current.name && !matches!(self.other, Other::Spare(_)) =>
             {
                 self.pending = None;
                 self.is_full = false;
             }
-            (true, Some((op, _))) => effects.push(ExecutionEffect::Disk(PARKING_FILES, op.clone())),
-            _ => {}
+            Some((op, _)) => effects.push(ExecutionEffect::Disk(PARKING_FILES, op.clone())),
+            None => {}
         }
     }
 

@@ -12,6 +12,9 @@
 //! | the mark waits for | | the save of the committed set that belongs to it |
 //! | snapshots | have nothing, and replace nothing | have the set and the copies on disk, and replace both |
 //!
+//! A **save** makes a set durable, together with the copies of its parked operations. The **settled** set is the one that the next epoch
+//! would start from. A drop or a skip is **undecided** until it is durable.
+//!
 //! `durability` has the order of these steps, and [`Parking::assert_invariants`] checks it after each event.
 //!
 //! A drop or a skip is final, so nobody learns of it before it is durable: the next epoch might deliver the operation after all.
@@ -87,14 +90,14 @@ struct Epoch {
     /// `None` if every replicator executes.
     term: Option<Term>,
     set: Arc<ParkedSet>,
-    /// What clients learn: `set` without the drops and skips of `undecided`.
+    /// The set that clients are shown: `set` without the drops and skips of `undecided`.
     shown: ParkedSet,
     /// The drops and skips that are not durable yet, by report. Each is of another operation that is parked or still in the log.
     undecided: Vec<(Wait, Vec<(OperationIndex, OperationState)>)>,
     /// The stream and the node's number for the epoch, if the node takes reports.
     reports_to: Option<(StreamId, u64)>,
     reported: Option<Arc<ParkedSet>>,
-    /// What the executor was told last.
+    /// The value that the executor was last told.
     may_park: bool,
 }
 
@@ -105,7 +108,7 @@ struct FromNode {
     /// `None` from a node of an earlier version.
     parking: Option<CommittedParking>,
     leading: Leading,
-    /// What execution was told last.
+    /// The value of `leading` that execution was last told.
     passed_on: Leading,
 }
 
@@ -154,7 +157,8 @@ impl Parking {
             let passed = if on_leader { through } else { state.executed.index };
             Arc::make_mut(&mut settled).forget_through(passed.min(OperationIndex(last_below)));
         }
-        // `attributes_from` is no proof: the entry that raises the level may still be truncated. Without a proof, the node tells.
+        // `attributes_from` does not prove feature level 3, because the entry that raises the level may still be truncated. If nothing here
+        // proves it, the node's messages will.
         let has_level_3 = state.commit.attributes_hash != 0 || settled.parked_count() > 0;
         let mut parking = Self {
             config: config.clone(),
@@ -181,13 +185,13 @@ impl Parking {
         Ok(parking)
     }
 
-    /// Checks the order of steps that the fields state, in constant time.
+    /// Asserts, in constant time, that the changes take their steps in the order that is documented at the fields.
     pub fn assert_invariants(&self, execution: &Execution) {
         let latest = self.latest_step;
         let settled = self.settled_step;
         let undecided = self.epoch.as_ref().map_or(&[][..], |epoch| &epoch.undecided);
-        let [first, last] =
-            [undecided.first(), undecided.last()].map(|it| it.map_or(latest, |(wait, _)| wait.step));
+        let first = undecided.first().map_or(latest, |(wait, _)| wait.step);
+        let last = undecided.last().map_or(latest, |(wait, _)| wait.step);
         assert!(
             latest <= settled && [latest, last, first].is_sorted(),
             "no change overtakes an earlier change: latest {latest:?}, settled {settled:?}, undecided {first:?} to {last:?}"
@@ -220,7 +224,7 @@ impl Parking {
         self.settled_step = Step::Changed;
     }
 
-    /// A save has begun or ended.
+    /// Moves all changes on to the next step, because a save has begun or ended.
     fn reach(&mut self, step: Step) {
         self.latest_step.reach(step);
         self.settled_step.reach(step);
@@ -280,7 +284,7 @@ impl Parking {
         node.leading = leading;
         let set = node.parking.as_ref().and_then(|parking| parking.set.clone());
         self.is_replicated |= set.is_some();
-        // Otherwise the node replays its log, or the set came in a snapshot that its log does not reach beyond.
+        // An older mark is ignored. The node is replaying its log, or the set here came in a snapshot that is ahead of the node's log.
         if leading.execute_after < self.through {
             return;
         }
@@ -296,7 +300,8 @@ impl Parking {
         }
     }
 
-    /// What execution may newly know of the node's last message. The mark and the beginning of an epoch wait until the set is saved.
+    /// Returns the node's leadership and mark, as far as execution may act on them, if that has changed. A new mark and the beginning of an
+    /// epoch are held back until the set is saved.
     pub fn take_leading(&mut self) -> Option<Leading> {
         if self.is_settled_saved() {
             self.cleared = self.through;
@@ -311,7 +316,9 @@ impl Parking {
                 .filter(|_| may_begin || passed_on.leads == leading.leads),
             execute_after: leading.execute_after.min(self.cleared),
         };
-        (std::mem::replace(passed_on, leading) != leading).then_some(leading)
+        let has_changed = *passed_on != leading;
+        *passed_on = leading;
+        has_changed.then_some(leading)
     }
 
     /// Forgets the messages on the node's stream.
@@ -371,11 +378,9 @@ impl Parking {
             for &index in &lost {
                 set.set(index, None);
             }
-            let node = self.config.node;
-            let operations = lost.len();
             effects.push(ExecutionEffect::Notice(ExecutionNotice::ParkedMissing {
-                node,
-                operations,
+                node: self.config.node,
+                operations: lost.len(),
                 last,
             }));
         }
@@ -427,12 +432,12 @@ impl Parking {
         {
             self.version += 1;
             *reported = Some(Arc::clone(&set));
-            let epoch = *epoch;
-            let version = self.version;
-            effects.push(ExecutionEffect::Parking(
-                *stream,
-                ParkingReport { set, epoch, version },
-            ));
+            let report = ParkingReport {
+                set,
+                epoch: *epoch,
+                version: self.version,
+            };
+            effects.push(ExecutionEffect::Parking(*stream, report));
         }
     }
 
@@ -551,17 +556,20 @@ impl Parking {
         loop {
             if self.store.advance(log, effects) {
                 self.finish_save(execution, effects);
-            } else if !(installs.is_some_and(|position| self.prepare_install(position))
+                continue;
+            }
+            let has_begun_more = installs.is_some_and(|position| self.prepare_install(position))
                 || self.store.rewrite_when_due(log.write_bytes())
-                || self.save_when_due(is_urgent || installs.is_some(), execution))
-            {
+                || self.save_when_due(is_urgent || installs.is_some(), execution);
+            if !has_begun_more {
                 break;
             }
         }
         let may_park = self.may_park();
         if let Some(epoch) = &mut self.epoch
-            && std::mem::replace(&mut epoch.may_park, may_park) != may_park
+            && epoch.may_park != may_park
         {
+            epoch.may_park = may_park;
             effects.order(Order::MayPark(may_park));
         }
         let node = self.node.as_ref().and_then(|node| node.parking.as_ref());

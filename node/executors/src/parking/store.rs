@@ -22,8 +22,13 @@ use crate::snapshot_header::STATE_HEADER_BYTES;
 
 /// One read from the log covers at most this many operations, most of which may not be parked.
 const READ_OPERATIONS_MAX: u64 = 1_024;
+/// The file is rewritten once it is more than this many times as large as the copies that are needed, so that a rewrite frees more than
+/// it writes.
+const WASTE_FACTOR: u64 = 2;
+/// After a rewrite has filled the disk, the next is tried only when the needed copies have shrunk by this factor.
+const RETRY_SHRINK_FACTOR: u64 = 2;
 
-/// What stays in memory of a parked operation.
+/// The facts about a parked operation that stay in memory. Its data are only on disk.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Details {
     pub(super) subject: String,
@@ -83,7 +88,7 @@ pub(super) struct Store {
     files: Files,
     /// The set of the last save, or of a snapshot. The current file has the copies for it.
     set: Arc<ParkedSet>,
-    /// Of every operation that has a copy or is about to get one.
+    /// The details of every operation that has a copy or is about to get one.
     pub(super) details: BTreeMap<OperationIndex, Details>,
     job: Option<Job>,
     /// The frames that the job appends next.
@@ -176,7 +181,6 @@ impl Store {
         let parked = [Some(&*set), uncommitted].into_iter().flatten();
         let parked = parked.flat_map(|set| set.parked_from(OperationIndex(0)));
         let needed: BTreeSet<_> = parked.map(|(index, _)| index).collect();
-
         let missing = needed
             .iter()
             .copied()
@@ -338,9 +342,11 @@ impl Store {
             .filter_map(|&index| self.files.copy_bytes(index))
             .sum::<usize>() as u64;
         let slack = if needed.is_empty() { 0 } else { write_bytes as u64 };
-        let is_due = self.files.current().1 > 2 * needed_bytes + slack && needed_bytes < self.rewrite_below;
+        let (_, file_bytes) = self.files.current();
+        let is_due = file_bytes > WASTE_FACTOR * needed_bytes + slack && needed_bytes < self.rewrite_below;
         if is_due {
-            self.rewrite_below = needed_bytes / 2 + 1;
+            // A rewrite that succeeds lifts this limit again.
+            self.rewrite_below = needed_bytes / RETRY_SHRINK_FACTOR + 1;
             self.files.begin_spare();
             self.job = Some(Job::Rewrite(needed.into_iter().collect()));
         }
@@ -407,7 +413,7 @@ impl Store {
         })
     }
 
-    /// Whether the last chunk of a snapshot is on its way to the disk.
+    /// Whether the previous chunk of a snapshot is on its way to the disk, so that the next may follow.
     pub(super) fn takes_chunk(&self) -> bool {
         self.incoming
             .as_ref()
@@ -436,7 +442,7 @@ impl Store {
         if !incoming.has_header && from.len() >= STATE_HEADER_BYTES {
             incoming.has_header = true;
             if from.first() != Some(&STATE_WITH_PARKED) {
-                // It does not tell what was dropped or skipped long ago.
+                // A snapshot without a parked set does not tell which of its operations were dropped or skipped.
                 incoming.set.get_or_insert_default().forget_through(position);
             }
             from.advance(STATE_HEADER_BYTES);

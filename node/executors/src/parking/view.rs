@@ -1,4 +1,4 @@
-//! What clients, administrators and the status learn of the parked set.
+//! The view of the parked set that clients, administrators and the status get.
 
 use raftlog_application::parked::{OperationState, ParkedSet};
 use raftlog_proto::v1::ExecutionOutcome;

@@ -112,7 +112,8 @@ impl Scheduler {
     /// The failures of a delivery, with one more.
     fn count_failure(&self, now: Time, delivery: &Delivery, failed: Failed) -> Failing {
         let before = delivery.failing.as_ref();
-        let (attempts, counted) = before.map_or((0, 0), |before| (before.last.attempts, before.counted));
+        let attempts = before.map_or(0, |before| before.last.attempts);
+        let counted = before.map_or(0, |before| before.counted);
         let first = &delivery.claims[0].operation;
         Failing {
             counted: counted + u64::from(failed.kind.is_counted()),
@@ -134,7 +135,7 @@ impl Scheduler {
             .after(failed.kind, *attempts, failing.counted, random)
     }
 
-    /// Whether it is time to find out if other subjects succeed.
+    /// Whether the delivery has failed often enough, or held back the window for long enough, to become a suspect.
     fn is_suspicious(&self, now: Time, delivery: &Delivery, failing: &Failing) -> bool {
         let lasts = delivery
             .first
@@ -161,6 +162,7 @@ impl Scheduler {
         before.is_some_and(|before| before.next_sequence <= succeeded)
     }
 
+    /// Reacts to the failure of a whole batch: it is retried, or halved to find the operation at fault.
     fn batch_failed(&mut self, now: Time, mut delivery: Delivery, failed: Failed, random: f64) {
         let failing = self.count_failure(now, &delivery, failed);
         let first = failing.last.index;
@@ -184,7 +186,6 @@ impl Scheduler {
                 self.dissolve(delivery);
             }
             Next::RetryIn(wait) if !is_too_often => self.retry(delivery, failing, Phase::Due(now + wait)),
-
             _ => {
                 let mut second = delivery.claims.split_off(delivery.claims.len().div_ceil(2));
                 let mut first = std::mem::take(&mut delivery.claims);
@@ -205,14 +206,15 @@ impl Scheduler {
         }
     }
 
+    /// Keeps a failed delivery for a later attempt, or, in the phase `GivenUp`, until an administrator resumes it.
     fn retry(&mut self, mut delivery: Delivery, failing: Failing, phase: Phase) {
-        self.note_first(&failing.last);
+        self.note_first_failure(&failing.last);
         delivery.failing = Some(failing);
         delivery.phase = phase;
         self.deliveries.insert(delivery);
     }
 
-    fn note_first(&mut self, failure: &Failure) {
+    fn note_first_failure(&mut self, failure: &Failure) {
         if failure.attempts == 1 {
             self.effects.push(Effect::Notice(Notice::Fails(failure.clone())));
         }
@@ -243,7 +245,7 @@ impl Scheduler {
                 self.effects.push(Effect::Notice(notice));
             }
             Next::GiveUp(OnFailure::Skip) => {
-                self.note_first(&failing.last);
+                self.note_first_failure(&failing.last);
                 self.skip(failing.last, None);
                 self.dissolve(delivery);
             }
@@ -274,12 +276,13 @@ impl Scheduler {
 fn part_of(batch: &Delivery, claims: Vec<Claim>) -> Delivery {
     Delivery {
         is_halving: batch.is_halving,
-        // Its operations have been failing since then.
+        // If the batch is halved for failing too often, its parts count as failing since its first attempt.
         first: batch.first.filter(|_| batch.is_halving),
         ..Delivery::new(claims, Role::Ordinary)
     }
 }
 
+/// The hold of a queue whose first operation has failed, and whose policy says `next`.
 fn hold_after(now: Time, next: Next, attempts: u64, counted: u64, error: String) -> Hold {
     let (state, due) = match next {
         Next::RetryIn(wait) => (ParkedState::Retrying, now + wait),

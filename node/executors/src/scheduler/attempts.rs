@@ -17,19 +17,22 @@ use super::{Effect, Scheduler};
 const LOAD_BYTES_MAX: usize = 4 << 20;
 /// Retries of parked operations get one of this many slots, and about that share of the time while other operations wait.
 const PARKED_SHARE: u32 = 4;
+/// The value of `random` that gives the full backoff, for failures that come with no random number.
+const NO_JITTER: f64 = 1.0;
 
-/// What the choice of the next attempt remembers of earlier attempts.
+/// The facts about earlier attempts that the choice of the next one depends on.
 #[derive(Debug, Default)]
 pub(super) struct History {
+    /// The sequence number of the last operation that was attempted.
     last: Sequence,
     /// The latest sequence number that has succeeded.
     pub(super) succeeded: Sequence,
-    /// The last attempt was of a suspect or a parked operation. These alternate with new operations: if several of them time out, one of them
-    /// is always due.
+    /// The last attempt was of a suspect or a parked operation, so a fresh operation, which has not failed, comes next. Otherwise, several
+    /// that time out would starve the fresh ones, because one of them would always be due.
     is_fresh_next: bool,
     /// Before this time, parked operations are retried only if no other operation waits.
     pub(super) parked_retries_from: Time,
-    /// It takes a slot.
+    /// The load in progress, which takes a slot.
     load: Option<Load>,
 }
 
@@ -46,7 +49,7 @@ impl History {
         Sequence(self.last.0 + 1)
     }
 
-    /// The retry of a parked operation has failed after this long.
+    /// Notes that the retry of a parked operation has failed after this long. Further retries pause, so that they keep to their share.
     pub(super) fn parked_retry_failed(&mut self, now: Time, took: Duration, parallel: usize) {
         let pause = took * PARKED_SHARE / u32::try_from(parallel).unwrap_or(u32::MAX);
         self.parked_retries_from = self.parked_retries_from.max(now + pause);
@@ -54,7 +57,7 @@ impl History {
 }
 
 impl Scheduler {
-    /// Begins an attempt or a load, if there is one to begin.
+    /// Begins an attempt, or the load of parked operations for one. Returns false if there is nothing to begin.
     pub(super) fn begin_next(&mut self, now: Time) -> bool {
         let parallel = self.config.parallel;
         let is_busy = self.deliveries.running() >= parallel;
@@ -99,7 +102,7 @@ impl Scheduler {
         };
         self.history.is_fresh_next = false;
         if fresh == ready {
-            // A batch leaves their share of the subjects to the other free slots.
+            // A batch takes only its share of the ready subjects, so that the other free slots get some too.
             let subjects = self.backlog.ready_queues().div_ceil(free);
             let claims = self.backlog.claim_ready(self.capacity(Role::Ordinary), subjects);
             self.attempt(now, Delivery::new(claims, Role::Ordinary));
@@ -109,6 +112,7 @@ impl Scheduler {
         true
     }
 
+    /// The maximum number of operations in an attempt. Only ordinary deliveries are batches.
     fn batch(&self, role: Role) -> usize {
         self.config.batch.filter(|_| role == Role::Ordinary).unwrap_or(1)
     }
@@ -159,6 +163,7 @@ impl Scheduler {
         }
     }
 
+    /// Asks for the first operations of a held queue, because the data of parked operations are only in the store.
     fn load(&mut self, now: Time, first: OperationIndex, role: Role) {
         let (key, parked) = self.backlog.reserve(first, self.batch(role), LOAD_BYTES_MAX);
         self.history.load = Some(Load { key, first, role });
@@ -180,7 +185,7 @@ impl Scheduler {
                     now,
                     first,
                     Failed::unsent("the parked operation cannot be read"),
-                    1.0,
+                    NO_JITTER,
                 );
             } else {
                 self.deliveries.insert(Delivery::new(claims, role));

@@ -159,21 +159,17 @@ impl Backlog {
                 })
             });
             backlog.lists.relist(queue, planted);
-            let weight = entry.weight;
-            let operation = None;
-            backlog.entries.insert(
-                entry.index,
-                Entry {
-                    key,
-                    weight,
-                    operation,
-                },
-            );
+            let parked = Entry {
+                key,
+                weight: entry.weight,
+                operation: None,
+            };
+            backlog.entries.insert(entry.index, parked);
         }
         backlog
     }
 
-    /// The key of a subject. Its operations share the text.
+    /// The key of a subject. If the subject has a queue, the key shares the text of that queue's key.
     fn key(&self, subject: &str) -> Key {
         let key = Key::Subject(subject.into());
         self.queues
@@ -195,19 +191,16 @@ impl Backlog {
             self.to_park.insert(index);
         }
         self.lists.relist(queue, self.planted);
-        let weight = operation.weight();
-        let operation = Some(Box::new(operation));
-        self.entries.insert(
-            index,
-            Entry {
-                key,
-                weight,
-                operation,
-            },
-        );
+        let entry = Entry {
+            key,
+            weight: operation.weight(),
+            operation: Some(Box::new(operation)),
+        };
+        self.entries.insert(index, entry);
     }
 
-    /// Removes an operation. Returns its data, unless it was parked. The next operation of a held queue is released.
+    /// Removes an operation. Returns its data, unless it was parked. If it was the first of a held queue, the next operation may be
+    /// attempted, and the queue stays held only if that operation is parked.
     pub(super) fn remove(&mut self, index: OperationIndex) -> Option<Box<Operation>> {
         let entry = self
             .entries
@@ -309,9 +302,10 @@ impl Backlog {
             if !capacity.is_full() {
                 later.extend(queue.indexes.get(queue.claims).copied().map(Reverse));
             }
-            let key = entry.key.clone();
-            let operation = operation.clone();
-            claims.push(Claim { key, operation });
+            claims.push(Claim {
+                key: entry.key.clone(),
+                operation: operation.clone(),
+            });
         }
         claims
     }
@@ -371,9 +365,10 @@ impl Backlog {
             .get_mut(&first)
             .expect("the operation is in the backlog");
         if entry.operation.is_none() {
-            let index = first;
-            let status = hold.status.clone();
-            changes.push(Change::Status { index, status });
+            changes.push(Change::Status {
+                index: first,
+                status: hold.status.clone(),
+            });
         }
         if matches!(&entry.key, Key::Subject(subject) if subject.is_empty()) {
             let shared = std::mem::replace(&mut entry.key, Key::Alone(first));

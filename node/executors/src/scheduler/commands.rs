@@ -33,7 +33,7 @@ impl Letter {
     }
 }
 
-/// What waits until a command is durable.
+/// The effects of a command that wait until the command is durable.
 #[derive(Debug, Default)]
 pub(super) struct Unconfirmed {
     /// The queues that it has paused, once for each operation that it has changed.
@@ -243,7 +243,7 @@ impl Scheduler {
             }
         };
         if let Some(id) = command.filter(|id| !self.awaits_letter(*id)) {
-            // A command that has skipped anything succeeds, so that it is confirmed.
+            // If the command has skipped any operation, it succeeds. Only a command that succeeds is confirmed later.
             let skipped = self.unconfirmed.get(&id).map(|it| it.skipped.len() as u64);
             let answer = skipped.ok_or(Refused::NotRecorded(index, error));
             self.report.answers.push((id, answer));

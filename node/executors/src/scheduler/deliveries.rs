@@ -14,7 +14,7 @@ pub(super) struct Sequence(pub(super) u64);
 /// The beginning of an attempt.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Beginning {
-    /// Of its first operation.
+    /// The sequence number of its first operation.
     pub(super) sequence: Sequence,
     pub(super) time: Time,
     /// The latest sequence number that had succeeded by then.
@@ -23,9 +23,9 @@ pub(super) struct Beginning {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// It takes one of the `parallel` slots, also between its attempts: a failing endpoint gets no further operations.
+    /// The delivery takes one of the `parallel` slots, also between its attempts, so that a failing endpoint gets no further operations.
     Ordinary,
-    /// It is parked if it fails while other subjects succeed. So it leaves its slot to them.
+    /// The delivery is parked if it fails while other subjects succeed. It takes no slot, so that they can be attempted.
     Suspect,
     /// A single attempt at a held operation that has failed before.
     ParkedRetry,
@@ -61,9 +61,9 @@ pub(super) struct Delivery {
     pub(super) is_halving: bool,
     pub(super) role: Role,
     pub(super) phase: Phase,
-    /// Of the first attempt; absent before it.
+    /// The beginning of the first attempt; absent before it.
     pub(super) first: Option<Beginning>,
-    /// Of the last attempt.
+    /// The beginning of the last attempt.
     pub(super) last: Beginning,
     pub(super) failing: Option<Failing>,
     /// A suspect that is tried again early when a later attempt of another subject succeeds.
@@ -108,35 +108,44 @@ pub(super) struct Deliveries {
     parked_retries: usize,
 }
 
+/// Whether a delivery enters the lists and counts of [`Deliveries`], or leaves them.
+#[derive(Clone, Copy)]
+enum Listing {
+    Enters,
+    Leaves,
+}
+
 impl Deliveries {
     pub(super) fn insert(&mut self, delivery: Delivery) -> AttemptId {
         self.last_id += 1;
         let id = AttemptId(self.last_id);
-        self.list(id, &delivery, true);
+        self.update_lists(id, &delivery, Listing::Enters);
         self.all.insert(id, delivery);
         id
     }
 
     pub(super) fn remove(&mut self, id: AttemptId) -> Delivery {
         let delivery = self.all.remove(&id).expect("the delivery exists");
-        self.list(id, &delivery, false);
+        self.update_lists(id, &delivery, Listing::Leaves);
         delivery
     }
 
-    fn list(&mut self, id: AttemptId, delivery: &Delivery, is_present: bool) {
-        fn set<T: Ord>(list: &mut BTreeSet<T>, value: T, is_present: bool) {
-            if is_present {
-                list.insert(value);
-            } else {
-                list.remove(&value);
-            }
+    fn update_lists(&mut self, id: AttemptId, delivery: &Delivery, listing: Listing) {
+        fn set<T: Ord>(list: &mut BTreeSet<T>, value: T, listing: Listing) {
+            match listing {
+                Listing::Enters => list.insert(value),
+                Listing::Leaves => list.remove(&value),
+            };
         }
-        let count = |count: &mut usize| *count = if is_present { *count + 1 } else { *count - 1 };
+        let count = |count: &mut usize| match listing {
+            Listing::Enters => *count += 1,
+            Listing::Leaves => *count -= 1,
+        };
         match (delivery.phase, delivery.role) {
-            (Phase::Due(due), Role::Suspect) => set(&mut self.due_suspects, (due, id), is_present),
-            (Phase::Due(due), _) => set(&mut self.due, (due, id), is_present),
+            (Phase::Due(due), Role::Suspect) => set(&mut self.due_suspects, (due, id), listing),
+            (Phase::Due(due), _) => set(&mut self.due, (due, id), listing),
             (Phase::Running, _) => count(&mut self.running),
-            (Phase::GivenUp, _) => set(&mut self.given_up, (delivery.first_sequence(), id), is_present),
+            (Phase::GivenUp, _) => set(&mut self.given_up, (delivery.first_sequence(), id), listing),
         }
         match delivery.role {
             Role::Ordinary => {}
@@ -144,13 +153,9 @@ impl Deliveries {
             Role::ParkedRetry => count(&mut self.parked_retries),
         }
         if let Some(failing) = &delivery.failing {
-            set(&mut self.failing, (delivery.first_sequence(), id), is_present);
+            set(&mut self.failing, (delivery.first_sequence(), id), listing);
             if delivery.awaits_success {
-                set(
-                    &mut self.awaiting_success,
-                    (failing.next_sequence, id),
-                    is_present,
-                );
+                set(&mut self.awaiting_success, (failing.next_sequence, id), listing);
             }
         }
     }

@@ -10,10 +10,10 @@ use super::parking::Takeover;
 
 #[derive(Debug, Default)]
 pub(super) struct Inherited {
-    /// Parked, dropped or skipped.
+    /// The operations that were parked, dropped or skipped.
     indexes: BTreeSet<OperationIndex>,
-    /// The last parked operation of each subject. Earlier operations that are not parked were done, as it could not have been parked otherwise.
-    /// To repeat them would break the order.
+    /// The last parked operation of each subject. The earlier operations of the subject that are not parked are done, because it could not
+    /// have been parked otherwise. Repeating them would break the order.
     last_parked: BTreeMap<String, OperationIndex>,
 }
 
@@ -40,7 +40,7 @@ impl Inherited {
         self.indexes.contains(&operation.index) || last_parked.is_some_and(|last| operation.index < *last)
     }
 
-    /// No operation up to here follows.
+    /// Notes that the window has reached this index. Once it is beyond all inherited operations, they are forgotten.
     pub(super) fn passed(&mut self, index: OperationIndex) {
         if self.indexes.last().is_some_and(|last| *last <= index) {
             *self = Self::default();

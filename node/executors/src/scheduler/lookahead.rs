@@ -48,8 +48,8 @@ impl Lookahead {
     }
 
     fn next(&mut self, end: OperationIndex, backlog: &Backlog, planted: Planted) -> OperationIndex {
-        let ended_before = std::mem::replace(&mut self.ended_queues, backlog.ended_queues());
-        let has_queue_ended = ended_before != self.ended_queues;
+        let has_queue_ended = self.ended_queues != backlog.ended_queues();
+        self.ended_queues = backlog.ended_queues();
         plant!(planted, LookaheadOutOfOrder, let has_queue_ended = false);
         if has_queue_ended {
             self.searched = end;
@@ -58,7 +58,7 @@ impl Lookahead {
         self.searched + 1
     }
 
-    /// Returns the first of the operations that no earlier operation of its subject stands in the way of.
+    /// Returns the first of the operations whose subject has no earlier operation in the backlog, and that is not done or taken already.
     pub(super) fn search(
         &mut self,
         now: Time,

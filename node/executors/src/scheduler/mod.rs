@@ -4,6 +4,16 @@
 //! A runtime passes events to [`Scheduler::handle`]. After any number of them, and at [`Scheduler::wake_at`], it carries out
 //! [`Scheduler::effects`] and passes on [`Scheduler::report`]. A scheduler lasts as long as its replicator executes without interruption.
 //!
+//! | term | meaning |
+//! | --- | --- |
+//! | attempt | one call of the endpoint or the command, with one operation or a batch |
+//! | delivery | an operation or a batch, through all its attempts |
+//! | window | the operations after the executed index that may be attempted |
+//! | backlog | the operations that are not done, in a queue for each subject |
+//! | slot | one of the `parallel` places for a delivery |
+//! | suspect | a failing delivery that has left its slot to other subjects, to find out whether those succeed |
+//! | letter | a dead letter: the record on disk of an operation that is skipped |
+//!
 //! Invariants:
 //!
 //! - The operations of a subject are attempted in log order, and never in two attempts at a time. Operations without a subject count as one
@@ -185,7 +195,7 @@ impl Scheduler {
         let failure = &oldest.failing.as_ref()?.last;
         let nothing_succeeds =
             newest > self.history.succeeded && (failure.attempts > 1 || self.deliveries.all_fail());
-        // Without another success, it is not parked.
+        // While nothing else succeeds, the operation is never parked, so users have to learn of it.
         let is_left_alone = self.deliveries.all_fail()
             && oldest.failing.as_ref()?.next_sequence > self.history.succeeded
             && oldest.last.succeeded == self.history.succeeded;
@@ -209,7 +219,8 @@ impl Scheduler {
                 }
             }
             self.inherited.passed(self.window.end());
-            // An operation that is parked vouches for the earlier operations of its subject, so it follows their dead letters.
+            // A later scheduler takes a parked operation as proof that the earlier operations of its subject are done. So nothing is parked
+            // until the dead letters of skipped operations are on disk.
             if self.may_park && self.letters.is_empty() {
                 self.backlog
                     .park_more(self.window.end(), &self.config, &mut self.report.changes);
@@ -231,7 +242,7 @@ impl Scheduler {
         }
     }
 
-    /// When to read beyond the window, if suspects wait for a success that nothing in it can bring.
+    /// When to read beyond the window. That is needed if suspects wait for a success, and no operation in the window can be attempted.
     fn lookahead_due(&self) -> Option<Time> {
         let is_needed = self.deliveries.first_awaiting_success().is_some()
             && self.window.is_full()

@@ -1,4 +1,4 @@
-//! What the scheduler exchanges with the store of parked operations, and with administrators.
+//! The messages that the scheduler exchanges with the store of parked operations, and with administrators.
 
 use bytes::Bytes;
 pub use raftlog_application::parked::PARKED_MAX;
@@ -6,22 +6,22 @@ use raftlog_raft::ids::OperationIndex;
 use replicate_log::Operation;
 use thiserror::Error;
 
-/// What a parked operation waits for.
+/// Why a parked operation is not being attempted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ParkedState {
-    /// An earlier operation of its subject, or its first attempt after that.
+    /// It waits for an earlier operation of its subject, or for its first attempt after that.
     #[default]
     Waiting,
-    /// Its next attempt.
+    /// It has failed, and waits for its next attempt.
     Retrying,
-    /// [`Command::Retry`] or [`Command::Drop`].
+    /// It waits for [`Command::Retry`] or [`Command::Drop`].
     GivenUp,
 }
 
 /// The state of a parked operation, and how it got there.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ParkedStatus {
-    /// What it waits for.
+    /// Why it is not being attempted.
     pub state: ParkedState,
     /// Failed attempts.
     pub attempts: u64,
@@ -42,7 +42,7 @@ pub struct ParkedEntry {
     pub status: ParkedStatus,
 }
 
-/// What earlier processes and leaders have left behind.
+/// The state that a new scheduler takes over from earlier processes and leaders.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Takeover {
     /// In ascending order. They may be above the executed index.

@@ -245,8 +245,9 @@ impl Replicator {
         }
     }
 
-    /// Whether a progress may wait for the next. That is so if it only confirms operations to a node that was `told` the rest, and the
-    /// executor is about to report on them. If the executor takes long, the wait ends with the next write: after
+    /// Whether this report of progress may wait for the next. It may if it differs from the one that the node was `told` only in the last
+    /// index and the commit index, and the executor is about to report on those operations. If the executor takes long, the wait ends
+    /// with the next write: after
     /// [`LogConfig::write_delay`](raftlog_replicator_log::LogConfig::write_delay), or well before the node has to stop sending.
     pub fn may_delay(&self, progress: Progress, told: Progress) -> bool {
         let confirmed = Progress {
@@ -304,7 +305,7 @@ impl Replicator {
         let node = self.config.log.node;
         let commit = self.log.commit().index;
         let is_full = self.log.writing().is_disk_full();
-        let not = |reason: String| Readiness {
+        let not_ready = |reason: String| Readiness {
             ready: false,
             reason: if is_full {
                 format!("disk is full; {reason}")
@@ -313,14 +314,14 @@ impl Replicator {
             },
         };
         if let Some(refusal) = self.link.refusal() {
-            return not(refusal.to_string());
+            return not_ready(refusal.to_string());
         }
         match (self.link.ready_at(), self.link.stream()) {
-            (None, None) => not(format!("waiting for node {node} to connect")),
-            (None, Some(_)) => not(format!("waiting for node {node} to say where to start")),
-            (Some(target), _) if target > commit && !self.snapshot_waits_for_executor() => not(format!(
-                "catching up: holds {commit} of {target} committed operations"
-            )),
+            (None, None) => not_ready(format!("waiting for node {node} to connect")),
+            (None, Some(_)) => not_ready(format!("waiting for node {node} to say where to start")),
+            (Some(target), _) if target > commit && !self.snapshot_waits_for_executor() => not_ready(
+                format!("catching up: holds {commit} of {target} committed operations"),
+            ),
             (Some(_), _) => {
                 let full = if is_full { "; disk is full" } else { "" };
                 let behind = if self.snapshot_waits_for_executor() {
@@ -337,8 +338,8 @@ impl Replicator {
         }
     }
 
-    /// Takes constant time. No message, file or full disk can violate these: such input is refused before it
-    /// changes any state.
+    /// Asserts the invariants of all parts, in constant time. No message, file or full disk can violate them: such input is refused before
+    /// it changes any state.
     fn assert_invariants(&self) {
         // A fatal error may leave a message half applied. Planted bugs test the simulator's own checks.
         if self.phase == Phase::Ended || self.config.log.planted != Planted::default() {
@@ -526,6 +527,7 @@ impl Replicator {
                 executed: self.execution.executed(),
                 query,
             }),
+            // The driver handles these itself.
             ToReplicator::ResultsWanted { .. } | ToReplicator::Consumers(_) => {}
             ToReplicator::OutputsWanted { after } => self.execution.outputs_wanted(Some(after)),
             ToReplicator::TakeSnapshot { id } => self.link.snapshot_requested(id),
@@ -542,14 +544,11 @@ impl Replicator {
     fn restore_chunk(&mut self, offset: u64, data: &Bytes) -> Result<(), Rejected> {
         let applied = self.execution.applied();
         let cluster = self.pairing.cluster();
-        if self.link.restore_chunk(
-            offset,
-            data.clone(),
-            applied,
-            self.log.commit().index,
-            cluster,
-            &mut self.effects,
-        )? {
+        let commit = self.log.commit().index;
+        let begins_restore =
+            self.link
+                .restore_chunk(offset, data.clone(), applied, commit, cluster, &mut self.effects)?;
+        if begins_restore {
             // The operations that the executor was given no longer matter.
             self.execution.detach();
         }
@@ -582,7 +581,7 @@ impl Replicator {
             let node = self.config.log.node;
             self.notice(Notice::Waiting { node, until });
         }
-        // This may close the stream.
+        // The next step may close the stream, and this value with it.
         let agreed = self.link.agreed();
         self.check_executor_state();
         if let Some(agreed) = agreed {
@@ -778,7 +777,7 @@ impl Replicator {
             let index = position.index;
             self.notice(Notice::Log(LogNotice::Restored { node, index }));
         } else {
-            // The executor has no use for the snapshot, which the position may not show. The node would send it again and again.
+            // The executor has no use for the snapshot. If the position still asked for one, the node would send it again and again.
             self.awaits_snapshot = false;
         }
         self.effects.push(Effect::Position(stream, self.position()));

@@ -10,6 +10,9 @@ use super::config::Config;
 use super::effect::{Effect, ReadIndexError};
 use super::event::{FetchId, ReadIndexId};
 
+/// An answer from memory has about as many operations as this many runs of the executor, which bounds the time that the core spends on it.
+const RUNS_PER_ANSWER: u64 = 2;
+
 /// Requests for committed operations.
 #[derive(Debug)]
 pub(super) struct Fetches {
@@ -26,7 +29,7 @@ impl Fetches {
         Self {
             pending: BTreeMap::new(),
             pending_max: config.fetches_max,
-            operations_max: 2 * config.execution.run_max().0 as u64,
+            operations_max: RUNS_PER_ANSWER * config.execution.run_max().0 as u64,
             last_read: 0,
         }
     }

@@ -19,24 +19,32 @@ pub(in crate::core) enum Rejected {
     Fatal(String),
 }
 
-/// Truncates the log if the node requires that. Returns the last index up to which both logs agree, or the
-/// snapshot that will replace the log, or the state of an executor that `needs_state`.
+/// The state in which the node's start message leaves the stream.
+pub(super) enum Agreement {
+    /// Both logs agree up to this index, and operations follow.
+    Through(OperationIndex),
+    /// A snapshot follows. It replaces the log, or only the state of an executor that needs one.
+    Snapshot(IncomingSnapshot),
+}
+
+/// Checks the node's start message, and truncates the log if the node requires that.
 pub(super) fn agree(
     log: &mut Log,
     config: &Config,
     action: StartAction,
     needs_state: bool,
     effects: &mut Vec<Effect>,
-) -> Result<(Option<OperationIndex>, Option<IncomingSnapshot>), Rejected> {
+) -> Result<Agreement, Rejected> {
     let node = config.log.node;
     let last = log.last().index;
     let commit = log.commit().index;
+    // Committed operations are never cut off.
     let cut_min = commit;
     plant!(config.log.planted, CutBelowCommit, let cut_min = OperationIndex(0));
     match action {
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
-        StartAction::WaitUntil(_) => Ok((Some(commit), None)),
+        StartAction::WaitUntil(_) => Ok(Agreement::Through(commit)),
         StartAction::Restore(StateSnapshot { position, .. })
             if config.log.retain_all && position.index > commit && commit > log.base().index =>
         {
@@ -51,18 +59,20 @@ pub(super) fn agree(
             let lacks_from = needs_state.then_some(log.base().index);
             check_position(position, commit, lacks_from)
                 .and_then(|()| IncomingSnapshot::new(position, size, config.execution.executor))
-                .map(|incoming| (None, Some(incoming)))
+                .map(Agreement::Snapshot)
                 .map_err(Rejected::Protocol)
         }
-        StartAction::ResumeFrom(from) if from > commit && from <= last + 1 => Ok((Some(from - 1), None)),
+        StartAction::ResumeFrom(from) if from > commit && from <= last + 1 => {
+            Ok(Agreement::Through(from - 1))
+        }
         StartAction::ResumeFrom(from) => Err(Rejected::Protocol(anyhow!(
             "it resumes from index {from}, but this replicator has committed {commit} and holds {last}"
         ))),
         StartAction::CutTo(to) if to < cut_min => Err(Rejected::Fatal(format!(
             "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
-                 the node or of the replicator has the log of another cluster, or a different history; nothing was \
-                 dropped. Compare both with GetStatus of the other nodes; if you can lose the operations that only it has, restart the \
-                 process that has the wrong data with an empty data directory",
+             the node or of the replicator has the log of another cluster, or a different history; nothing was \
+             dropped. Compare both with GetStatus of the other nodes; if you can lose the operations that only it has, restart the \
+             process that has the wrong data with an empty data directory",
             to + 1
         ))),
         StartAction::CutTo(to) if to > last => Err(Rejected::Protocol(anyhow!(
@@ -70,7 +80,7 @@ pub(super) fn agree(
         ))),
         StartAction::CutTo(to) => {
             log.truncate(to + 1, effects);
-            Ok((Some(to), None))
+            Ok(Agreement::Through(to))
         }
     }
 }

@@ -14,10 +14,10 @@ use replicate_log::{Hello, Operation, OperationPosition, Position, Progress, Sta
 
 use super::config::Config;
 use super::effect::{Effect, Refusal, Snapshot, Story};
-use feed::Rejected;
+use feed::{Agreement, Rejected};
 use incoming::{IncomingSnapshot, Recipient};
 
-/// The open stream, if any, and what earlier streams have left behind.
+/// The node's open stream, if any, and the facts that outlast a stream.
 #[derive(Debug, Default)]
 pub(super) struct NodeLink {
     stream: Option<NodeStream>,
@@ -147,7 +147,16 @@ impl NodeLink {
         effects: &mut Vec<Effect>,
     ) -> Result<(), Rejected> {
         if let Some(stream) = &mut self.stream {
-            (stream.agreed, stream.incoming) = feed::agree(log, config, action, needs_state, effects)?;
+            match feed::agree(log, config, action, needs_state, effects)? {
+                Agreement::Through(index) => {
+                    stream.agreed = Some(index);
+                    stream.incoming = None;
+                }
+                Agreement::Snapshot(incoming) => {
+                    stream.agreed = None;
+                    stream.incoming = Some(incoming);
+                }
+            }
             self.ready_at.get_or_insert(commit);
         }
         Ok(())
@@ -238,7 +247,9 @@ impl NodeLink {
             None => Err(anyhow!("it sent a chunk of a snapshot that it did not announce")),
         };
         let begins = taken.map_err(Rejected::Protocol)?;
-        self.restores += u64::from(begins);
+        if begins {
+            self.restores += 1;
+        }
         Ok(begins)
     }
 

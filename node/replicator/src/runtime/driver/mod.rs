@@ -165,22 +165,22 @@ impl Driver {
     fn take_more(&mut self) {
         self.executor.take_queued(&mut self.core);
         for _ in 0..BATCH_EVENTS {
-            let mut some = false;
+            let mut has_taken = false;
             if let Ok((id, outcome)) = self.disk.completions.try_recv() {
                 self.core.handle(Event::Disk(id, outcome));
-                some = true;
+                has_taken = true;
             }
             if let Ok(request) = self.inbox.requests.try_recv() {
                 self.take_request(request);
-                some = true;
+                has_taken = true;
             }
             if self.core.takes_feed()
                 && let Ok(message) = self.inbox.feed.try_recv()
             {
                 self.take_from_node(message);
-                some = true;
+                has_taken = true;
             }
-            if !some {
+            if !has_taken {
                 return;
             }
         }
@@ -403,6 +403,7 @@ impl Driver {
             }
             Effect::AskReadIndex(stream, id) => {
                 if !self.send_to_node(stream, FromReplicator::ReadIndex { id: id.0 }) {
+                    // The request was not sent, so the read fails as it would if the node knew no leader.
                     let message = ToReplicator::ReadAnswer {
                         id: id.0,
                         index: None,
