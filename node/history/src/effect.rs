@@ -1,4 +1,4 @@
-//! What the log asks of its caller, and why a read can fail.
+//! The effects that the log asks its caller to carry out, and the reasons why a read can fail.
 
 use std::fmt;
 use std::time::Duration;

@@ -17,7 +17,7 @@ use crate::config::LogConfig;
 /// Decides how much of the log is dropped.
 #[derive(Debug, Default)]
 pub struct Compaction {
-    /// The node needs nothing at or below this index. It is the node's word, and may be beyond this log.
+    /// The node has said that it needs nothing at or below this index. It may be beyond this log.
     pub(super) kept: OperationIndex,
     pub(super) ages: Ages,
     volume_bytes: u64,

@@ -32,6 +32,9 @@ use retention::Distance;
 use tail::LogTail;
 use writing::Writing;
 
+/// The default of [`LogConfig::unexecuted_bytes_max`], in segments.
+const UNEXECUTED_SEGMENTS: u64 = 3;
+
 /// The operations, and how far they are committed, written and compacted. In every state,
 /// `compacted ≤ durable base ≤ base ≤ commit ≤ last`.
 #[derive(Debug)]
@@ -82,7 +85,7 @@ impl Log {
         }
     }
 
-    /// Checks what the fields state, in constant time.
+    /// Asserts the invariants that are documented at the fields. It takes constant time.
     pub fn assert_invariants(&self) {
         let compacted = self.wal.compacted_through();
         let durable_base = self.writing.durable_base().index;
@@ -237,7 +240,10 @@ impl Log {
     /// Whether the operations after `executed` exceed [`LogConfig::unexecuted_bytes_max`]. A log that keeps everything has no such limit.
     pub fn has_too_much_after(&self, executed: OperationIndex) -> bool {
         let segment = self.wal.segment_bytes();
-        let bytes_max = self.config.unexecuted_bytes_max.unwrap_or(3 * segment);
+        let bytes_max = self
+            .config
+            .unexecuted_bytes_max
+            .unwrap_or(UNEXECUTED_SEGMENTS * segment);
         !self.config.retain_all && self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
     }
 
@@ -260,8 +266,10 @@ impl Log {
         }
         let dropped = self.tail.truncate(from);
         self.writing.truncated(from, &dropped);
-        let node = self.config.node;
-        effects.push(LogEffect::Notice(LogNotice::Cut { node, from }));
+        effects.push(LogEffect::Notice(LogNotice::Cut {
+            node: self.config.node,
+            from,
+        }));
     }
 
     /// Advances the commit index to an operation in the log. The positions before it stay known until
@@ -321,7 +329,7 @@ impl Log {
         self.writing.wake_in(delay, effects);
     }
 
-    /// The delay has passed: a full disk is tried again.
+    /// Notes that the delay that the log has asked for has passed. If the disk is full, the write is tried again.
     pub fn woken(&mut self) -> Option<WalEvent<OperationRecord>> {
         self.writing.woken();
         if self.writing.is_disk_full() {
@@ -359,8 +367,10 @@ impl Log {
     /// The disk is full, or has free space again.
     pub fn disk_full_changed(&mut self, full: bool, effects: &mut dyn Effects) {
         self.writing.set_disk_full(full);
-        let node = self.config.node;
-        effects.push(LogEffect::Notice(LogNotice::DiskFull { node, full }));
+        effects.push(LogEffect::Notice(LogNotice::DiskFull {
+            node: self.config.node,
+            full,
+        }));
     }
 
     /// Everything up to `ticket` is on disk. Returns the position of a snapshot that has thereby replaced the log.
@@ -444,8 +454,8 @@ impl Log {
         }
     }
 
-    /// The log will begin after this operation. There is none if a snapshot was restored meanwhile, and it is
-    /// above `executed` if the executor has lost state meanwhile.
+    /// Takes the operation that a compaction has read, and makes it the new base. There is none if a snapshot was restored meanwhile. It
+    /// is ignored if it is above `executed`, which happens if the executor has lost state meanwhile.
     pub fn base_read_back(&mut self, operations: &[Operation], executed: OperationIndex) {
         self.compaction.read_back();
         let is_needless = |first: &&Operation| first.index > self.base.index && first.index <= executed;

@@ -6,7 +6,7 @@ use replicate_log::{Operation, OperationPosition};
 use super::Log;
 use super::record::OperationRecord;
 
-/// Who waits for a read from disk. Each has at most one read pending.
+/// The purpose of a read from disk, which tells where its result goes. Each purpose has at most one read pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// The next run for the executor.

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
 
-/// The log takes at most about this fraction of the volume, even if the limits allow more.
+/// The log takes at most about one of this many parts of the volume, even if the limits allow more.
 const VOLUME_PARTS: u64 = 4;
 /// How much is kept at most without any limit: a start reads the whole log, about a second per GiB.
 const DEFAULT_BYTES_MAX: u64 = 4 << 30;
-/// This fraction of the volume stays free, even if the limits allow more.
+/// One of this many parts of the volume stays free, even if the limits allow more.
 const FREE_PARTS: u64 = 8;
 /// More than this need not stay free.
 const FREE_BYTES_MAX: u64 = 1 << 30;
@@ -84,12 +84,12 @@ impl Retention {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Distance {
     pub(crate) operations: u64,
-    /// On disk.
+    /// The size on disk of the operations after it.
     pub(crate) bytes: u64,
     pub(crate) age: Duration,
 }
 
-/// The part of a volume that a log may take which is kept for clients, in bytes.
+/// The share of a volume that the log may take for the sake of clients, in bytes.
 pub(crate) fn share_of(volume_bytes: u64) -> u64 {
     volume_bytes / VOLUME_PARTS
 }
@@ -102,10 +102,8 @@ pub(crate) fn default_bytes(volume_bytes: u64) -> u64 {
 /// Maximum size of a log that is kept for clients, in bytes: its share, or less if the volume lacks free space.
 pub(crate) fn room_bytes(volume_bytes: u64, log_bytes: u64, free_bytes: u64) -> u64 {
     let share = share_of(volume_bytes);
-    match (volume_bytes / FREE_PARTS)
-        .min(FREE_BYTES_MAX)
-        .checked_sub(free_bytes)
-    {
+    let must_stay_free = (volume_bytes / FREE_PARTS).min(FREE_BYTES_MAX);
+    match must_stay_free.checked_sub(free_bytes) {
         None | Some(0) => share,
         Some(lacking) => share.min(log_bytes.saturating_sub(lacking)),
     }

@@ -42,7 +42,7 @@ pub struct Writing {
     /// The disk is full, so `persisted` stands still. No invariant depends on it.
     full: bool,
     /// A wake-up is pending.
-    wake: bool,
+    awaits_wake: bool,
 }
 
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl Writing {
             unwritten_bytes: 0,
             unpersisted_bytes: 0,
             full: false,
-            wake: false,
+            awaits_wake: false,
         }
     }
 
@@ -141,13 +141,14 @@ impl Writing {
 
     /// Asks for a wake-up, unless one is pending.
     pub(super) fn wake_in(&mut self, delay: Duration, effects: &mut dyn Effects) {
-        if !std::mem::replace(&mut self.wake, true) {
+        if !self.awaits_wake {
+            self.awaits_wake = true;
             effects.push(LogEffect::WakeIn(delay));
         }
     }
 
     pub(super) fn woken(&mut self) {
-        self.wake = false;
+        self.awaits_wake = false;
     }
 
     /// Whether no write is pending.
@@ -184,11 +185,9 @@ impl Writing {
 
     /// A snapshot on disk has replaced the log.
     pub(super) fn restored(&mut self, state: DurableState) {
-        let full = self.full;
-        let wake = self.wake;
         *self = Self {
-            full,
-            wake,
+            full: self.full,
+            awaits_wake: self.awaits_wake,
             ..Self::new(state.base.index, state)
         };
     }

@@ -22,6 +22,11 @@ pub(super) const BATCH_BYTES: usize = 256 << 10;
 /// The share that is taken before operations are read, as their size is not known yet. The last bytes are for numbers and the resume token.
 pub(super) const ENCODED_BYTES_MAX: usize =
     OPERATION_BYTES_MAX + ENVELOPE_BYTES_MAX + SUBMITTER_BYTES_MAX + 256;
+/// A buffer is shrunk only if that frees more than one of this many parts. Cutting a few bytes off a large block would leave a hole in the
+/// heap that is too short for the next such block.
+const SHRINK_PARTS: usize = 8;
+/// No further read begins once a batch is half full, because much of that read might not fit.
+const FULL_ENOUGH_DIVISOR: usize = 2;
 /// The number of the field `operations`, in both responses.
 const OPERATIONS_FIELD: u32 = 1;
 
@@ -76,7 +81,7 @@ pub(super) struct Draft {
 pub struct Batch {
     encoded: Arc<Encoded>,
     ranges: Vec<Range<usize>>,
-    /// What is needed to read the batch again.
+    /// Identifies the batch, so that it can be read again.
     pub span: Span,
 }
 
@@ -130,8 +135,7 @@ impl Draft {
     /// Keeps as much of the share as the operations need. `None` if there are none.
     pub(super) fn finish(self) -> Option<Arc<Encoded>> {
         let mut encoded = Some(self.encoded).filter(|it| !it.entries.is_empty())?;
-        // Cutting a few bytes off a large block would leave a hole in the heap that is too short for the next such block.
-        if encoded.bytes.len() < encoded.bytes.capacity() / 8 * 7 {
+        if encoded.bytes.len() < encoded.bytes.capacity() / SHRINK_PARTS * (SHRINK_PARTS - 1) {
             encoded.bytes.shrink_to_fit();
         }
         let lookup = encoded.subjects.capacity() + encoded.entries.capacity() * size_of::<Entry>();
@@ -145,7 +149,7 @@ impl Draft {
 
 impl Collector for Draft {
     fn bytes_wanted(&self) -> usize {
-        (self.bytes_max / 2).saturating_sub(self.encoded.bytes.len())
+        (self.bytes_max / FULL_ENOUGH_DIVISOR).saturating_sub(self.encoded.bytes.len())
     }
 
     fn fits(&self, operation: &Operation) -> bool {

@@ -1,7 +1,7 @@
 //! The progress of one read.
 //!
-//! All matches before `next` were returned, each once and in order. In history, a cursor gathers its matches itself. One without an end
-//! takes them from the tail while it keeps up with the log, and sleeps until an operation is committed that may match.
+//! All matches before `next` were returned, each once and in order. In history, a cursor gathers its matches itself. A cursor without an
+//! end takes them from the shared tail while it keeps up with the log, and sleeps until an operation is committed that may match.
 
 use std::sync::Arc;
 use std::time::Duration;

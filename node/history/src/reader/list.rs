@@ -1,4 +1,4 @@
-//! Pages of the list of subjects, as clients get them. The log is read only for what the index of subjects does not have.
+//! Pages of the list of subjects, as clients get them. The log is read only for the facts that the index of subjects lacks.
 
 use prost::Message as _;
 use raftlog_net::budget::{Client, Share};
@@ -31,7 +31,11 @@ fn memory_for(request: &v1::ListSubjectsRequest, bytes_max: usize) -> usize {
     let limit = limit_of(request);
     // The subjects are in memory twice while they are encoded.
     let subjects = 2 * (limit + 1) * ENTRY_BYTES_MAX;
-    let operations = usize::from(request.with_operations) * bytes_max.min(limit * ENCODED_BYTES_MAX);
+    let operations = if request.with_operations {
+        bytes_max.min(limit * ENCODED_BYTES_MAX)
+    } else {
+        0
+    };
     subjects + operations
 }
 
@@ -131,17 +135,19 @@ impl OperationReader {
         latest: Latest,
         with_operation: bool,
     ) -> Result<v1::ListedSubject, ReadError> {
-        let (time_micros, operation) = if let (Some(time), false) = (latest.time, with_operation) {
-            (time.0, None)
-        } else {
-            let operation = logged(self.log.look_up(latest.index).await?.ok_or(ReadError::Stopping)?);
-            (operation.time_micros, with_operation.then_some(operation))
-        };
-        Ok(v1::ListedSubject {
+        let mut listed = v1::ListedSubject {
             subject: String::from_utf8_lossy(subject).into(),
             index: latest.index.0,
-            time_micros,
-            operation,
-        })
+            ..Default::default()
+        };
+        match latest.time {
+            Some(time) if !with_operation => listed.time_micros = time.0,
+            _ => {
+                let operation = logged(self.log.look_up(latest.index).await?.ok_or(ReadError::Stopping)?);
+                listed.time_micros = operation.time_micros;
+                listed.operation = with_operation.then_some(operation);
+            }
+        }
+        Ok(listed)
     }
 }

@@ -6,7 +6,7 @@
 //! [`CommittedLog`] and the index of subjects.
 //!
 //! All batches are within a budget of bytes. It has a part for each [`Lane`], so that cursors in one lane never wait for those in another.
-//! Whoever holds a batch for long has to drop it when it is [wanted](Batch::wanted), and can [read it again](Cursor::read_again).
+//! A caller that holds a batch for long has to drop it when it is [wanted](Batch::wanted), and can [read it again](Cursor::read_again).
 //!
 //! A caller that bounds its own memory, and wants the operations themselves, [collects](Cursor::collect) them without batches.
 
@@ -52,11 +52,11 @@ const READS_MAX: usize = 64;
 /// The cursors that share a part of the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
-    /// Those at the end of the log.
+    /// The cursors at the end of the log.
     Live,
-    /// Those of calls in reserved slots.
+    /// The cursors of calls in reserved slots.
     Reserved,
-    /// All others.
+    /// All other cursors.
     Behind,
 }
 

@@ -22,7 +22,7 @@ const BYTES_PER_MATCH: usize = 48 << 10;
 /// To go backward, the log is read forward in pieces of this many operations.
 const PIECE_OPERATIONS: u64 = 1_024;
 
-/// What the index has said about the next operations of a cursor.
+/// The answer of the index about the next operations of a cursor: which of them, up to `through`, have to be read.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) through: OperationIndex,
@@ -134,7 +134,7 @@ impl OperationReader {
                 .take(usize::try_from(count).unwrap_or(usize::MAX))
             {
                 start = index;
-                count = count - 1;
+                count -= 1;
             }
         }
         if count > 0 && from <= to {
@@ -201,8 +201,8 @@ mod tests {
             let count = asked.min(piece.bytes_max / bytes).max(1);
             plan.fetched(&vec![operation.clone(); count]);
             next = piece.first + count as u64;
-            total = total + count * bytes;
-            reads = reads + 1;
+            total += count * bytes;
+            reads += 1;
         }
         (total, reads)
     }

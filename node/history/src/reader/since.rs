@@ -51,7 +51,10 @@ impl OperationReader {
                     }
                 }
                 Ok(None) => return Err(ReadError::Stopping),
-                Err(ReadError::Dropped { first, .. }) if first > middle => (low, is_sure) = (first, false),
+                Err(ReadError::Dropped { first, .. }) if first > middle => {
+                    low = first;
+                    is_sure = false;
+                }
                 Err(failed) => return Err(failed),
             }
         }

@@ -22,7 +22,9 @@ const WITH_HASH: &str = "1.";
 const WITH_TIME: &str = "2.";
 /// The time of an operation that has none, or that was dropped.
 const UNKNOWN: UnixMicros = UnixMicros(0);
-/// Hex digits of each of the three numbers that follow.
+/// A cluster, an index and a proof follow the beginning.
+const NUMBERS: usize = 3;
+/// The hex digits of each of these numbers.
 const DIGITS: usize = 16;
 
 /// A parsed token.
@@ -35,7 +37,7 @@ pub struct Token {
     proof: Proof,
 }
 
-/// What tells the operation of a token from another operation at the same index.
+/// The value that tells the operation of a token from another operation at the same index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Proof {
     RunningHash(u64),
@@ -60,7 +62,7 @@ impl Hashes {
     }
 }
 
-/// What the token of an operation is made of.
+/// The facts about an operation from which its token is made.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Seen {
     pub(super) index: OperationIndex,
@@ -85,7 +87,7 @@ impl fmt::Display for Token {
             Proof::RunningHash(hash) => (WITH_HASH, hash),
             Proof::Time(time) => (WITH_TIME, time.0),
         };
-        let mut text = [0; WITH_HASH.len() + 3 * DIGITS];
+        let mut text = [0; WITH_HASH.len() + NUMBERS * DIGITS];
         let (version, digits) = text.split_at_mut(WITH_HASH.len());
         version.copy_from_slice(beginning.as_bytes());
         let numbers = [self.cluster.get(), self.index.0, proof].map(u64::to_be_bytes);
@@ -128,7 +130,7 @@ impl Token {
     fn parsed(text: &str) -> Option<Self> {
         let (version, numbers) = text.split_at_checked(WITH_HASH.len())?;
         let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        if numbers.len() != 3 * DIGITS || !numbers.bytes().all(is_digit) {
+        if numbers.len() != NUMBERS * DIGITS || !numbers.bytes().all(is_digit) {
             return None;
         }
         let number = |at: usize| {

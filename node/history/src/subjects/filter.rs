@@ -6,7 +6,7 @@ use raftlog_application::attributes::{InvalidEnvelope, check_subject};
 use raftlog_proto::FILTERS_MAX;
 use thiserror::Error;
 
-/// Why a filter is refused. The texts leave out what the client sent.
+/// Why a filter is refused. The messages do not quote the client's subjects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum InvalidFilter {
     /// The number of subjects and prefixes, which is above the limit.
@@ -15,8 +15,8 @@ pub enum InvalidFilter {
     /// A subject or prefix is empty.
     #[error("a subject or prefix is empty: to get all operations, give neither subjects nor prefixes")]
     Empty,
-    #[error("a subject or prefix is invalid: {0}")]
     /// No subject can have this text.
+    #[error("a subject or prefix is invalid: {0}")]
     Text(#[from] InvalidEnvelope),
 }
 
@@ -28,9 +28,18 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    pub(super) fn new(text: &str, is_prefix: bool) -> Self {
-        let text = text.as_bytes().into();
-        Self { text, is_prefix }
+    pub(super) fn subject(text: &str) -> Self {
+        Self {
+            text: text.as_bytes().into(),
+            is_prefix: false,
+        }
+    }
+
+    pub(super) fn prefix(text: &str) -> Self {
+        Self {
+            text: text.as_bytes().into(),
+            is_prefix: true,
+        }
     }
 
     /// In ascending order, the subjects that match follow each other from `text` on.
@@ -55,17 +64,15 @@ impl Filter {
             1..=FILTERS_MAX => {}
             count => return Err(InvalidFilter::TooMany(count)),
         }
-        let mut patterns = Vec::new();
-        for (texts, is_prefix) in [(prefixes, true), (subjects, false)] {
-            for text in texts {
-                if text.is_empty() {
-                    return Err(InvalidFilter::Empty);
-                }
-                check_subject(text)?;
-                patterns.push(Pattern::new(text, is_prefix));
+        for text in prefixes.iter().chain(subjects) {
+            if text.is_empty() {
+                return Err(InvalidFilter::Empty);
             }
+            check_subject(text)?;
         }
-        // A prefix stays before the subject with the same text.
+        let mut patterns: Vec<_> = prefixes.iter().map(|text| Pattern::prefix(text)).collect();
+        patterns.extend(subjects.iter().map(|text| Pattern::subject(text)));
+        // The sort is stable, so a prefix stays before the subject with the same text.
         patterns.sort_by(|one, other| one.text.cmp(&other.text));
         patterns.dedup_by(|later, kept| kept.matches(&later.text));
         Ok(Some(Self(patterns.into())))
@@ -73,7 +80,7 @@ impl Filter {
 
     /// Every subject. An index has no empty subjects, but [`Filter::matches`] accepts them.
     pub(crate) fn any_subject() -> Self {
-        Self([Pattern::new("", true)].into())
+        Self([Pattern::prefix("")].into())
     }
 
     /// Whether this is one of the subjects, or has one of the prefixes.

@@ -50,7 +50,7 @@ fn read(bytes: &[u8]) -> Result<usize, Damaged> {
     let Coverage { first, last } = reader.coverage();
     for direction in [Direction::Forward, Direction::Backward] {
         let range = SearchRange::new(first, last.index, direction).expect("a file covers an operation");
-        for pattern in [Pattern::new("orders/00001", false), Pattern::new("o", true)] {
+        for pattern in [Pattern::subject("orders/00001"), Pattern::prefix("o")] {
             let mut nearest = Nearest::new(range, 3);
             reader.search(&pattern, &mut nearest)?;
             let found = nearest.found().indexes.unwrap_or_default();

@@ -4,8 +4,10 @@
 //! file (`format`) that is sorted by subject, and consecutive files are merged, so that their number grows with the logarithm of the
 //! history. Nothing of a file stays in memory.
 //!
-//! The index is derived from the log, and each of its parts says which operations it describes. Whatever no part describes is a
-//! gap: after a start, because a file was damaged or belonged to another history, or because the disk was full. A search reports a gap as
+//! The table that takes new operations is the **head**. All other tables and the files are **sealed**, and each is a **part**.
+//!
+//! The index is derived from the log, and each of its parts says which operations it describes. Operations that no part describes are a
+//! **gap**: after a start, because a file was damaged or belonged to another history, or because the disk was full. A search reports a gap as
 //! such, and never as the absence of a subject. Reads then go through the log itself, lookups and lists wait, and `upkeep` fills the gap.
 //!
 //! The index does nothing until there is a file, an operation with a subject, or a search.
@@ -104,9 +106,9 @@ struct Shared {
     needed: CancellationToken,
     subscriptions: Subscriptions,
     searches: Arc<Semaphore>,
-    /// Apart from `searches`, so that reads do not delay appends.
+    /// Lookups have their own slots, so that reads do not delay appends.
     lookups: Arc<Semaphore>,
-    /// Apart from both, because a count may go through a whole file.
+    /// Counts have their own slots, because a count may go through a whole file.
     counts: Arc<Semaphore>,
     metrics: Metrics,
 }
@@ -140,7 +142,7 @@ struct Gap {
     reached: OperationIndex,
 }
 
-/// What an index starts with.
+/// The settings and the state with which an index starts.
 #[derive(Debug)]
 pub struct IndexSetup {
     /// The number of the node, for log lines.
@@ -208,7 +210,7 @@ impl SubjectIndex {
     ) -> Result<LookedUp, NotLookedUp> {
         let patterns = subjects.iter();
         let patterns: Arc<[_]> = patterns
-            .map(|(subject, since)| (Pattern::new(subject, false), *since))
+            .map(|(subject, since)| (Pattern::subject(subject), *since))
             .collect();
         let count = patterns.len() as u64;
         self.0.metrics.lookups.inc_by(count);
@@ -249,7 +251,7 @@ impl SubjectIndex {
         answer.map_err(|Stopping| NotLookedUp::Stopping)
     }
 
-    /// Tells about the matches among the operations that are indexed from now on.
+    /// Subscribes to the matches among the operations that are indexed from now on.
     pub(crate) fn subscribe(&self, filter: Filter) -> Subscription {
         self.0.needed.cancel();
         self.0.subscriptions.subscribe(filter)
@@ -286,7 +288,7 @@ impl Shared {
         })
     }
 
-    /// Goes from part to part, as long as they tell the matches.
+    /// Searches one part after another, until it has `count` matches, the range ends, or it meets a gap.
     fn search(&self, patterns: &[Pattern], range: SearchRange, count: usize) -> Found {
         let mut all = self.search_part(patterns, range, count);
         while let Some(indexes) = all.indexes.as_mut().filter(|indexes| indexes.len() < count)
@@ -355,7 +357,7 @@ impl Shared {
 
     /// Leaves a gap in place of a file.
     fn damaged(&self, file: &Arc<IndexFile>, why: &Damaged) {
-        // Before the gap is announced, because its new file may get the same name.
+        // The file is removed before the gap is announced, because the file that fills the gap may get the same name.
         if self.parts_mut().remove(&[Part::File(Arc::clone(file))]) {
             self.discard(&file.path, why);
             self.announce();

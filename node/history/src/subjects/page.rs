@@ -55,12 +55,12 @@ impl Page {
         *subject <= *self.after || *subject < *self.prefix
     }
 
-    /// For a subject after which the page does not begin.
+    /// Whether a subject is beyond the end of the page. The subject must not be one that the page [begins after](Self::begins_after).
     pub(super) fn ends_before(&self, subject: &[u8]) -> bool {
         !subject.starts_with(&self.prefix) || self.end.as_deref().is_some_and(|end| subject > end)
     }
 
-    /// Takes an operation of a subject after which the page does not begin.
+    /// Takes an operation of a subject. The subject must not be one that the page [begins after](Self::begins_after).
     pub(super) fn offer(&mut self, subject: &[u8], latest: Latest) {
         if !self.operations.contains(&latest.index) || self.ends_before(subject) {
             return;

@@ -1,4 +1,4 @@
-//! Which operations are described where, and what upkeep that needs.
+//! The parts of the index: which operations each describes, where the gaps are, and which parts are to be written or merged next.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl Part {
     }
 }
 
-/// What describes an operation.
+/// The part of the index that describes an operation.
 pub(super) enum Located<'a> {
     Head(&'a Table),
     Sealed(Part),

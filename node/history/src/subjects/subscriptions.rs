@@ -43,7 +43,7 @@ struct NewMatches {
     last: OperationIndex,
 }
 
-/// What a subscription knows about the operations from an index on.
+/// A subscription's knowledge of the operations from an index on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum News {
     /// None before this has matched. From here on, any may have.

@@ -21,9 +21,9 @@ const SKIPPED_BYTES: u64 = 64;
 /// When a table is full.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Of the table in memory.
+    /// The size of the table in memory.
     pub bytes: usize,
-    /// Of its operations. After a restart, they are read again.
+    /// The size of its operations in the log. After a restart, they are read again.
     pub log_bytes: u64,
 }
 
@@ -91,10 +91,11 @@ impl Table {
             operations.last_time = attributes.time;
             self.bytes += INDEX_BYTES;
         } else {
-            let indexes = vec![operation.index];
-            let last_time = attributes.time;
-            self.subjects
-                .insert(subject.into(), Operations { indexes, last_time });
+            let operations = Operations {
+                indexes: vec![operation.index],
+                last_time: attributes.time,
+            };
+            self.subjects.insert(subject.into(), operations);
             self.bytes += SUBJECT_BYTES + subject.len();
         }
     }

@@ -31,6 +31,11 @@ const BUSY_DELAY: Duration = Duration::from_millis(10);
 const WRITE_DELAY: Duration = Duration::from_secs(2);
 /// The number of operations at the end of a gap that are indexed first. Later pieces adapt to the size of a table.
 const FIRST_PIECE: u64 = 1_024;
+/// After a piece has filled a table, the next has three quarters of its operations, so that it fits into one table.
+const SHRINK_NUMERATOR: u64 = 3;
+const SHRINK_DENOMINATOR: u64 = 4;
+/// If a piece this many times as large would still fit into a table, the next piece is that large.
+const GROWTH: u8 = 2;
 /// Filling a gap of this many operations takes long enough to be worth a log line.
 const LARGE_GAP: u64 = 1_000_000;
 
@@ -118,7 +123,7 @@ impl Shared {
                 last + 1
             };
             let operations = self.fetch(from, commit).await?;
-            // Only now, because the operations of a snapshot never pass the driver.
+            // This is checked after the fetch, because a snapshot may have replaced the log, and its operations never pass the driver.
             let dropped = *self.log.dropped().borrow();
             if dropped.index > last {
                 self.parts_mut().head = Table::after(dropped);
@@ -156,7 +161,8 @@ impl Shared {
         let mut piece = FIRST_PIECE;
         loop {
             let gap = self.parts().gaps(self.dropped()).last();
-            if gap.is_none() && std::mem::take(&mut is_reported) {
+            if gap.is_none() && is_reported {
+                is_reported = false;
                 info!(
                     "Node {}: the index of subjects of its replicator is complete",
                     self.node
@@ -166,7 +172,8 @@ impl Shared {
                 changed(&mut changes).await?;
                 continue;
             };
-            if last - first >= LARGE_GAP && !std::mem::replace(&mut is_reported, true) {
+            if last - first >= LARGE_GAP && !is_reported {
+                is_reported = true;
                 info!(
                     "Node {}: its replicator indexes the subjects of the operations {first} to {last}; meanwhile reads by subject are \
                      slower, and conditions may have to wait",
@@ -267,7 +274,8 @@ impl Shared {
             Err(NotWritten::Input(file, why)) => self.damaged(&file, &why),
             Err(NotWritten::Output(error)) => {
                 self.metrics.write_failures.inc();
-                if !std::mem::replace(is_failing, true) {
+                if !*is_failing {
+                    *is_failing = true;
                     warn!(
                         %error,
                         "Node {}: its replicator cannot write the index of subjects in {}: {error}; it keeps trying, and meanwhile reads \
@@ -326,14 +334,14 @@ impl Shared {
 /// The number of operations that should fill most of a table, after a `piece` has given this one.
 fn next_piece(piece: u64, table: &Table, limits: Limits) -> u64 {
     let operations = table.last.index - table.first + 1;
-    let half = Limits {
-        bytes: limits.bytes / 2,
-        log_bytes: limits.log_bytes / 2,
+    let room_to_grow = Limits {
+        bytes: limits.bytes / usize::from(GROWTH),
+        log_bytes: limits.log_bytes / u64::from(GROWTH),
     };
     if table.is_full(limits) {
-        (piece.min(operations) * 3).div_ceil(4)
-    } else if operations == piece && !table.is_full(half) {
-        piece * 2
+        (piece.min(operations) * SHRINK_NUMERATOR).div_ceil(SHRINK_DENOMINATOR)
+    } else if operations == piece && !table.is_full(room_to_grow) {
+        piece * u64::from(GROWTH)
     } else {
         piece
     }

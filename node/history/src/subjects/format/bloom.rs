@@ -9,6 +9,9 @@ const SUBJECTS_PER_BLOCK: u64 = 42;
 const BLOCKS_MAX: u64 = 1 << 18;
 /// The bits of each subject.
 const BITS: usize = 7;
+/// A block has 512 bits, so this many bits of the hash choose one of them.
+const BIT_NUMBER_BITS: usize = 9;
+const BIT_NUMBER_MASK: u128 = (1 << BIT_NUMBER_BITS) - 1;
 
 /// The number of blocks for a number of subjects.
 pub(super) fn blocks(subjects: u64) -> u64 {
@@ -40,7 +43,8 @@ impl Probe {
 
     fn bits(&self) -> impl Iterator<Item = (usize, u8)> {
         (0..BITS).map(|number| {
-            let bit = usize::try_from((self.bits >> (9 * number)) & 511).expect("9 bits");
+            let bit =
+                usize::try_from((self.bits >> (BIT_NUMBER_BITS * number)) & BIT_NUMBER_MASK).expect("9 bits");
             (bit / 8, 1 << (bit % 8))
         })
     }

@@ -12,7 +12,7 @@ use super::{Damaged, Extent};
 
 /// A node is full with the entry by which it, or its times, reach this size.
 const FULL_BYTES: usize = 4 << 10;
-/// No node is longer.
+/// No node is longer, because no entry is as long as a full node.
 pub(super) const NODE_BYTES_MAX: u64 = 2 * FULL_BYTES as u64;
 
 /// No times are longer: a varint has at most 10 bytes.
@@ -34,7 +34,7 @@ pub(super) struct Draft {
     pub(super) bytes: Vec<u8>,
     /// Empty unless it is a leaf.
     pub(super) times: Times,
-    /// Of the last entry.
+    /// The subject of the last entry.
     pub(super) subject: Vec<u8>,
     /// The lowest and the highest index; `None` while there is no entry.
     pub(super) indexes: Option<(OperationIndex, OperationIndex)>,
@@ -79,7 +79,7 @@ pub(super) struct Node {
     bytes: Vec<u8>,
     /// The number of bytes that were read.
     taken: usize,
-    /// Of the entry that was read last.
+    /// The subject of the entry that was read last.
     pub(super) subject: Vec<u8>,
 }
 

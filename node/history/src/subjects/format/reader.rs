@@ -175,9 +175,11 @@ impl<S: Source> Walk<'_, S> {
             if !page.begins_after(&node.subject) {
                 if before == node.subject && child.highest <= last {
                     // The child has a single subject, so a subject with many operations is passed without reading them.
-                    let index = child.highest;
-                    let time = None;
-                    page.offer(&node.subject, Latest { index, time });
+                    let latest = Latest {
+                        index: child.highest,
+                        time: None,
+                    };
+                    page.offer(&node.subject, latest);
                 } else if child.lowest <= last && child.highest >= first {
                     self.list(child.at, below, &before, page)?;
                 }
@@ -269,7 +271,7 @@ pub(in crate::subjects) struct Entries<'a, S> {
     walk: Walk<'a, S>,
     /// From the root to the current leaf; empty at the end.
     path: Vec<Node>,
-    /// Of the current leaf.
+    /// The times of the current leaf.
     times: Times,
     index: OperationIndex,
     time: Option<UnixMicros>,
