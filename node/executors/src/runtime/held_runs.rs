@@ -19,7 +19,8 @@ pub(crate) struct Run {
     pub(super) permit: Permit,
 }
 
-/// The permission to execute. Dropping it releases what it came with. The executor reports the executed operations before that.
+/// The permission to execute. The executor drops it to release the run or the epoch that it came with, after it has reported the executed
+/// operations.
 #[derive(Debug)]
 pub(crate) struct Permit {
     revoked: CancellationToken,

@@ -1,4 +1,4 @@
-//! What the task of every executor is connected to.
+//! The connections that the task of every executor has to the rest of the process.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub trait Source: Send + Sync {
     ) -> Option<Result<Vec<Operation>, FetchError>>;
 }
 
-/// What an executor needs of the process around it.
+/// The parts of the process that an executor needs.
 pub struct Host {
     /// The log.
     pub source: Arc<dyn Source>,

@@ -1,5 +1,7 @@
-//! What became of the operations up to the executed index, which also passes operations that are not executed here: those that are
+//! The outcomes of the operations up to the executed index. Not all of them were executed here: the index also passes operations that are
 //! parked or given up, that the leader's replicator executes, or that a snapshot covers.
+//!
+//! Outcomes are kept as **runs**: consecutive operations with the same outcome.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Hashes of the results that the state machine gave for its last operations. Replicas whose results differ have diverged.
 //!
 //! They are kept in memory only. After a restart of this process or a change of the cluster, the results of earlier operations are
-//! unknown. After a restore, those in the snapshot are.
+//! unknown. After a restore, the results of the operations in the snapshot are unknown.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -70,7 +70,7 @@ struct RecentHashes {
     applied: OperationIndex,
     /// Index of the first hash.
     first: OperationIndex,
-    /// Of consecutive operations.
+    /// The hashes of consecutive operations.
     hashes: VecDeque<u64>,
     /// The first hashes of operations whose results have changed since, at most [`OPERATIONS_MAX`]. Clients may have acted on those
     /// results, so an entry stays until its operation gives that result again.
@@ -118,14 +118,14 @@ impl RecentHashes {
         let (again, new) = hashes.split_at(again.min(hashes.len()));
         let mut changed = None;
         for (index, &hash) in first.through(applied).zip(again) {
-            let is_as_first = self.acknowledged.get(&index) == Some(&hash);
-            if is_as_first {
+            let is_first_result_again = self.acknowledged.get(&index) == Some(&hash);
+            if is_first_result_again {
                 self.acknowledged.remove(&index);
             }
             // Earlier operations are too old to be remembered.
             let Some(kept) = self.at(index) else { continue };
             let before = std::mem::replace(kept, hash);
-            if !is_as_first && ![hash, UNKNOWN].contains(&before) {
+            if !is_first_result_again && before != hash && before != UNKNOWN {
                 changed.get_or_insert(index);
                 if self.acknowledged.len() < OPERATIONS_MAX {
                     self.acknowledged.entry(index).or_insert(before);
@@ -215,13 +215,13 @@ impl ResultHashes {
 
     /// The known results of `cluster` from an operation on.
     pub fn known(&self, cluster: Option<ClusterId>, from: OperationIndex) -> Known {
-        let (may_differ, (first, hashes)) = {
-            let mut kept = self.kept();
-            if kept.cluster.is_none() || kept.cluster != cluster {
-                return Known::default();
-            }
-            (kept.may_differ, kept.since(from))
-        };
+        let mut kept = self.kept();
+        if kept.cluster.is_none() || kept.cluster != cluster {
+            return Known::default();
+        }
+        let may_differ = kept.may_differ;
+        let (first, hashes) = kept.since(from);
+        drop(kept);
         let results = runs(first, &hashes);
         Known { may_differ, results }
     }

@@ -18,6 +18,9 @@ use replicate_log::OperationResult;
 
 /// Bytes of all results together.
 const KEPT_BYTES_MAX: usize = 64 << 20;
+/// Dropping early results makes room down to this size. It frees a quarter at once, because each time it has to go through the results
+/// that were dropped before.
+const AFTER_DROP_BYTES: usize = KEPT_BYTES_MAX / 4 * 3;
 /// Bytes of results in one message.
 const MESSAGE_BYTES: usize = 1 << 20;
 /// Approximate size of a result without its bytes.
@@ -47,14 +50,15 @@ struct RecentResults {
     results: VecDeque<(OperationIndex, Bytes)>,
     /// Operations after the executed index that are done: at most the window of the scheduler.
     early: BTreeMap<OperationIndex, Early>,
-    /// Of `results` and `early`.
+    /// The size of `results` and `early`.
     bytes: usize,
 }
 
+/// An operation that is done, although the executed index has not reached it.
 #[derive(Debug)]
 enum Early {
     Executed(Option<Bytes>),
-    /// The outcomes say what has become of it.
+    /// The operation is parked, dropped or skipped. The outcomes say which.
     Settled,
 }
 
@@ -68,19 +72,18 @@ impl Early {
 }
 
 impl RecentResults {
-    /// Takes the result of an operation that is no longer early out of the count.
+    /// Subtracts the size of an entry that has left `early` from `bytes`. Returns its result.
     fn uncount(&mut self, early: Option<Early>) -> Option<Bytes> {
         let result = early?.into_result()?;
         self.bytes -= result.len() + FIXED_BYTES;
         Some(result)
     }
 
-    /// Drops early results, oldest first, until a quarter of the room is free after `bytes` more: each call passes over those that are
-    /// dropped already. Returns their number.
+    /// Drops early results, oldest first, until `bytes` more fit into [`AFTER_DROP_BYTES`]. Returns their number.
     fn drop_early(&mut self, bytes: usize) -> u64 {
         let mut dropped = 0;
         for early in self.early.values_mut() {
-            if self.bytes + bytes <= KEPT_BYTES_MAX / 4 * 3 {
+            if self.bytes + bytes <= AFTER_DROP_BYTES {
                 break;
             }
             if let Early::Executed(result) = early

@@ -60,7 +60,7 @@ pub(super) enum Request {
         answer: oneshot::Sender<Result<u64, CommandError>>,
     },
     RetentionUsed {
-        /// Their indexes and ages.
+        /// The index and the age of each operation.
         operations: Vec<(OperationIndex, Duration)>,
         answer: oneshot::Sender<Vec<f64>>,
     },
@@ -244,9 +244,9 @@ impl Handle {
     pub(super) async fn content_hash(&self, index: OperationIndex) -> Result<Option<u64>, Stopping> {
         let _slot = self.lookups.acquire().await.map_err(|_| Stopping)?;
         let last = index.saturating_add(OPERATIONS_MAX as u64 - 1);
-        // Most submissions have a single operation.
         let mut hash = ContentHash::default();
         let mut next = index;
+        // Most submissions have a single operation, so the first fetch returns only one.
         let mut bytes_max = 1;
         while let Ok((operations, _)) = self.fetch(next, last, bytes_max).await?
             && !operations.is_empty()

@@ -20,6 +20,8 @@ use serde::Serialize;
 const FILE: &str = "dead-letters.jsonl";
 /// The older file.
 const OLD_FILE: &str = "dead-letters.old.jsonl";
+/// The limit for dead letters is divided among the newer and the older file.
+const FILES: u64 = 2;
 
 #[derive(Debug, Serialize)]
 struct Letter<'a> {
@@ -91,7 +93,7 @@ impl DeadLetters {
         file.sync_data()?;
         Ok(Self {
             directory: directory.to_owned(),
-            file_bytes_max: bytes_max / 2,
+            file_bytes_max: bytes_max / FILES,
             file,
             bytes,
         })
@@ -112,7 +114,7 @@ impl DeadLetters {
         line.push(b'\n');
         let bytes = line.len() as u64;
         if !self.has_its_name()? {
-            *self = Self::open(&self.directory, self.file_bytes_max * 2)?;
+            *self = Self::open(&self.directory, self.file_bytes_max * FILES)?;
         }
         let mut deletes_oldest = false;
         if self.bytes > 0 && self.bytes.saturating_add(bytes) > self.file_bytes_max {

@@ -73,7 +73,6 @@ impl CallingSetup {
                 %error,
                 "Node {node}: cannot open the dead letters in {}: {error}; make them writable, or move them away, before a \
                  dead letter has to be recorded",
-
                 directory.display()
             );
         }
@@ -97,9 +96,9 @@ pub(super) fn start(endpoint: impl Endpoint, link: Link, setup: CallingSetup) ->
 }
 
 pub(super) struct CallingExecutor<E> {
-    /// Makes no attempts: the other endpoints are made from it.
+    /// This endpoint makes no attempts. The others are made from it.
     model: E,
-    /// The last has been used last.
+    /// The endpoints that make no attempt now. The last is the one that was used most recently.
     idle: Vec<E>,
     tasks: JoinSet<Finished<E>>,
     /// Absent while this replicator does not execute.
@@ -324,7 +323,7 @@ impl<E: Endpoint> CallingExecutor<E> {
                 has_recorded |= matches!(effect, Effect::Record { .. });
                 self.act(effect).await;
             }
-            // The status changes first: whoever sees the progress also sees that a failure is over.
+            // The status changes first, so that anybody who sees the progress also sees that a failure is over.
             self.reporter
                 .show(self.epoch.as_ref()?.scheduler.status(), report.as_ref());
             if let Some(report) = report {
@@ -334,6 +333,7 @@ impl<E: Endpoint> CallingExecutor<E> {
                 self.act(load).await;
             }
             if !has_recorded {
+                // Without a dead letter, the scheduler has had no new event, so it has no further effects.
                 return wake_at.map(|time| self.started + (time - Time::default()));
             }
         }

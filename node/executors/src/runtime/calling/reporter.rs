@@ -89,7 +89,8 @@ impl Reporter {
         self.metrics.show(&now);
         self.show_failure(&now, executed > 0);
         self.show_parking_full(now.is_parking_full);
-        // In log order, the executed index says the same. The node relies on the 0: it asks for no outcomes ahead of that index.
+        // If operations complete in log order, the executed index counts them, and this count stays 0. The node relies on that: while it
+        // is 0, the node asks for no outcomes ahead of the executed index.
         if !self.is_serial {
             self.completed += executed + parked;
         }

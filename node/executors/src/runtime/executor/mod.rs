@@ -119,7 +119,7 @@ pub struct Executor {
     /// The core limits their number.
     commands: BTreeMap<CommandId, oneshot::Sender<Result<u64, CommandError>>>,
     last_command: u64,
-    /// What the status has said of parked operations.
+    /// The state of parking at the last call of [`Executor::has_new_status`].
     parking: (ParkedCounts, Option<Obstacle>),
     /// The revision of the parked set that the outcomes agree with.
     parking_revision: u64,

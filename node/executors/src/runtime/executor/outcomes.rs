@@ -27,7 +27,7 @@ impl Executor {
         }
     }
 
-    /// Runs will have these operations, and the executor passes them.
+    /// Records the outcomes of the operations after the executed index that the executor takes over, and therefore will not execute.
     pub(super) fn note_takeover(&mut self, takeover: &Takeover, core: &impl Core) {
         let parked = takeover.parked.iter().map(|entry| entry.index);
         let passed = parked.chain(takeover.settled.iter().copied());
@@ -72,14 +72,17 @@ impl Executor {
         let parking = core.parking();
         self.outcomes.passed(core.executed());
         // A later leader's replicator may have executed or dropped operations that this replicator has parked.
-        if std::mem::replace(&mut self.parking_revision, parking.revision()) != parking.revision() {
+        if self.parking_revision != parking.revision() {
+            self.parking_revision = parking.revision();
             self.outcomes
                 .revise(ExecutionOutcome::Parked, |index| match parking.cause(index) {
                     None | Some(Cause::Unknown) => ExecutionOutcome::Elsewhere,
                     Some(cause) => cause.into(),
                 });
         }
-        let has_parking_changed = std::mem::replace(&mut self.parking, parking.status()) != self.parking;
+        let parking_status = parking.status();
+        let has_parking_changed = self.parking != parking_status;
+        self.parking = parking_status;
         let has_task_changed = std::mem::take(&mut self.has_status_changed);
         self.outcomes.take_change() || has_parking_changed || has_task_changed
     }
@@ -102,7 +105,7 @@ impl Executor {
             unavailable: obstacle.as_ref().map(Obstacle::to_string).unwrap_or_default(),
         });
         if let Some(obstacle @ Obstacle::FlagMissing) = obstacle {
-            // So that leadership moves to a member that can execute.
+            // The status shows this as a failure, so that leadership moves to a member that can execute.
             status.failure = Some(ExecutorFailure {
                 kind: ExecutorFailureKind::Failed.into(),
                 message: obstacle.to_string(),
@@ -154,8 +157,14 @@ impl Executor {
             (cause, _) => cause,
         };
         match result.not_executed {
-            Some(Cause::Skipped) => (result.skipped, result.result) = (Some(true), None),
-            Some(Cause::Parked | Cause::Dropped) => (result.skipped, result.result) = (None, None),
+            Some(Cause::Skipped) => {
+                result.skipped = Some(true);
+                result.result = None;
+            }
+            Some(Cause::Parked | Cause::Dropped) => {
+                result.skipped = None;
+                result.result = None;
+            }
             // The set would have the operation if any replicator had skipped it.
             None if self.config.executor.can_give_up() => result.skipped = Some(false),
             Some(Cause::Unknown) | None => {}

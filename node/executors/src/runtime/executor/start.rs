@@ -26,7 +26,7 @@ use crate::runtime::results::Results;
 use crate::runtime::spans::RunSpans;
 use crate::runtime::state_machine::StateMachine;
 
-/// What an executor starts with.
+/// The settings and the surroundings with which an executor starts.
 pub struct Setup<'a> {
     /// Which executor.
     pub executor: &'a ExecutorConfig,

@@ -39,6 +39,8 @@ const PROTOCOL_VERSION: u32 = outputs::VERSION;
 const TIMERS_VERSION: u32 = 2;
 /// Weight of the operations in one message, which exceeds the size of their encoding; a longer operation is sent alone.
 const MESSAGE_BYTES: usize = 1 << 20;
+/// Besides the runs, this much work may wait: one copy, and one fetch of outputs.
+const OTHER_WORK_MAX: usize = 2;
 /// Messages that wait for flow control.
 const MESSAGES_MAX: usize = 2;
 /// Timeout for a query.
@@ -90,11 +92,12 @@ impl StateMachine {
             next = next_mode(&mut self.requests) => return next,
             () = refuse_all(&mut self.queries) => return Next::Stop,
         };
-        let (cluster, (client, requests, responses, position)) = match opened {
+        let (cluster, opened) = match opened {
             Some((cluster, Ok(opened))) => (cluster, opened),
             Some((_, Err(failure))) => return Next::Wait(failure),
             None => return Next::Stop,
         };
+        let position = opened.position;
         self.hashes.attach(Attached {
             cluster,
             applied: OperationIndex(position.applied_index),
@@ -103,8 +106,7 @@ impl StateMachine {
         });
         self.report_changed_result();
         self.report_flaws(&position);
-        // Besides the runs, a copy and a fetch of outputs may wait.
-        let (work, queue) = mpsc::channel(self.runs_max.saturating_add(2));
+        let (work, queue) = mpsc::channel(self.runs_max.saturating_add(OTHER_WORK_MAX));
         let attached = FromMachine::Attached {
             serves: cluster,
             applied: OperationIndex(position.applied_index),
@@ -121,9 +123,9 @@ impl StateMachine {
             self.clear_connection_failure(OperationIndex(position.applied_index));
         }
         let mut stream = ApplyStream {
-            client,
-            requests,
-            responses,
+            client: opened.client,
+            requests: opened.requests,
+            responses: opened.responses,
             work: queue,
             version: position.protocol_version,
             queue: VecDeque::new(),
@@ -209,7 +211,8 @@ impl StateMachine {
                 Ok(())
             }
             StreamEvent::Fetched(fetched) => {
-                // With an index, the failure outlasts the next connection, which shows nothing about this call.
+                // The failure gets an index, so that the next successful connection does not clear it. Connecting shows nothing about
+                // this call.
                 let fetched = fetched.map_err(|why| Next::Wait(Failure::at(stream.applied, why)))?;
                 self.report(FromMachine::Event(ExecutorEvent::Outputs(fetched)))
                     .await
@@ -408,12 +411,13 @@ fn applied(operation: Operation) -> AppliedOperation {
     }
 }
 
-type Opened = (
-    StateMachineClient<Channel>,
-    mpsc::Sender<ApplyRequest>,
-    Streaming<ApplyResponse>,
-    ApplyPosition,
-);
+/// An Apply stream on which the state machine has answered the hello with its position.
+struct Opened {
+    client: StateMachineClient<Channel>,
+    requests: mpsc::Sender<ApplyRequest>,
+    responses: Streaming<ApplyResponse>,
+    position: ApplyPosition,
+}
 
 async fn open(url: &str, node: NodeNumber, cluster: ClusterId) -> Result<Opened, Failure> {
     let mut client = connect(url).await?;
@@ -443,7 +447,12 @@ async fn open(url: &str, node: NodeNumber, cluster: ClusterId) -> Result<Opened,
     match first.and_then(|first| first.message) {
         Some(apply_response::Message::Position(position)) => {
             check(&position)?;
-            Ok((client, requests, responses, position))
+            Ok(Opened {
+                client,
+                requests,
+                responses,
+                position,
+            })
         }
         Some(apply_response::Message::Failed(ApplyFailed { index, message })) => {
             Err(Failure::at(OperationIndex(index), first_line(&message)))

@@ -58,7 +58,7 @@ impl StateMachine {
     }
 }
 
-/// Names appear in commands that users copy.
+/// Makes the name of a field safe for a shell, because it appears in commands that users copy.
 fn plain(field: &str) -> String {
     let mut name = field.replace(|it: char| !it.is_ascii_alphanumeric() && !".-".contains(it), "_");
     name.truncate(NAME_BYTES_MAX);

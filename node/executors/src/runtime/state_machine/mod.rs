@@ -19,7 +19,7 @@ use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, RestoreProgress};
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_text::root_cause;
-use raftlog_time::{Backoff, UnixMicros};
+use raftlog_time::{Backoff, UnixMicros, jitter};
 use replicate_log::WhyRefused;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -70,7 +70,7 @@ pub(crate) enum Work {
 /// Reports to the driver.
 #[derive(Debug)]
 pub(crate) enum FromMachine {
-    /// For the core as it is.
+    /// An event that is passed to the core unchanged.
     Event(ExecutorEvent),
     Attached {
         /// The cluster that the hello named.
@@ -85,7 +85,6 @@ pub(crate) enum FromMachine {
         /// Takes work until the state machine is detached.
         work: mpsc::Sender<Work>,
     },
-
     Executed {
         through: OperationIndex,
         /// The earliest deadline of the state after that operation.
@@ -93,7 +92,6 @@ pub(crate) enum FromMachine {
         /// The number of its newest output.
         last_output: u64,
     },
-
     Copied(Option<Spool>),
 }
 
@@ -111,7 +109,7 @@ pub(crate) struct StateMachine {
     url: String,
     /// The directory for copies of the state.
     directory: PathBuf,
-    /// More runs than the core hands out.
+    /// The capacity of the queue for runs, which is more than the core hands out.
     runs_max: usize,
     requests: mpsc::Receiver<ToMachine>,
     reports: mpsc::Sender<FromMachine>,
@@ -154,8 +152,11 @@ impl Failure {
     }
 
     fn at(index: OperationIndex, message: String) -> Self {
-        let kind = ExecutorFailureKind::Failed;
-        Self { index, message, kind }
+        Self {
+            index,
+            message,
+            kind: ExecutorFailureKind::Failed,
+        }
     }
 
     /// Released versions of `raftctl explain` match the first two words.
@@ -239,7 +240,7 @@ impl StateMachine {
                 attempts,
             });
         });
-        let until = Instant::now() + wait.mul_f64(0.5 + rand::random::<f64>() / 2.0);
+        let until = Instant::now() + jitter(wait, rand::random());
         loop {
             tokio::select! {
                 () = sleep_until(until) => return Next::Apply,

@@ -94,9 +94,11 @@ impl StateMachine {
                     }
                     progress.received_bytes = progress.received_bytes.saturating_add(bytes as u64);
                     self.restore_status(Some(progress));
-                    let restore = snapshot.id;
-                    self.report(FromMachine::Event(ExecutorEvent::RestoreTaken { restore, bytes }))
-                        .await?;
+                    let taken = ExecutorEvent::RestoreTaken {
+                        restore: snapshot.id,
+                        bytes,
+                    };
+                    self.report(FromMachine::Event(taken)).await?;
                 }
                 ToMachine::RestoreAbort(restore) if restore == snapshot.id => return Err(Next::Apply),
                 ToMachine::RestoreBegin(restore) => return Err(Next::Restore(restore)),

@@ -86,7 +86,7 @@ async fn last_contact<F: Future<Output = bool> + Send + 'static>(
     }
     checks.last = Some(Instant::now());
     let confirmed = confirm();
-    // In a task of its own: this watch may end before the answer, and the others would take that for silence.
+    // The check runs in a task of its own. This watch may end before the answer, and the others would take a missing answer for silence.
     let checking = tokio::spawn(async move {
         if timeout(CHECK_INTERVAL, confirmed).await == Ok(true) {
             checks.contact = Instant::now();

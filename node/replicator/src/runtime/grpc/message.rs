@@ -1,6 +1,7 @@
 //! Hands a message of a watch or read to its connection, in pieces.
 //!
-//! A client that does not read costs a piece, and no batch: the batch is given up when others need its memory, and read again later.
+//! A client that does not read holds the memory of one piece, and not that of a batch: the batch is given up when others need its memory,
+//! and is read again later.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -193,7 +193,8 @@ impl OperationLog for OperationLogService {
             Sight::Full | Sight::Limited => filter(&request.subjects, &request.subject_prefixes)?,
         };
         let from = OperationIndex(request.from_index.max(1));
-        let [limit, last] = [request.limit, request.last].map(|count| Some(count).filter(|count| *count > 0));
+        let limit = (request.limit > 0).then_some(request.limit);
+        let last = (request.last > 0).then_some(request.last);
         if limit.is_some() && last.is_some() {
             return Err(wire::invalid("give limit or last, not both"));
         }
@@ -279,7 +280,7 @@ impl OperationLog for OperationLogService {
     }
 }
 
-/// Checks what the client asks for, unless the node has done that and relays the call.
+/// Checks that the client may make this request, unless the node has done that and relays the call.
 fn check<M>(
     request: &mut Request<M>,
     check: impl FnOnce(&Reader, &mut M) -> Result<Sight, Status>,
@@ -342,14 +343,12 @@ fn range(
         );
         return Err(status(Code::OutOfRange, reason::OUT_OF_RANGE, message));
     }
-    Ok((
-        from,
-        if to == OperationIndex(0) {
-            commit
-        } else {
-            to.min(commit)
-        },
-    ))
+    let last = if to == OperationIndex(0) {
+        commit
+    } else {
+        to.min(commit)
+    };
+    Ok((from, last))
 }
 
 fn no_leader_status(error: &ReadIndexError) -> Status {

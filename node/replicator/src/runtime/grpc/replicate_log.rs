@@ -48,6 +48,8 @@ const CHUNKS_MAX: usize = 1;
 /// Maximum number of queued messages with results, of up to 1 MiB each. This is more than all results that
 /// are kept.
 const RESULTS_MAX: usize = 128;
+/// The highest commit index that a call may have. No log gets that long, and the core can add to it without an overflow.
+const COMMIT_INDEX_MAX: u64 = u64::MAX / 2;
 
 /// See [`Replicator`].
 pub(in crate::runtime) struct ReplicatorService {
@@ -164,8 +166,7 @@ impl Replicator for ReplicatorService {
         let request = call
             .request
             .ok_or_else(|| wire::invalid("the call has no request"))?;
-        // No log gets that long, and the core adds to this index.
-        if call.commit_index > u64::MAX / 2 {
+        if call.commit_index > COMMIT_INDEX_MAX {
             return Err(wire::invalid("the commit index is too high"));
         }
         let caller = call.caller.unwrap_or_default();

@@ -12,11 +12,11 @@ use tokio_stream::wrappers::WatchStream;
 
 pub(super) struct Reports {
     progresses: WatchStream<Progress>,
-    /// A progress that waits for a status to be sent.
+    /// A progress that is sent after the status that precedes it.
     progress: Option<Progress>,
-    /// Has seen the statuses that were sent.
+    /// This receiver has seen the statuses that were sent.
     status: watch::Receiver<Option<ExecutorStatus>>,
-    /// Only wakes the task.
+    /// This stream serves only to wake the task when the status changes.
     status_changes: WatchStream<Option<ExecutorStatus>>,
 }
 

@@ -28,7 +28,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// A call with a filter and an end says this often how far it has searched, because its client has a time limit for each message.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What all calls of a port share.
+/// Starts the tasks of the watches and reads of a port, and has the state that they share.
 pub(super) struct Sender {
     pub(super) reader: Arc<OperationReader>,
     pub(super) watchers: Watchers,
@@ -36,20 +36,20 @@ pub(super) struct Sender {
     pub(super) stopping: CancellationToken,
 }
 
-/// What a call asks for, beyond its operations.
+/// The options of a watch or read, apart from the operations that its cursor selects.
 #[derive(Default)]
 pub(super) struct Call {
     /// Absent for a read.
     pub(super) watch: Option<Watch>,
-    /// The token that continues after what was sent, once it is known.
+    /// The token that continues after the operations that were sent, once it is known.
     pub(super) token: Option<Token>,
     /// The operation of the client's token is not known to be in this log yet.
     pub(super) is_unchecked: bool,
-    /// It gets a message whenever it has been idle for some time.
+    /// The call gets a message whenever it has been idle for some time.
     pub(super) keep_alive: bool,
-    /// It gets at least one message, which shows that its filter, time, `limit` or `last` was not ignored.
+    /// The call gets at least one message, which shows the client that its filter, time, `limit` or `last` was not ignored.
     pub(super) needs_message: bool,
-    /// Where it has begun, if it has a time.
+    /// The index at which the call has begun, if it has asked for a time.
     pub(super) since_index: Option<OperationIndex>,
 }
 
@@ -90,7 +90,8 @@ impl Sender {
 }
 
 impl Sending {
-    /// A client that does not read up to the final status keeps its slot, because its connection still uses memory.
+    /// Sends all operations, and then the final status. A client that does not read up to that status keeps its slot, because its
+    /// connection still uses memory.
     async fn run(mut self) {
         let sender = Arc::clone(&self.sender);
         let mut closed = pin!(self.outlet.closed());
@@ -103,7 +104,8 @@ impl Sending {
         if let Err(status) = &ended {
             sender.watchers.ended(status);
         }
-        // If the batch of the last message was given up and then dropped, the status follows a part of the message.
+        // The last message may be unfinished, so its rest is sent first. If its operations can no longer be read, the status follows a part
+        // of the message.
         if let Some(message) = &mut self.message {
             tokio::select! {
                 sent = message.send(&mut self.outlet, &self.cursor, sender.reader.copies()) => {
@@ -180,12 +182,12 @@ impl Sending {
         let is_first = self.message.is_none();
         let silence = self.sent_at.elapsed();
         if self.cursor.end().is_none() {
-            // The first is sent at once, because some proxies hold back the start of a response until then.
+            // The first message is sent at once, because some proxies hold back the start of a response until then.
             let begins = is_first && matches!(step, Step::Idle);
             begins && (self.call.needs_message || self.call.keep_alive)
                 || self.call.keep_alive && silence >= KEEP_ALIVE_INTERVAL
         } else {
-            // The last says how far the search has reached.
+            // The last message says how far the search has reached.
             self.call.needs_message && (self.cursor.is_done() || silence >= PROGRESS_INTERVAL)
         }
     }
@@ -217,7 +219,7 @@ impl Sending {
             sent = message.send(&mut self.outlet, &self.cursor, self.sender.reader.copies()) => sent?,
             dropped = self.cursor.overtaken(), if !self.cursor.is_done() => return Err(dropped.into()),
         }
-        // Only now: the operations of a message that the client does not take are its lag.
+        // The progress is recorded only after the write, so that a message that the client does not take counts as lag.
         if let Some(watch) = &self.call.watch {
             watch.set_next(self.cursor.next());
         }

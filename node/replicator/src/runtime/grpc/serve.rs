@@ -38,6 +38,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_mins(1);
 /// A connection may have this many calls more than there are slots for readers. A client waits for a stream beyond that, instead of
 /// getting an answer.
 const OTHER_STREAMS_MAX: u32 = 128;
+/// The node's pulls wait on one connection. It gets as many streams again, so that some are left for acknowledgements and other calls.
+const CONSUMER_STREAMS_MAX: u32 = 2 * PULLS_MAX;
 
 /// The services of a port, in addition to health and reflection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,8 +86,11 @@ pub(in crate::runtime) async fn serve(
 ) -> Result<(), tonic::transport::Error> {
     let connections = shared.connections;
     let guard = shared.guard;
-    // The node's pulls wait on one connection, and must leave streams for its acknowledgements.
-    let consumer_calls = if services.replicator { 2 * PULLS_MAX } else { 0 };
+    let consumer_calls = if services.replicator {
+        CONSUMER_STREAMS_MAX
+    } else {
+        0
+    };
     let streams_max = shared.watchers.calls_max().max(consumer_calls) + OTHER_STREAMS_MAX;
     let server = http2::server()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 
 /// Maximum number of watches in `/status`. Those that lag furthest behind come first.
 const LISTED_MAX: usize = 20;
-/// Instead of the next operation of a watch that waits for a match.
+/// Stored in place of the next operation while a watch waits for a match. No operation has this index, and an atomic cannot hold an `Option`.
 const IDLE: u64 = 0;
 /// Quantiles of the lag in the metrics, as per cent and as the label.
 const QUANTILES: [(usize, &str); 3] = [(50, "0.5"), (90, "0.9"), (100, "1")];
