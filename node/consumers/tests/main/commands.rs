@@ -14,7 +14,7 @@ const COMMANDS: [(Command, &str); 5] = [
     (|rig| rig.retrying(&[]), "a:1"),
     (|rig| rig.dropping(&[1]), "a:2"),
     (|rig| rig.resetting(At::Index(2)), "a:2"),
-    (|rig| rig.declaring(filtered(&["a", "b"], &[]), true), "b:3"),
+    (|rig| rig.updating(filtered(&["a", "b"], &[])), "b:3"),
     (Rig::deleting, "NO_SUCH_CONSUMER"),
 ];
 
@@ -88,10 +88,7 @@ fn an_uncommitted_command_holds_up_only_the_answers_about_its_consumer() {
     let mut rig = parked();
     let first = std::mem::replace(&mut rig.name, "second".into());
     rig.commits = false;
-    let held = [
-        rig.send(rig.declaring(defaults(), false)),
-        rig.send(rig.getting()),
-    ];
+    let held = [rig.send(rig.declaring(defaults())), rig.send(rig.getting())];
     rig.name = first;
     assert_eq!(outcome(rig.declare(defaults())), "OK");
     rig.wait(SECOND);
@@ -110,7 +107,7 @@ fn a_late_release_and_another_filter_leave_a_queue_parked() {
     rig.wait(31 * SECOND);
     assert!(rig.end(&lease, raftlog_proto::v1::LeaseAction::Release));
     assert_eq!(rig.status().parked, 1);
-    rig.ask(rig.declaring(settings(&["b/"]), true)).unwrap();
+    rig.ask(rig.updating(settings(&["b/"]))).unwrap();
     assert_eq!(rig.status().parked, 1);
 }
 
@@ -155,9 +152,9 @@ fn a_consumer_that_is_created_again_begins_anew_and_deleting_ends_pulls() {
     let mut rig = parked();
     let pull = rig.send(rig.pulling(1, 1, 20_000));
     let requests = [
-        rig.declaring(filtered(&["a"], &["b/"]), false),
+        rig.declaring(filtered(&["a"], &["b/"])),
         rig.deleting(),
-        rig.declaring(defaults(), false),
+        rig.declaring(defaults()),
     ];
     let calls = requests.map(|request| rig.send(request));
     assert_eq!(calls.map(|id| outcome(rig.answer(id))), ["OK"; 3]);

@@ -32,16 +32,23 @@ struct Shape {
     slots: usize,
     operations: u32,
     ended: usize,
-    /// The oldest leases end first. Otherwise any do, so that the queues drift apart.
-    is_even: bool,
+    ending: Ending,
 }
 
-fn shape(slots: usize, operations: u32, ended: usize, is_even: bool) -> Shape {
+/// The order in which workers end their leases.
+#[derive(Debug, Clone, Copy)]
+enum Ending {
+    OldestFirst,
+    /// The queues drift apart.
+    Random,
+}
+
+fn shape(slots: usize, operations: u32, ended: usize, ending: Ending) -> Shape {
     Shape {
         slots,
         operations,
         ended,
-        is_even,
+        ending,
     }
 }
 
@@ -53,12 +60,9 @@ fn work(rig: &mut Rig, shape: Shape, mut left: usize) -> usize {
     while left > 0 {
         held.extend(rig.pull_all(shape.slots - held.len(), shape.operations));
         assert!(!held.is_empty(), "{left} operations are not delivered");
-        let ended = (0..shape.ended.min(held.len())).filter_map(|_| {
-            if shape.is_even {
-                held.pop_front()
-            } else {
-                held.swap_remove_back(random.random_range(0..held.len()))
-            }
+        let ended = (0..shape.ended.min(held.len())).filter_map(|_| match shape.ending {
+            Ending::OldestFirst => held.pop_front(),
+            Ending::Random => held.swap_remove_back(random.random_range(0..held.len())),
         });
         let (bad, good): (Vec<_>, Vec<_>) = ended.partition(|lease| lease.subject.starts_with("bad"));
         count += bad.len() + good.len();
@@ -91,13 +95,13 @@ fn check(rig: &Rig, what: &str, times_max: f64, reads_max: usize) {
 #[test]
 fn a_thousand_subjects_in_round_robin() {
     for (shape, times_max, reads_max) in [
-        (shape(16, 1, 16, true), 1.0, 40),
-        (shape(256, 100, 64, true), 1.0, 40),
-        (shape(256, 1, 64, false), 1.0, 40),
-        (shape(1_024, 1, 1_024, true), 2.0, 200),
+        (shape(16, 1, 16, Ending::OldestFirst), 1.0, 40),
+        (shape(256, 100, 64, Ending::OldestFirst), 1.0, 40),
+        (shape(256, 1, 64, Ending::Random), 1.0, 40),
+        (shape(1_024, 1, 1_024, Ending::OldestFirst), 2.0, 200),
         // Some refills of all queues bring little, and single queues are refilled instead.
-        (shape(2_000, 100, 100, true), 3.0, BACKLOG / 10),
-        (shape(2_000, 1, 100, false), 4.0, BACKLOG / 6),
+        (shape(2_000, 100, 100, Ending::OldestFirst), 3.0, BACKLOG / 10),
+        (shape(2_000, 1, 100, Ending::Random), 4.0, BACKLOG / 6),
     ] {
         let mut rig = backlog(&numbered("s", 1_000).repeat(BACKLOG / 1_000), defaults());
         work(&mut rig, shape, BACKLOG);
@@ -115,7 +119,7 @@ fn one_queue_with_leases_of_a_hundred() {
                 ..defaults()
             },
         );
-        let leases = work(&mut rig, shape(4, 100, 1, true), BACKLOG);
+        let leases = work(&mut rig, shape(4, 100, 1, Ending::OldestFirst), BACKLOG);
         assert!(leases <= BACKLOG / 80, "{leases} leases");
         check(&rig, &format!("{order:?}"), times_max, 160);
     }
@@ -158,7 +162,7 @@ fn others_beside_a_thousand_failing_subjects() {
         })
         .unwrap();
         let slots = if bytes == 720 { 16 } else { 1 };
-        let retries = work(&mut rig, shape(slots, 1, 16, true), 10_000) - 11_000;
+        let retries = work(&mut rig, shape(slots, 1, 16, Ending::OldestFirst), 10_000) - 11_000;
         assert!(retries <= 11_000 / 3 + 100, "{retries} retries");
         check(&rig, &format!("{bytes} bytes"), 4.0, retries + 1_100);
     }

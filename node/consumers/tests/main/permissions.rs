@@ -108,7 +108,7 @@ fn every_call_checks_the_owner_and_the_filter() {
             "{caller:?}"
         );
         for request in [
-            rig.declaring(defaults(), false),
+            rig.declaring(defaults()),
             rig.pulling(1, 1, 0),
             rig.acknowledging(Vec::new()),
             rig.retrying(&[]),
@@ -130,7 +130,7 @@ fn an_owner_cannot_widen_or_give_away_its_consumer_and_its_pulls_end_with_its_ow
     let mut rig = Rig::with("", owned_by("ann"));
     let admin = std::mem::replace(&mut rig.caller, caller("ann", &["acme/"]));
     for settings in [owned_by("bob"), filtered(&[], &[]), filtered(&[], &["a"])] {
-        assert_eq!(outcome(rig.ask(rig.declaring(settings, true))), "FORBIDDEN");
+        assert_eq!(outcome(rig.ask(rig.updating(settings))), "FORBIDDEN");
     }
     let pull = rig.send(rig.pulling(1, 1, 20_000));
     rig.caller = admin;

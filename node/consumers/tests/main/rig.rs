@@ -311,21 +311,31 @@ impl Rig {
         self.answer(id)
     }
 
-    pub(crate) fn declaring(&self, settings: ConsumerSettings, update: bool) -> Request {
-        let name = self.name.clone();
-        let settings = Some(settings);
+    pub(crate) fn declaring(&self, settings: ConsumerSettings) -> Request {
+        Request::Declare(self.declaration(settings))
+    }
+
+    /// A declaration that may change the filter.
+    pub(crate) fn updating(&self, settings: ConsumerSettings) -> Request {
         Request::Declare(v1::DeclareConsumerRequest {
-            name,
-            settings,
-            update,
+            update: true,
+            ..self.declaration(settings)
         })
+    }
+
+    fn declaration(&self, settings: ConsumerSettings) -> v1::DeclareConsumerRequest {
+        v1::DeclareConsumerRequest {
+            name: self.name.clone(),
+            settings: Some(settings),
+            update: false,
+        }
     }
 
     pub(crate) fn declare(
         &mut self,
         settings: ConsumerSettings,
     ) -> Result<v1::DeclareConsumerResponse, Refusal> {
-        let Response::Declare(response) = self.ask(self.declaring(settings, false))? else {
+        let Response::Declare(response) = self.ask(self.declaring(settings))? else {
             panic!()
         };
         Ok(response)
@@ -362,7 +372,7 @@ impl Rig {
         all
     }
 
-    /// Pulls one lease, and compares it with what [`shown`] makes of it.
+    /// Pulls one lease, and compares its text from [`shown`] with `expected`.
     #[track_caller]
     pub(crate) fn lease(&mut self, max_operations: u32, expected: &str) -> v1::Lease {
         let mut leases = self.pull(1, max_operations);
@@ -434,7 +444,7 @@ impl Rig {
         queues.iter().map(show).collect::<Vec<_>>().join(", ")
     }
 
-    /// Without subjects: all.
+    /// Retries these subjects, or all if there are none.
     pub(crate) fn retrying(&self, subjects: &[&str]) -> Request {
         Request::Retry(v1::RetryQueuesRequest {
             name: self.name.clone(),

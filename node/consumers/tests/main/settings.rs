@@ -115,7 +115,11 @@ fn a_second_declaration_keeps_the_start_and_what_it_omits() {
         (in_log_order(defaults()), true),
     ] {
         assert_eq!(
-            outcome(rig.ask(rig.declaring(settings, update))),
+            outcome(rig.ask(if update {
+                rig.updating(settings)
+            } else {
+                rig.declaring(settings)
+            })),
             "CONSUMER_DIFFERS"
         );
     }
@@ -127,7 +131,7 @@ fn a_second_declaration_keeps_the_start_and_what_it_omits() {
 fn another_filter_applies_from_the_position_on() {
     let mut rig = Rig::with("c a b", filtered(&["a", "b"], &[]));
     let leases = rig.pull(2, 1);
-    rig.ask(rig.declaring(filtered(&["b", "c"], &[]), true)).unwrap();
+    rig.ask(rig.updating(filtered(&["b", "c"], &[]))).unwrap();
     assert_eq!(rig.queues(), "b:3 Leased 0");
     assert!(!rig.end(&leases[0], LeaseAction::Ack));
     assert!(rig.end(&leases[1], LeaseAction::Ack));

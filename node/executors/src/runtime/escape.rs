@@ -69,12 +69,12 @@ fn with_escapes(kept: &[u8]) -> String {
         {
             *room = character;
             rest = rest.get(length..).unwrap_or_default();
-            end = end + length;
+            end += length;
         } else {
             let (form, length) = forms.get(usize::from(byte)).expect("every byte has a form");
             *room = *form;
             rest = after;
-            end = end + usize::from(*length);
+            end += usize::from(*length);
         }
     }
     text.truncate(end);
@@ -134,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    /// What [`with_escapes`] has to return, by the standard library's rules for characters.
+    /// The text that [`with_escapes`] has to return, by the standard library's rules for characters.
     fn with_simple_escapes(data: &[u8]) -> String {
         let mut text = String::new();
         let escape = |bytes: &[u8], text: &mut String| {

@@ -93,7 +93,7 @@ impl BatchCapacity {
         let bytes = self.bytes.saturating_add((self.limit.bytes)(operation));
         let fits = self.operations == 0 || !self.is_full() && bytes <= self.limit.bytes_max;
         if fits {
-            self.operations = self.operations + 1;
+            self.operations += 1;
             self.bytes = bytes;
         }
         fits

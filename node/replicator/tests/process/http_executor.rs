@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::{Leading, Place, QueryRefusal, ResultsWanted};
+use raftlog_proto::v1::{Place, QueryRefusal, ResultsWanted};
 use rand::{Rng, RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -23,6 +23,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::mock_endpoint::{Act, Endpoint, Serving};
 use crate::mock_node::{Log, MockNode};
+use crate::on_leader::{follows, leads};
 use crate::program::{Program, command};
 use crate::runs::{self, Run};
 
@@ -667,13 +668,6 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
 /// when the node no longer leads, is neither given up nor reported as a failure afterwards.
 #[test_support::test]
 async fn a_fenced_leader_stops_and_executes_when_it_leads_again() {
-    let leading = |leads, term, execute_after| {
-        Message::Leading(Leading {
-            leads,
-            term,
-            execute_after,
-        })
-    };
     // The endpoint has received a call of term 6.
     let answers = |index, _| match index {
         1 => Act::status(200),
@@ -683,13 +677,13 @@ async fn a_fenced_leader_stops_and_executes_when_it_leads_again() {
     let pod = Pod::start(answers, &["--execute-on", "leader", "--attempts-max", "1000000"]);
     let (mut node, _) = MockNode::start(pod.program.clients, 0).await;
     node.feed(&Log::numbered(3).0, 3).await;
-    node.say(leading(true, 5, 0)).await;
+    node.say(leads(5, 0)).await;
     pod.endpoint.wait("2 to be refused twice", |state| {
         state.calls.iter().filter(|call| call.index == 2).count() > 1
     });
     node.executor(|status| status.failure.is_some() && !status.stopped)
         .await;
-    node.say(leading(false, 6, 1)).await;
+    node.say(follows(6, 1)).await;
     node.executor(|status| status.failure.is_none() && status.connected)
         .await;
     assert_eq!(pod.endpoint.state().done, [1]);
@@ -697,14 +691,14 @@ async fn a_fenced_leader_stops_and_executes_when_it_leads_again() {
     // The node leads again, and loses leadership while the call for 3 hangs.
     pod.endpoint
         .follow(|index, _| if index < 3 { Act::status(200) } else { Act::Hang });
-    node.say(leading(true, 7, 1)).await;
+    node.say(leads(7, 1)).await;
     pod.endpoint.wait("3 to be called", |state| {
         state.calls.iter().any(|call| call.index == 3)
     });
-    node.say(leading(false, 7, 2)).await;
+    node.say(follows(7, 2)).await;
     node.progress(|progress| progress.leading_term == 0).await;
     pod.endpoint.follow(is_done);
-    node.say(leading(true, 9, 2)).await;
+    node.say(leads(9, 2)).await;
     node.progress(|progress| progress.executed_index == 3 && progress.leading_term == 9)
         .await;
     let state = pod.endpoint.state();

@@ -3,10 +3,10 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::{ExecutionOutcome, ExecutorStatus, Leading};
+use raftlog_proto::v1::{ExecutionOutcome, ExecutorStatus};
 
 use crate::mock_node::{Log, MockNode, NODE_1};
+use crate::on_leader::{follows, leads};
 use crate::program::{Program, command, executed};
 
 fn start(directory: &Path, flags: &str) -> Program {
@@ -56,23 +56,16 @@ async fn committed_operations_count_as_executed_and_are_not_printed() {
 
 #[test_support::test]
 async fn on_the_leader_it_counts_only_the_operations_after_the_mark() {
-    let leading = |leads, execute_after| {
-        Message::Leading(Leading {
-            leads,
-            term: if leads { 2 } else { 0 },
-            execute_after,
-        })
-    };
     let directory = tempfile::tempdir().unwrap();
     let program = start(directory.path(), "--executor none --execute-on leader");
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     node.feed(&Log::numbered(9).0, 9).await;
-    node.say(leading(false, 3)).await;
+    node.say(follows(0, 3)).await;
     let progress = node
         .progress(|progress| progress.durable_executed_index == 3)
         .await;
     assert_eq!(progress.executed_index, 3);
-    node.say(leading(true, 5)).await;
+    node.say(leads(2, 5)).await;
     node.progress(|progress| progress.durable_executed_index == 9)
         .await;
     let status = node

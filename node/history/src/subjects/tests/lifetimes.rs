@@ -106,7 +106,7 @@ pub(super) fn live(directory: &Path, log: &Arc<Mutex<History>>, test: impl Async
     });
 }
 
-/// What a process announces about its log.
+/// The values that a process announces about its log.
 #[derive(Debug, Clone)]
 struct Published {
     commit: watch::Sender<OperationIndex>,
@@ -196,22 +196,30 @@ impl Process {
         OperationReader::new(served, self.index.clone())
     }
 
-    /// Commits operations. Those of a snapshot do not pass the driver, and are dropped with all before.
-    pub(super) fn commit(&self, subjects: &[String], is_snapshot: bool, random: &mut ChaCha8Rng) {
+    /// Commits operations with these subjects.
+    pub(super) fn commit(&self, subjects: &[String], random: &mut ChaCha8Rng) {
         let mut log = self.log.lock().unwrap();
         let before = log.operations.len();
         for subject in subjects {
             append(&mut log.operations, subject, random);
         }
-        if is_snapshot {
-            log.dropped = log.operations.len();
-        } else if self.published.first_subject.borrow().is_none()
+        if self.published.first_subject.borrow().is_none()
             && let Some(found) = log.operations[before..]
                 .iter()
                 .find(|it| !it.subject().is_empty())
         {
             self.published.first_subject.send_replace(Some(found.index));
         }
+        self.publish(&log);
+    }
+
+    /// Commits operations that arrive in a snapshot. They do not pass the driver, and are dropped with all earlier ones.
+    fn restore_snapshot(&self, subjects: &[String], random: &mut ChaCha8Rng) {
+        let mut log = self.log.lock().unwrap();
+        for subject in subjects {
+            append(&mut log.operations, subject, random);
+        }
+        log.dropped = log.operations.len();
         self.publish(&log);
     }
 
@@ -355,11 +363,11 @@ fn answers_stay_right_through_crashes_damage_compaction_and_other_histories() {
                     let (dropped, last) = process.counts();
                     let count = random.random_range(1..500);
                     match random.random_range(0..30) {
-                        0 => process.commit(&subjects(count, random), true, random),
+                        0 => process.restore_snapshot(&subjects(count, random), random),
                         1..=2 => process.drop_through(random.random_range(dropped..=last)),
-                        3..=8 => process.commit(&vec![String::new(); count], false, random),
+                        3..=8 => process.commit(&vec![String::new(); count], random),
                         9..=12 => process.settled().await,
-                        _ => process.commit(&subjects(count, random), false, random),
+                        _ => process.commit(&subjects(count, random), random),
                     }
                     if random.random() {
                         process.check(random).await;
@@ -391,12 +399,12 @@ fn files_are_merged_kept_over_a_restart_and_dropped_with_the_log() {
     let log = Arc::default();
     let directory = temporary.path();
     live(directory, &log, async |process| {
-        process.commit(&vec![String::new(); 5_000], false, random);
+        process.commit(&vec![String::new(); 5_000], random);
         process.settled().await;
         assert!(process.check(random).await);
         assert!(paths(directory).is_empty());
         // About 70 tables.
-        process.commit(&subjects(12_000, random), false, random);
+        process.commit(&subjects(12_000, random), random);
         process.settled().await;
         assert!((1..=9).contains(&process.index.0.parts().files().count()));
     });
@@ -418,7 +426,7 @@ fn without_a_disk_memory_is_bounded_and_nothing_counts_as_absent() {
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path().join("later");
     live(&directory, &Arc::default(), async |process| {
-        process.commit(&subjects(3_000, random), false, random);
+        process.commit(&subjects(3_000, random), random);
         let index = &process.index;
         let last = OperationIndex(3_000);
         let unused = [("unused", OperationIndex(0))];

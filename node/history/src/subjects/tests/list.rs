@@ -115,8 +115,8 @@ fn pages_have_the_latest_operation_of_each_subject_in_their_range() {
     live(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
         // The whole log is a gap at first.
         check(process, all(3_000)).await;
-        process.commit(&vec!["hot".to_owned(); 4_000], false, random);
-        process.commit(&subjects(500, random), false, random);
+        process.commit(&vec!["hot".to_owned(); 4_000], random);
+        process.commit(&subjects(500, random), random);
         check(process, all(7_500)).await;
         process.settled().await;
         let reads = process.log.lock().unwrap().reads;

@@ -26,7 +26,7 @@ async fn check_counts(process: &Process, ranges: impl Iterator<Item = (u64, u64)
                 let (matches, through) = reader.count_subjects(filter.as_ref(), next, to).await.unwrap();
                 assert!((next..=to).contains(&through), "{question:?}");
                 next = through + 1;
-                count = count + matches;
+                count += matches;
             }
             let is_match = |subject: &str| {
                 !subject.is_empty() && filter.as_ref().is_none_or(|it| it.matches(subject.as_bytes()))
@@ -50,7 +50,7 @@ fn counts_read_the_log_only_in_gaps() {
     live(directory.path(), &Arc::new(Mutex::new(log)), async |process| {
         // The whole log is a gap at first.
         check_counts(process, [(1, 4_000); 4].into_iter(), random).await;
-        process.commit(&subjects(500, random), false, random);
+        process.commit(&subjects(500, random), random);
         process.settled().await;
         let reads = process.log.lock().unwrap().reads;
         check_counts(process, [(1, 4_500); 30].into_iter(), random).await;

@@ -12,7 +12,7 @@ use crate::core::{Event, Operation, StartAction, StateSnapshot, ToReplicator};
 fn raised() -> Vec<Operation> {
     let mut ours = log(&[1, 1]);
     for time in [10, 20] {
-        ours.push(follows_at(ours.last().unwrap().position(), time, false, "timed"));
+        ours.push(follows_at(ours.last().unwrap().position(), time, "timed"));
     }
     ours
 }
@@ -22,10 +22,10 @@ fn attributes_survive_a_restart_and_their_beginning_is_reported_once_committed()
     let ours = raised();
     let (mut rig, _) = Rig::holding(&ours, 2);
     assert_eq!(rig.core.status().attributes_from, OperationIndex(0));
-    rig.restart(true);
+    rig.restart_after_power_failure();
     rig.started(StartAction::ResumeFrom(OperationIndex(5)), 4);
     rig.settle();
-    rig.restart(true);
+    rig.restart_after_power_failure();
     let status = rig.core.status();
     assert_eq!(
         (status.attributes_from, status.commit),
@@ -40,10 +40,10 @@ fn a_truncated_raise_is_forgotten() {
     let ours = raised();
     let (mut rig, stream) = Rig::holding(&ours, 2);
     let plain = follows(ours[1].position(), 2, "plain");
-    let timed = follows_at(plain.position(), 5, false, "timed");
+    let timed = follows_at(plain.position(), 5, "timed");
     rig.feed(stream, &[plain, timed], 4);
     rig.settle();
-    rig.restart(true);
+    rig.restart_after_power_failure();
     assert_eq!(rig.core.status().attributes_from, OperationIndex(4));
 }
 
@@ -63,7 +63,7 @@ fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node()
         rig.handle(Event::Received { stream, message });
     }
     rig.settle();
-    rig.restart(true);
+    rig.restart_after_power_failure();
     let status = rig.core.status();
     assert_eq!(
         (status.attributes_from, status.commit),
@@ -76,21 +76,18 @@ fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node()
 fn an_operation_that_breaks_the_chain_of_attributes_is_fatal_also_after_a_restart() {
     let ours = raised();
     let last = ours[3].position();
-    let mut altered = follows_at(last, 20, false, "next");
+    let mut altered = follows_at(last, 20, "next");
     altered.attributes.as_mut().unwrap().continues = true;
     for (next, problem) in [
-        (follows_at(last, 20, false, "next"), None),
-        (
-            follows_at(last, 19, false, "next"),
-            Some("the time of operation 5"),
-        ),
+        (follows_at(last, 20, "next"), None),
+        (follows_at(last, 19, "next"), Some("the time of operation 5")),
         (follows(last, 1, "next"), Some("operation 5 has no time")),
         (altered, Some("the attributes hash of operation 5")),
     ] {
         for (commit, restarts) in [(4, false), (4, true), (3, true)] {
             let (mut rig, _) = Rig::holding(&ours, commit);
             if restarts {
-                rig.restart(true);
+                rig.restart_after_power_failure();
             }
             let stream = rig.started(StartAction::ResumeFrom(OperationIndex(5)), commit);
             rig.feed(stream, std::slice::from_ref(&next), 5);

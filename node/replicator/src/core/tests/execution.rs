@@ -133,7 +133,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     assert!(fed > before + 100, "held up after {} operations", fed - before);
     // After a restart, the replicator still takes the node's first messages, and operations that wait for the
     // executor do not make it unready.
-    rig.restart(false);
+    rig.restart_after_kill();
     let stream = rig.opened();
     assert!(rig.core.takes_feed());
     rig.handle(Event::Received {
@@ -147,7 +147,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     });
     assert!(!rig.core.takes_feed() && rig.core.readiness().ready);
     // Neither do operations that it cannot take meanwhile, and it stays ready while the executor catches up.
-    rig.restart(false);
+    rig.restart_after_kill();
     let stream = rig.opened();
     rig.handle(Event::Received {
         stream,

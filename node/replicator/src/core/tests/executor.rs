@@ -461,7 +461,7 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
     attach(&mut rig, 0, None);
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
-    rig.restart(true);
+    rig.restart_after_power_failure();
     attach(&mut rig, 8, Some(cluster(1)));
     let stream = rig.started(StartAction::Restore(StateSnapshot { position, size: 5 }), 8);
     rig.others.clear();

@@ -62,7 +62,7 @@ fn start_skips_the_history_and_checks_it_later() {
             rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
             rig.settle();
         }
-        rig.restart(true);
+        rig.restart_after_power_failure();
         let status = rig.core.status();
         assert_eq!(status.commit, ours[last - 1].position());
         assert!(
@@ -75,7 +75,7 @@ fn start_skips_the_history_and_checks_it_later() {
     let mut names = rig.disk.names().into_iter();
     let first = names.find(|name| name.to_string().starts_with("log-")).unwrap();
     assert!(rig.disk.rot(first, 100_000));
-    rig.restart(false);
+    rig.restart_after_kill();
     while rig.disk_step() {}
     let why = fatal(&rig.others).unwrap();
     assert!(why.contains(&format!("{first} is corrupt at offset")), "{why}");

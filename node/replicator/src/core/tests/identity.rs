@@ -60,6 +60,6 @@ fn identity_is_stored_later_if_the_disk_is_full() {
     rig.settle();
     let failed = |effect: &Effect| matches!(effect, Effect::Fatal(_));
     assert!(!rig.take_others().iter().any(failed));
-    rig.restart(false);
+    rig.restart_after_kill();
     assert_eq!(stored(&mut rig).cluster, Some(cluster(1)));
 }

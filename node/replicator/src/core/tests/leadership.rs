@@ -255,7 +255,7 @@ fn execution_for_others_ends_with_the_stream_and_the_process() {
         "no other node has led that term"
     );
     // After a restart, the process only knows the mark, and not which replicator executed which operations.
-    rig.restart(false);
+    rig.restart_after_kill();
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(10)), 9);
     leading(&mut rig, stream, Some(3), 7);
     assert_eq!(executed(&mut rig), [8, 9]);
@@ -307,7 +307,7 @@ fn snapshots_and_compaction_stay_at_or_below_the_mark() {
     assert!((36..=71).contains(&first.0), "{first}");
     // The next leader's replicator needs all later operations.
     rig.handle(Event::NodeClosed { stream });
-    rig.restart(true);
+    rig.restart_after_power_failure();
     let last = rig.core.position().last.index;
     let stream = rig.started(StartAction::ResumeFrom(last + 1), last.0);
     leading(&mut rig, stream, Some(4), 70);
@@ -340,14 +340,14 @@ fn switching_execute_on_repeats_no_operation() {
     let (mut rig, _) = Rig::holding(&ours[..5], 5);
     assert_eq!(rig.printed, [1, 2, 3, 4, 5]);
     rig.config.execution.execute_on = ExecuteOn::Leader;
-    rig.restart(false);
+    rig.restart_after_kill();
     rig.printed.clear();
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(6)), 5);
     rig.feed(stream, &ours[5..], 9);
     leading(&mut rig, stream, Some(2), 0);
     assert_eq!(executed(&mut rig), [6, 7, 8, 9]);
     rig.config.execution.execute_on = ExecuteOn::EveryNode;
-    rig.restart(false);
+    rig.restart_after_kill();
     rig.started(StartAction::ResumeFrom(OperationIndex(10)), 9);
     assert!(executed(&mut rig).is_empty());
 }
@@ -382,7 +382,7 @@ fn restored_operations_are_not_executed_even_after_a_crash() {
     leading(&mut rig, stream, None, 4);
     rig.feed(stream, &ours, 2);
     assert!(executed(&mut rig).is_empty());
-    rig.restart(true);
+    rig.restart_after_power_failure();
     assert!(executed(&mut rig).is_empty());
     let stream = rig.opened();
     leading(&mut rig, stream, None, 4);

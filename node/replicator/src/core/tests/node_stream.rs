@@ -256,7 +256,7 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
         let adopted = |effect: &Effect| matches!(effect, Effect::Notice(Notice::Adopted { .. }));
         assert!(effects.iter().any(adopted), "{name}: {effects:?}");
         rig.settle();
-        rig.restart(true);
+        rig.restart_after_power_failure();
         assert_eq!(rig.core.position().cluster_id, Some(cluster(2)), "{name}");
     }
 }
@@ -318,7 +318,7 @@ fn new_member_id_is_recorded() {
     });
     assert!(told);
     rig.settle();
-    rig.restart(true);
+    rig.restart_after_power_failure();
     let position = rig.core.position();
     assert_eq!(
         (position.cluster_id, position.member_id),

@@ -127,7 +127,7 @@ fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
             );
             std::mem::replace(&mut has_released, true)
         });
-        rig.restart(true);
+        rig.restart_after_power_failure();
         let found = copies(&mut rig);
         if rig.core.progress().executed_index > OperationIndex(0) {
             let rest = [operations[0].clone(), operations[11].clone()];
@@ -277,7 +277,7 @@ fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
             assert_eq!(copy_bytes(&rig), 0);
             continue;
         }
-        rig.restart(true);
+        rig.restart_after_power_failure();
         let stream = rig.started(StartAction::ResumeFrom(OperationIndex(5)), 4);
         // The node has not reached the entry that parks them.
         mark(&mut rig, stream, (None, 1), Some(&[]));
@@ -317,9 +317,9 @@ fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
 fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
     let old = log(&[1, 2]);
     let (mut rig, stream) = fed(config(ExecuteOn::Leader), &old[..1]);
-    rig.feed(stream, &[follows_at(old[0].position(), 10, false, "timed")], 1);
+    rig.feed(stream, &[follows_at(old[0].position(), 10, "timed")], 1);
     rig.settle();
-    rig.restart(false);
+    rig.restart_after_kill();
 
     // The next leader has not raised the level. Its marks would pass a parked operation, and no other member would know of it.
     let stream = rig.started(StartAction::CutTo(OperationIndex(1)), 1);
@@ -385,7 +385,7 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
         );
         rig.settle();
         assert_eq!(rig.core.parking().cause(OperationIndex(2)), None);
-        rig.restart(false);
+        rig.restart_after_kill();
         rig.started(StartAction::ResumeFrom(OperationIndex(3)), 2);
         assert_eq!(
             [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index))),
@@ -397,12 +397,12 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
 #[test]
 fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     let mut operations = log(&[1; 2]);
-    operations.push(follows_at(operations[1].position(), 10, false, "timed"));
+    operations.push(follows_at(operations[1].position(), 10, "timed"));
     let causes = |rig: &Rig| [1, 2].map(|index| rig.core.parking().cause(OperationIndex(index)));
     let (mut rig, stream) = fed(config(ExecuteOn::Leader), &operations);
     mark(&mut rig, stream, (None, 1), None);
     rig.settle();
-    rig.restart(false);
+    rig.restart_after_kill();
     assert_eq!(rig.core.parking().cause(OperationIndex(1)), Some(Cause::Unknown));
 
     // The node replays a mark from below level 3.
@@ -417,7 +417,7 @@ fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     assert_eq!(causes(&rig), [None; 2]);
 
     // It has no states, so the disk does not tell.
-    rig.restart(false);
+    rig.restart_after_kill();
     assert_eq!(rig.disk.content(FileName::named("parked")), None);
     assert_eq!(rig.core.parking().cause(OperationIndex(3)), Some(Cause::Unknown));
 }
@@ -504,12 +504,12 @@ fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
         let index = OperationIndex(1);
         report(&mut rig, [Change::Status { index, status }]);
         rig.settle();
-        rig.restart(true);
+        rig.restart_after_power_failure();
         assert_eq!(failure(&rig), (attempts, error.to_owned()));
     }
     let file = FileName::named("parked-errors");
     assert!(rig.disk.rot(file, 20));
-    rig.restart(false);
+    rig.restart_after_kill();
     assert_eq!(failure(&rig), (0, String::new()));
     rig.settle();
     assert_eq!(rig.disk.content(file), None);

@@ -90,7 +90,7 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
         }
         let at = usize::try_from(through).unwrap();
         assert_eq!(fetch(&mut rig, first.0), Ok(vec![ours[at].clone()]), "{name}");
-        rig.restart(true);
+        rig.restart_after_power_failure();
         assert_eq!(dropped(&rig), through, "{name}");
         let before = at
             .checked_sub(1)
@@ -249,7 +249,7 @@ fn old_operations_are_dropped_without_new_operations() {
         tick(&mut rig, 99_000);
         assert!(dropped(&rig) > 100, "{name}");
         let through = dropped(&rig);
-        rig.restart(true);
+        rig.restart_after_power_failure();
         assert_eq!(dropped(&rig), through, "{name}");
     }
 }
@@ -271,7 +271,7 @@ fn new_age_limit_starts_with_the_current_log() {
     rig.config.log.retention = retention;
     for (clock, is_dropped) in [(100_000, false), (131_999, false), (132_000, true)] {
         if clock == 100_000 {
-            rig.restart(true);
+            rig.restart_after_power_failure();
             let stream = rig.started(StartAction::ResumeFrom(OperationIndex(151)), 150);
             rig.handle(Event::Received {
                 stream,

@@ -60,8 +60,14 @@ pub(super) fn log(terms: &[u64]) -> Vec<Operation> {
     operations
 }
 
-/// The operation that follows `previous`, with attributes.
-pub(super) fn follows_at(
+/// The operation that follows `previous`, with attributes. It ends its submission.
+pub(super) fn follows_at(previous: OperationPosition, time: u64, data: impl Into<Bytes>) -> Operation {
+    let continues = false;
+    follows_in_submission(previous, time, continues, data)
+}
+
+/// The operation that follows `previous`, with attributes. If it `continues`, the next operation belongs to the same submission.
+pub(super) fn follows_in_submission(
     previous: OperationPosition,
     time: u64,
     continues: bool,
@@ -324,6 +330,16 @@ impl Rig {
 
     pub(super) fn take_others(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.others)
+    }
+
+    pub(super) fn restart_after_kill(&mut self) {
+        let power_failure = false;
+        self.restart(power_failure);
+    }
+
+    pub(super) fn restart_after_power_failure(&mut self) {
+        let power_failure = true;
+        self.restart(power_failure);
     }
 
     /// Kills the process and restarts it on the same disk. Pending disk operations may have been carried out

@@ -225,7 +225,7 @@ fn restored_snapshot_without_later_operations_survives_a_restart() {
     let stream = rig.started(restore(POSITION_8), 8);
     chunk(&mut rig, stream, 0, STATE);
     rig.settle();
-    rig.restart(true);
+    rig.restart_after_power_failure();
     let position = rig.core.position();
     assert_eq!(
         (
@@ -325,7 +325,7 @@ fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
     rig.handle(Event::Stop);
     rig.settle();
     assert!(matches!(rig.others.last(), Some(Effect::Stopped)));
-    rig.restart(true);
+    rig.restart_after_power_failure();
     assert_eq!(rig.core.position().executed, POSITION_8);
 }
 
@@ -447,7 +447,7 @@ fn compaction_drops_only_whole_unneeded_segments() {
         }
         let at = usize::try_from(through.0).unwrap();
         assert_eq!(fetch(&mut rig, first.0), Ok(vec![ours[at].clone()]));
-        rig.restart(true);
+        rig.restart_after_power_failure();
         let first_index = rig.core.position().first_index;
         let last = rig.core.position().last;
         assert_eq!((first_index, last), (first, ours[149].position()));
@@ -544,7 +544,7 @@ fn full_disk_drops_the_log_that_is_kept_for_clients() {
     assert!(full.starts_with(&[true, false]), "{full:?}");
     assert!(rig.core.status().compacted_through > OperationIndex(100));
     assert_eq!(indexes(&rig), (300, 300, 300, 300));
-    rig.restart(true);
+    rig.restart_after_power_failure();
     assert_eq!(indexes(&rig), (300, 300, 300, 300));
 }
 

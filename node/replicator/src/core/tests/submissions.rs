@@ -4,7 +4,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_executors::{ExecuteOn, ExecutionConfig, ExecutorEvent, ExecutorKind};
 use raftlog_replicator_log::LogConfig;
 
-use super::rig::{NODE, Rig, cluster, follows_at};
+use super::rig::{NODE, Rig, cluster, follows_in_submission};
 use crate::core::{
     Config, Effect, Event, Leading, Operation, OperationPosition, StartAction, StreamId, ToReplicator,
 };
@@ -16,7 +16,7 @@ fn submissions(counts: &[usize], bytes: usize) -> Vec<Operation> {
         let previous = log
             .last()
             .map_or(OperationPosition::default(), Operation::position);
-        log.push(follows_at(previous, 1, left > 0, vec![7; bytes]));
+        log.push(follows_in_submission(previous, 1, left > 0, vec![7; bytes]));
     }
     log
 }
@@ -105,7 +105,7 @@ fn none_takes_over_a_backlog_without_reading_it_and_rounds_its_snapshot_down() {
     write(&mut rig);
     assert_eq!(rig.core.status().executed.index, OperationIndex(0));
     rig.config = config(ExecutorKind::None, 0);
-    rig.restart(false);
+    rig.restart_after_kill();
     assert_eq!(rig.core.status().executed, ours[103].position());
     assert!(rig.runs.is_empty());
     write(&mut rig);
@@ -145,7 +145,7 @@ fn a_base_inside_a_submission_is_no_position_for_a_snapshot() {
     let base = rig.core.status().compacted_through;
     assert!((33..=40).contains(&base.0), "{base}");
 
-    rig.restart(true);
+    rig.restart_after_power_failure();
     let stream = rig.started(StartAction::ResumeFrom(OperationIndex(51)), 50);
     tell(&mut rig, stream, ToReplicator::TakeSnapshot { id: 1 });
     assert_eq!(snapshot(&mut rig), None);
@@ -174,7 +174,8 @@ fn a_state_machine_gets_a_whole_submission_without_acknowledging_a_part() {
 #[test]
 fn a_state_machine_is_copied_at_the_end_of_a_submission() {
     let ours = submissions(&[10, 10, 10], 10);
-    // What it has applied when it connects, and where it is copied. It gets three operations at a time.
+    // Each case has the index that the state machine has applied when it connects, and the index at which it is copied.
+    // It gets three operations at a time.
     for (applied, end) in [(0, 10), (13, 20), (29, 30), (30, 30)] {
         for cache_bytes in [0, 1 << 20] {
             let config = Config {

@@ -66,7 +66,7 @@ fn executed_index_on_disk_is_never_ahead_of_the_executor() {
     while rig.disk_step() || rig.wake_step() {}
     assert_eq!(rig.core.status().persisted, OperationIndex(3));
     assert_eq!(rig.progress.durable_executed_index, OperationIndex(0));
-    rig.restart(false);
+    rig.restart_after_kill();
     assert_eq!(rig.core.position().executed.index, OperationIndex(0));
     assert_eq!(rig.core.position().commit.index, OperationIndex(3));
 }
@@ -111,7 +111,7 @@ fn full_disk_stops_the_feed_until_there_is_room() {
     rig.settle();
     assert!(!rig.core.status().disk_full && rig.core.takes_feed());
     assert_eq!(rig.progress.durable_executed_index, previous.index);
-    rig.restart(true);
+    rig.restart_after_power_failure();
     assert_eq!(rig.core.position().executed, previous);
     assert_eq!(rig.printed, fed);
 }
@@ -150,7 +150,7 @@ fn shutdown_writes_the_whole_state() {
         "{:?}",
         rig.others
     );
-    rig.restart(true);
+    rig.restart_after_power_failure();
     let position = rig.core.position();
     assert_eq!(
         (position.last, position.executed),
@@ -175,7 +175,7 @@ fn replaced_operations_stay_replaced_after_a_restart() {
         rig.settle();
         rig.feed(stream, &[], 5);
         rig.settle();
-        rig.restart(true);
+        rig.restart_after_power_failure();
         assert_eq!(rig.core.position().last, theirs[4].position(), "{steps} steps");
         assert_eq!(rig.core.position().commit, theirs[4].position());
     }
