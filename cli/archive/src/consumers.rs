@@ -26,7 +26,7 @@ const SIGHTING_TEXT: &str = "The name of this object says when the cluster got a
 const DAY_MILLISECONDS: i64 = 24 * 60 * 60 * 1000;
 
 /// Consumers by name.
-pub type Consumers = BTreeMap<Arc<str>, Stored>;
+pub type StoredConsumers = BTreeMap<Arc<str>, Stored>;
 
 /// The table of a cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,11 +36,11 @@ pub struct Exported {
     /// It rises with each change of the table.
     pub revision: u64,
     /// Its consumers.
-    pub consumers: Consumers,
+    pub consumers: StoredConsumers,
 }
 
 /// Decodes consecutive [`Changes`] of an empty table.
-pub(crate) fn decode(mut encoded: Bytes) -> Result<Consumers, DecodeError> {
+pub(crate) fn decode(mut encoded: Bytes) -> Result<StoredConsumers, DecodeError> {
     let mut table = Table::default();
     while !encoded.is_empty() {
         table.apply(&Changes::decode(&mut encoded)?);
@@ -48,14 +48,14 @@ pub(crate) fn decode(mut encoded: Bytes) -> Result<Consumers, DecodeError> {
     stored::decode(&table)
 }
 
-fn changes(consumers: &Consumers) -> impl Iterator<Item = Changes> {
+fn changes(consumers: &StoredConsumers) -> impl Iterator<Item = Changes> {
     consumers
         .iter()
         .map(|(name, consumer)| Changes(vec![consumer.change(name, None)]))
 }
 
 /// The replicated table with these consumers.
-pub(crate) fn table(consumers: &Consumers) -> Table {
+pub(crate) fn table(consumers: &StoredConsumers) -> Table {
     let mut table = Table::default();
     for changes in changes(consumers) {
         table.apply(&changes);
@@ -64,7 +64,7 @@ pub(crate) fn table(consumers: &Consumers) -> Table {
 }
 
 /// An error may quote the data of an operation, or a secret of a worker.
-pub(crate) fn clear_errors(consumers: &mut Consumers) {
+pub(crate) fn clear_errors(consumers: &mut StoredConsumers) {
     for row in consumers
         .values_mut()
         .flat_map(|consumer| consumer.rows.values_mut())
@@ -104,7 +104,7 @@ pub(crate) async fn write(
 }
 
 /// Reads a table, and checks it.
-pub(crate) async fn read(store: &Store, cluster: u64, name: TableName) -> Result<Consumers, Error> {
+pub(crate) async fn read(store: &Store, cluster: u64, name: TableName) -> Result<StoredConsumers, Error> {
     let path = name.path(cluster, 0);
     let mut encoded = Vec::new();
     for number in 0..PARTS_MAX {
@@ -132,7 +132,7 @@ pub(crate) async fn first_intact(
     cluster: u64,
     names: &mut (dyn Iterator<Item = &TableName> + Send),
     problems: &mut Vec<String>,
-) -> Result<Option<(TableName, Consumers)>, Error> {
+) -> Result<Option<(TableName, StoredConsumers)>, Error> {
     for &name in names {
         match unless_temporary(read(store, cluster, name).await)? {
             Ok(consumers) => return Ok(Some((name, consumers))),

@@ -13,7 +13,7 @@ use tempfile::Builder;
 
 use crate::{
     error::Error,
-    objects::{Answer, Created, Objects},
+    objects::{ArchiveFuture, Created, Objects},
     store::Store,
 };
 
@@ -51,7 +51,7 @@ impl Directory {
         action: &'a str,
         object: Option<&'a str>,
         call: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-    ) -> Answer<'a, T> {
+    ) -> ArchiveFuture<'a, T> {
         let path = Arc::clone(&self.path);
         Box::pin(async move {
             let done = tokio::task::spawn_blocking(move || call(&path)).await;
@@ -72,12 +72,12 @@ impl Objects for Directory {
         &self.url
     }
 
-    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> Answer<'a, Created> {
+    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created> {
         let owned = name.to_owned();
         self.run("write to", Some(name), move |path| create(path, &owned, &object))
     }
 
-    fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> Answer<'a, Option<Bytes>> {
+    fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> ArchiveFuture<'a, Option<Bytes>> {
         let owned = name.to_owned();
         self.run("read from", Some(name), move |path| {
             let file = match File::open(path.join(owned)) {
@@ -91,7 +91,11 @@ impl Objects for Directory {
         })
     }
 
-    fn list<'a>(&'a self, directory: &'a str, _after: Option<&'a str>) -> Answer<'a, Vec<(String, u64)>> {
+    fn list<'a>(
+        &'a self,
+        directory: &'a str,
+        _after: Option<&'a str>,
+    ) -> ArchiveFuture<'a, Vec<(String, u64)>> {
         let directory = directory.to_owned();
         self.run("list", None, move |path| {
             let mut found = Vec::new();
@@ -110,7 +114,7 @@ impl Objects for Directory {
         })
     }
 
-    fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, name: &'a str) -> ArchiveFuture<'a, ()> {
         let owned = name.to_owned();
         self.run("delete from", Some(name), move |path| {
             let file = path.join(owned);
@@ -128,7 +132,7 @@ impl Objects for Directory {
         })
     }
 
-    fn directories(&self) -> Answer<'_, Vec<String>> {
+    fn directories(&self) -> ArchiveFuture<'_, Vec<String>> {
         self.run("list", None, |path| {
             let directories = entries(path)?
                 .into_iter()

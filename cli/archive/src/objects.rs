@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::error::Error;
 
-/// The answer of an object store.
-pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+/// A request to an object store or a cluster that is in progress. It is boxed, so that traits which return it can be used as `dyn`.
+pub type ArchiveFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// The result of an attempt to create an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,18 +30,22 @@ pub trait Objects: Debug + Send + Sync {
     }
 
     /// Creates an object, unless it exists. It is either complete or absent, and durable after the answer.
-    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> Answer<'a, Created>;
+    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created>;
 
     /// Reads the first bytes of an object, at most `bytes_max`. `None` if there is no such object.
-    fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> Answer<'a, Option<Bytes>>;
+    fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> ArchiveFuture<'a, Option<Bytes>>;
 
     /// Lists the names and lengths of all objects under a prefix, at any depth. To save requests, it may leave out the names up to
     /// `after`.
-    fn list<'a>(&'a self, directory: &'a str, after: Option<&'a str>) -> Answer<'a, Vec<(String, u64)>>;
+    fn list<'a>(
+        &'a self,
+        directory: &'a str,
+        after: Option<&'a str>,
+    ) -> ArchiveFuture<'a, Vec<(String, u64)>>;
 
     /// Deletes an object, if it exists.
-    fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()>;
+    fn delete<'a>(&'a self, name: &'a str) -> ArchiveFuture<'a, ()>;
 
     /// Lists the first parts of all names that have several parts.
-    fn directories(&self) -> Answer<'_, Vec<String>>;
+    fn directories(&self) -> ArchiveFuture<'_, Vec<String>>;
 }

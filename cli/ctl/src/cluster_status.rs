@@ -27,7 +27,8 @@ fn no_status(error: ProbeError) -> NoStatus {
     NoStatus::new(kind, error.message)
 }
 
-type Answer = (Endpoint, Result<NodeStatus, NoStatus>);
+/// An endpoint that was asked, and its status or the reason why it gave none.
+type EndpointStatus = (Endpoint, Result<NodeStatus, NoStatus>);
 
 /// Requests the status of all endpoints, and then of the members that they list. Unless the user chose the endpoints, those without a
 /// node are left out as soon as a cluster is found.
@@ -115,7 +116,7 @@ pub(crate) async fn offer_all_features(client: &Client, timeout: Duration) -> bo
 }
 
 /// Sends all requests at the same time.
-async fn request(client: &Client, endpoints: Vec<Endpoint>, timeout: Duration) -> Vec<Answer> {
+async fn request(client: &Client, endpoints: Vec<Endpoint>, timeout: Duration) -> Vec<EndpointStatus> {
     let requests: Vec<_> = endpoints
         .into_iter()
         .map(|endpoint| {
@@ -136,13 +137,13 @@ async fn request(client: &Client, endpoints: Vec<Endpoint>, timeout: Duration) -
     answers
 }
 
-fn has_cluster(answers: &[Answer]) -> bool {
+fn has_cluster(answers: &[EndpointStatus]) -> bool {
     let mut statuses = answers.iter().filter_map(|(_, status)| status.as_ref().ok());
     statuses.any(|status| status.cluster_id != 0)
 }
 
 /// The members that the latest configuration of each cluster lists, without those that have answered.
-fn other_members(answers: &[Answer]) -> Vec<Member> {
+fn other_members(answers: &[EndpointStatus]) -> Vec<Member> {
     let statuses = || answers.iter().filter_map(|(_, status)| status.as_ref().ok());
     let mut latest = BTreeMap::new();
     for status in statuses() {
@@ -161,7 +162,7 @@ fn other_members(answers: &[Answer]) -> Vec<Member> {
 }
 
 /// The view of an endpoint. If it does not answer, the other members may know its node number.
-fn given_view(answer: Answer, silent: &[Member]) -> Observation {
+fn given_view(answer: EndpointStatus, silent: &[Member]) -> Observation {
     let (endpoint, status) = &answer;
     let member = silent
         .iter()
@@ -173,7 +174,7 @@ fn given_view(answer: Answer, silent: &[Member]) -> Observation {
 }
 
 /// The view of a member that another member lists. Seen from here, its address may lead to another process, or nowhere.
-fn found_view((endpoint, status): Answer, member: &Member) -> Observation {
+fn found_view((endpoint, status): EndpointStatus, member: &Member) -> Observation {
     let status = status.and_then(|status| {
         if status.member_id == member.member_id {
             Ok(status)
@@ -198,7 +199,7 @@ fn found_view((endpoint, status): Answer, member: &Member) -> Observation {
     }
 }
 
-fn observation((endpoint, status): Answer) -> Observation {
+fn observation((endpoint, status): EndpointStatus) -> Observation {
     match status {
         Ok(status) => Observation::answered(endpoint.to_string(), status),
         Err(error) => Observation {

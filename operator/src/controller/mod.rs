@@ -50,7 +50,7 @@ pub struct Options {
 /// Wakes tasks of both kinds, as their objects share the watches. A needless wake changes nothing.
 struct Wakes {
     clusters: Arc<Supervisor<Shared>>,
-    consumers: Arc<Supervisor<consumer::Consumers>>,
+    consumers: Arc<Supervisor<consumer::ConsumerController>>,
 }
 
 impl Listener for Wakes {

@@ -23,7 +23,8 @@ export interface Appended {
   results: (Uint8Array | null)[];
 }
 
-interface Answer {
+/** The answer to an append in the HTTP API. */
+interface WireAppended {
   first_index: number;
   time: string;
   executed?: boolean;
@@ -58,8 +59,8 @@ export async function append(cluster: Cluster, operations: readonly NewOperation
     body: JSON.stringify({ operations: operations.map(toWire), conditions }),
   };
   const attempts = new Attempts(cluster);
-  let committed: Answer | undefined;
-  const check = (answer: Answer): boolean => {
+  let committed: WireAppended | undefined;
+  const check = (answer: WireAppended): boolean => {
     if (typeof answer.first_index !== "number") return false;
     committed = answer;
     if (!wait || answer.executed) return true;

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { Client } from "../src/index.js";
 import { startDevServer } from "../src/testing.js";
 import { openPage } from "./browser.js";
-import { type Answer, answer, type Call } from "./calls.js";
+import { type CallResult, answer, type Call } from "./calls.js";
 import { scenarios } from "./scenarios.js";
 import { Nodes } from "./server.js";
 import { run } from "./shop.js";
@@ -23,9 +23,9 @@ for (const place of ["Node.js", "a browser"]) {
     t.after(() => nodes.stop());
     // One client lives through all scenarios, so none may leave it unusable.
     const addresses = (await nodes.start()).join();
-    const call = (given: Partial<Call>): Promise<Answer> => {
+    const call = (given: Partial<Call>): Promise<CallResult> => {
       const whole = { call: "", timeout_ms: 60_000, ...given };
-      return page ? (page.call("calls", "answer", addresses, whole) as Promise<Answer>) : answer(addresses, whole);
+      return page ? (page.call("calls", "answer", addresses, whole) as Promise<CallResult>) : answer(addresses, whole);
     };
     for (const [name, play] of Object.entries(scenarios)) await t.test(name, () => play({ nodes, call }));
 

@@ -20,16 +20,16 @@ export interface Call {
   outcome?: string;
 }
 
-export type Answer = Record<string, unknown>;
+export type CallResult = Record<string, unknown>;
 
 const logger = { warn: (): void => undefined };
 const clients = new Map<string, Client>();
 const stops = new Map<string | undefined, AbortController>();
 const handlers: { finish: (outcome: string) => void; cancelled: Promise<unknown> }[] = [];
-const deliveries = new TransformStream<Answer, Answer>();
+const deliveries = new TransformStream<CallResult, CallResult>();
 const [delivered, nextDelivery] = [deliveries.writable.getWriter(), deliveries.readable.getReader()];
 
-function view({ index, subject, text }: Operation): Answer {
+function view({ index, subject, text }: Operation): CallResult {
   return { index, subject, data: text };
 }
 
@@ -54,7 +54,7 @@ async function consume(addresses: string, call: Call): Promise<void> {
   );
 }
 
-async function make(addresses: string, call: Call): Promise<Answer> {
+async function make(addresses: string, call: Call): Promise<CallResult> {
   const client = clients.get(addresses) ?? new Client(addresses, { logger });
   clients.set(addresses, client);
   const { timeout_ms: timeout, subjects, prefixes, from, wait } = call;
@@ -69,7 +69,7 @@ async function make(addresses: string, call: Call): Promise<Answer> {
       return { operations: operations.map(view), searched_through: searchedThrough };
     }
     case "watch": {
-      const operations: Answer[] = [];
+      const operations: CallResult[] = [];
       for await (const operation of client.follow({ subjects, prefixes, from }, { signal: AbortSignal.timeout(timeout) })) {
         if (operations.push(view(operation)) === call.count) return { operations };
       }
@@ -95,7 +95,7 @@ async function make(addresses: string, call: Call): Promise<Answer> {
   return {};
 }
 
-export async function answer(addresses: string, call: Call): Promise<Answer> {
+export async function answer(addresses: string, call: Call): Promise<CallResult> {
   try {
     return await make(addresses, call);
   } catch (error) {

@@ -3,12 +3,12 @@
 
 import assert from "node:assert/strict";
 
-import type { Answer, Call } from "./calls.js";
+import type { CallResult, Call } from "./calls.js";
 import type { Nodes, Trick } from "./server.js";
 
 export interface Stage {
   nodes: Nodes;
-  call: (call: Partial<Call>) => Promise<Answer>;
+  call: (call: Partial<Call>) => Promise<CallResult>;
 }
 
 const SHORT = 300;
@@ -28,10 +28,10 @@ const FINAL = {
 };
 
 const append = (data: string, more: Partial<Call> = {}): Partial<Call> => ({ call: "append", operations: [{ data }], ...more });
-const indexes = (answer: Answer): unknown => (answer.operations as Answer[] | undefined)?.map((it) => it.index) ?? answer;
+const indexes = (answer: CallResult): unknown => (answer.operations as CallResult[] | undefined)?.map((it) => it.index) ?? answer;
 
 /** Checks that the answer has these fields. It may have others. */
-function has(answer: Answer, expected: Answer): void {
+function has(answer: CallResult, expected: CallResult): void {
   assert.deepEqual(answer, { ...answer, ...expected });
 }
 
@@ -95,7 +95,7 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
       for (const [request, expected] of [[append("a"), { first_index: 11 }], [{ call: "read", subjects: ["none"] }, { searched_through: 10 }]]) {
         nodes.begin([], undefined, TEN);
         nodes.isolated = node;
-        has(await call(request as Partial<Call>), expected as Answer);
+        has(await call(request as Partial<Call>), expected as CallResult);
       }
     }
   },

@@ -143,7 +143,7 @@ impl Source for ClusterSource {
         let mut table = Exported {
             index: 0,
             revision: u64::MAX,
-            consumers: consumers::Consumers::new(),
+            consumers: consumers::StoredConsumers::new(),
         };
         for _ in 0..raftlog_application::table::GROUPS_MAX {
             let request = ExportConsumersRequest {
@@ -170,7 +170,7 @@ impl Source for ClusterSource {
                 return Ok(Some(Exported {
                     index: page.commit_index,
                     revision: page.revision,
-                    consumers: consumers::Consumers::new(),
+                    consumers: consumers::StoredConsumers::new(),
                 }));
             }
             // With the lowest revision, the next table has whatever has changed between the pages.

@@ -7,12 +7,12 @@ use raftlog_client::{Endpoint, OperationLog};
 use raftlog_proto::v1::GetLogStatusResponse;
 
 use super::{STATUS_TIMEOUT, temporary};
-use crate::{error::Error, object::ArchivePosition, objects::Answer, source::Dropped};
+use crate::{error::Error, object::ArchivePosition, objects::ArchiveFuture, source::Dropped};
 
 /// Finds the replicators of a cluster, which change with its members.
 pub trait Finder: Debug + Send + Sync {
     /// The present replicators.
-    fn find(&self) -> Answer<'_, Replicators>;
+    fn find(&self) -> ArchiveFuture<'_, Replicators>;
 }
 
 /// The replicators of a cluster.

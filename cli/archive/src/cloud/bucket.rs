@@ -17,7 +17,7 @@ use object_store::{
 use super::{failure::Failure, refusal::Refusal};
 use crate::{
     BucketLocation, Error,
-    objects::{Answer, Created, Objects},
+    objects::{ArchiveFuture, Created, Objects},
 };
 
 /// How often, and how long, a failed request is sent again.
@@ -164,7 +164,7 @@ impl<S: ObjectStore> Objects for Bucket<S> {
         Some(&self.server)
     }
 
-    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> Answer<'a, Created> {
+    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created> {
         Box::pin(async move {
             match self.put(&self.path(name), object).await {
                 Ok(()) => Ok(Created::Now),
@@ -174,7 +174,7 @@ impl<S: ObjectStore> Objects for Bucket<S> {
         })
     }
 
-    fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> Answer<'a, Option<Bytes>> {
+    fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> ArchiveFuture<'a, Option<Bytes>> {
         Box::pin(async move {
             let options = GetOptions {
                 range: Some(GetRange::Bounded(0..bytes_max)),
@@ -195,7 +195,11 @@ impl<S: ObjectStore> Objects for Bucket<S> {
         })
     }
 
-    fn list<'a>(&'a self, directory: &'a str, after: Option<&'a str>) -> Answer<'a, Vec<(String, u64)>> {
+    fn list<'a>(
+        &'a self,
+        directory: &'a str,
+        after: Option<&'a str>,
+    ) -> ArchiveFuture<'a, Vec<(String, u64)>> {
         Box::pin(async move {
             let directory = self.path(directory);
             let found = match after {
@@ -210,7 +214,7 @@ impl<S: ObjectStore> Objects for Bucket<S> {
         })
     }
 
-    fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, name: &'a str) -> ArchiveFuture<'a, ()> {
         Box::pin(async move {
             match self.store.delete(&self.path(name)).await {
                 Ok(()) | Err(StoreError::NotFound { .. }) => Ok(()),
@@ -219,7 +223,7 @@ impl<S: ObjectStore> Objects for Bucket<S> {
         })
     }
 
-    fn directories(&self) -> Answer<'_, Vec<String>> {
+    fn directories(&self) -> ArchiveFuture<'_, Vec<String>> {
         Box::pin(async {
             let prefix = Some(&self.prefix).filter(|prefix| !prefix.as_ref().is_empty());
             let found = self.store.list_with_delimiter(prefix).await;

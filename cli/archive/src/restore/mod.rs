@@ -38,7 +38,7 @@ use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
 use raftlog_time::UnixMicros;
 
 use crate::{
-    consumers::{self, Consumers, Exported},
+    consumers::{self, Exported, StoredConsumers},
     contents::Contents,
     delivery::{self, Delivery, Executor},
     error::{Error, unless_temporary},
@@ -86,7 +86,7 @@ pub struct Restore<'a> {
     /// One line for each missing or corrupt object that was found, and that this restore does without.
     pub problems: Vec<String>,
     /// The consumers of the new cluster; `None` if the archive does not show that the cluster had reached their feature level.
-    pub consumers: Option<Consumers>,
+    pub consumers: Option<StoredConsumers>,
     /// The limits of what the archive shows of them.
     pub doubts: Doubts,
     /// The first operation that consumers need.

@@ -15,7 +15,7 @@ use raftlog_raft::ids::OperationIndex;
 use super::MICROS_PER_MILLISECOND;
 use super::target::{Choice, Target};
 use crate::{
-    consumers::{self, Consumers, Exported},
+    consumers::{self, Exported, StoredConsumers},
     contents::Contents,
     error::Error,
     store::Store,
@@ -35,7 +35,7 @@ pub(super) struct Search<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Chosen {
     /// `None` if the archive shows no table.
-    pub(super) consumers: Option<Consumers>,
+    pub(super) consumers: Option<StoredConsumers>,
     /// See [`Doubts::lacks_tables`].
     lacks_tables: bool,
     /// See [`Doubts::other_filters`].
@@ -156,7 +156,7 @@ impl Search<'_> {
     }
 
     /// Takes the consumers that are new or were reset, without their progress.
-    async fn take_starts(&self, table: Consumers, chosen: &mut Chosen) -> Result<(), Error> {
+    async fn take_starts(&self, table: StoredConsumers, chosen: &mut Chosen) -> Result<(), Error> {
         let all = chosen.consumers.get_or_insert_default();
         for (name, later) in table {
             if all
@@ -192,7 +192,7 @@ impl Search<'_> {
 impl Chosen {
     /// Takes a table from between the target and the next operation. A reset skips nothing, because it may be the mistake that the restore
     /// is to undo.
-    fn take_all_but_resets(&mut self, mut table: Consumers) {
+    fn take_all_but_resets(&mut self, mut table: StoredConsumers) {
         for (name, mut known) in self.consumers.take().unwrap_or_default() {
             if let Some(later) = table
                 .get_mut(&name)

@@ -13,7 +13,7 @@ use raftlog_time::UnixMicros;
 use super::attributes::{cluster, prepare, replay};
 use super::faults::HOUR;
 use super::{CLUSTER, Memory, archive, store, verified};
-use crate::consumers::{self, Consumers, Exported};
+use crate::consumers::{self, Exported, StoredConsumers};
 use crate::names::{Observed, Sighting};
 use crate::{Store, restore::Target, retention};
 
@@ -59,7 +59,7 @@ fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>
     }
 }
 
-fn briefly(consumers: &Consumers) -> Vec<Brief<'_>> {
+fn briefly(consumers: &StoredConsumers) -> Vec<Brief<'_>> {
     let parked = |consumer: &Stored| consumer.rows.values().next().map(|row| row.next.0);
     consumers
         .iter()

@@ -38,7 +38,7 @@ use crate::{
     delivery::Progress,
     inventory, names,
     object::{ArchivePosition, Head},
-    objects::{Answer, Created, Objects},
+    objects::{ArchiveFuture, Created, Objects},
     restore::{Restore, Target},
     segment::{self, Operation},
     snapshot::{Metadata, Pending},
@@ -291,7 +291,7 @@ impl Objects for Memory {
         "memory:///backups"
     }
 
-    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> Answer<'a, Created> {
+    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created> {
         let mut objects = self.objects();
         let created = if objects.contains_key(name) && !self.overwrites {
             Ok(Created::Before)
@@ -308,7 +308,7 @@ impl Objects for Memory {
         Box::pin(async { created })
     }
 
-    fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> Answer<'a, Option<Bytes>> {
+    fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> ArchiveFuture<'a, Option<Bytes>> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         if self.cold.lock().unwrap().contains(name) {
             return Box::pin(async move { Err(Error::unavailable(format!("{name} is in cold storage"))) });
@@ -321,7 +321,11 @@ impl Objects for Memory {
         Box::pin(async { Ok(object) })
     }
 
-    fn list<'a>(&'a self, directory: &'a str, after: Option<&'a str>) -> Answer<'a, Vec<(String, u64)>> {
+    fn list<'a>(
+        &'a self,
+        directory: &'a str,
+        after: Option<&'a str>,
+    ) -> ArchiveFuture<'a, Vec<(String, u64)>> {
         let objects = self.objects();
         let found = objects
             .iter()
@@ -332,12 +336,12 @@ impl Objects for Memory {
         Box::pin(async { Ok(found) })
     }
 
-    fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, name: &'a str) -> ArchiveFuture<'a, ()> {
         self.objects().remove(name);
         Box::pin(async { Ok(()) })
     }
 
-    fn directories(&self) -> Answer<'_, Vec<String>> {
+    fn directories(&self) -> ArchiveFuture<'_, Vec<String>> {
         let objects = self.objects();
         let directories: BTreeSet<_> = objects
             .keys()

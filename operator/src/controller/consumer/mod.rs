@@ -37,7 +37,7 @@ const WHILE_UNAVAILABLE: Duration = Duration::from_secs(10);
 
 /// The parts that the tasks of the RaftConsumers in one namespace, or in all, share.
 #[derive(Clone)]
-pub(super) struct Consumers {
+pub(super) struct ConsumerController {
     /// Its cache has the objects of these RaftConsumers.
     shared: Shared,
     namespace: Option<String>,
@@ -47,7 +47,7 @@ pub(super) struct Consumers {
     store: Store<DynamicObject>,
 }
 
-impl Consumers {
+impl ConsumerController {
     fn get(&self, key: &Key) -> Option<Arc<DynamicObject>> {
         let reference = ObjectRef::new_with(&key.name, raft_consumers());
         self.store.get(&reference.within(&key.namespace))
@@ -74,7 +74,7 @@ impl Consumers {
     }
 }
 
-impl Work for Consumers {
+impl Work for ConsumerController {
     const KIND: &'static str = "RaftConsumer";
 
     async fn run(&self, key: Key, wake: Arc<Notify>) {
@@ -96,7 +96,7 @@ pub(super) async fn run(
     namespace: Option<String>,
     caches: Vec<Arc<Cache>>,
     watches: Watches,
-    supervisor: Arc<Supervisor<Consumers>>,
+    supervisor: Arc<Supervisor<ConsumerController>>,
 ) {
     let resource = raft_consumers();
     until_available(&dynamic(&shared.client, namespace.as_deref(), &resource)).await;
@@ -104,7 +104,7 @@ pub(super) async fn run(
     let watch = watches.add(&resource, namespace.as_deref(), &listener);
     let api = dynamic(&watch.client(&shared.client), namespace.as_deref(), &resource);
     let writer = Writer::new(resource.clone());
-    supervisor.begin(Consumers {
+    supervisor.begin(ConsumerController {
         shared,
         namespace,
         caches,

@@ -11,7 +11,7 @@ use kube::ResourceExt as _;
 use raftlog_health::{DeliverReason, DeliverStatus};
 use serde_json::{Value, json};
 
-use super::Consumers;
+use super::ConsumerController;
 use crate::controller::observe::listener::Key;
 use crate::controller::observe::nodes::NodeReport;
 use crate::controller::observe::{ownership, status_page, stored};
@@ -96,7 +96,12 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    pub(super) async fn observe(&mut self, all: &Consumers, key: &Key, consumer: &RaftConsumer) -> Observed {
+    pub(super) async fn observe(
+        &mut self,
+        all: &ConsumerController,
+        key: &Key,
+        consumer: &RaftConsumer,
+    ) -> Observed {
         let cache = &all.shared.cache;
         let now = Timestamp::now();
         let mut pods: Vec<PodView> = cache
@@ -174,7 +179,7 @@ fn is_cut_off(status: &DeliverStatus) -> bool {
     problem.is_some_and(|problem| problem.reason == DeliverReason::Unreachable)
 }
 
-fn cluster(all: &Consumers, consumer: &RaftConsumer) -> Cluster {
+fn cluster(all: &ConsumerController, consumer: &RaftConsumer) -> Cluster {
     let (namespace, name) = cluster_of(consumer);
     let Some(cache) = all.cache_of(namespace) else {
         return Cluster::Unwatched;

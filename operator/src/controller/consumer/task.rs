@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use super::observe::{Observed, Observer};
 use super::obstacle::Context;
 use super::plan::{APPLY, Plan, plan};
-use super::{Consumers, raft_consumers, status};
+use super::{ConsumerController, raft_consumers, status};
 use crate::controller::apply::applier::Applier;
 use crate::controller::apply::failures::Failures;
 use crate::controller::observe::listener::Key;
@@ -33,7 +33,7 @@ const WHILE_WAITING: Duration = Duration::from_secs(2);
 const WHILE_SETTLED: Duration = Duration::from_secs(10);
 
 pub(super) struct Task<'a> {
-    all: &'a Consumers,
+    all: &'a ConsumerController,
     key: &'a Key,
     generation: Option<i64>,
     observer: Observer,
@@ -45,7 +45,7 @@ pub(super) struct Task<'a> {
 }
 
 impl<'a> Task<'a> {
-    fn new(all: &'a Consumers, key: &'a Key, uid: String) -> Self {
+    fn new(all: &'a ConsumerController, key: &'a Key, uid: String) -> Self {
         Self {
             all,
             key,
@@ -59,7 +59,7 @@ impl<'a> Task<'a> {
     }
 
     /// Runs until the RaftConsumer no longer exists. Kubernetes deletes its objects, and the consumer stays in the cluster.
-    pub(super) async fn run(all: &'a Consumers, key: &'a Key, wake: &Notify) {
+    pub(super) async fn run(all: &'a ConsumerController, key: &'a Key, wake: &Notify) {
         let mut task = Self::new(all, key, String::new());
         while let Some(object) = all.get(key) {
             let uid = object.uid().unwrap_or_default();

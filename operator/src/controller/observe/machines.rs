@@ -36,9 +36,9 @@ pub enum Machine {
     Responds(String),
 }
 
-/// The latest answer about a volume.
+/// Whether a volume is tied to a Kubernetes node, according to the latest answer of the API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum VolumeBinding {
     /// It cannot leave this Kubernetes node.
     Bound(Machine),
     /// It can move.
@@ -56,11 +56,11 @@ pub struct Question {
     pub usable: Option<BTreeMap<String, String>>,
 }
 
-/// The answer of the API server.
+/// The API server's answer to a [`Question`]: where the volumes are, and where new pods could run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Answers {
+pub struct Placements {
     /// The Kubernetes node of each volume.
-    pub by_volume: BTreeMap<String, Answer>,
+    pub by_volume: BTreeMap<String, VolumeBinding>,
     /// Names of Kubernetes nodes that new pods could use.
     pub usable: Vec<String>,
 }
@@ -70,9 +70,9 @@ pub struct Answers {
 pub struct Machines {
     wake: Arc<Notify>,
     /// At most one task.
-    lookup: JoinSet<Answers>,
+    lookup: JoinSet<Placements>,
     asked: Question,
-    answers: Answers,
+    answers: Placements,
     answered_at: Option<Instant>,
 }
 
@@ -83,13 +83,13 @@ impl Machines {
             wake,
             lookup: JoinSet::new(),
             asked: Question::default(),
-            answers: Answers::default(),
+            answers: Placements::default(),
             answered_at: None,
         }
     }
 
     /// Asks again if the answers are old or belong to another question; returns the latest answers.
-    pub fn update(&mut self, client: &Client, question: &Question, now: Instant) -> &Answers {
+    pub fn update(&mut self, client: &Client, question: &Question, now: Instant) -> &Placements {
         if let Some(answers) = self.lookup.try_join_next() {
             self.answers = answers.unwrap_or_default();
             self.answered_at = Some(now);
@@ -106,7 +106,7 @@ impl Machines {
             });
         }
         if self.age(now).is_none_or(|age| age >= OUTDATED) {
-            self.answers = Answers::default();
+            self.answers = Placements::default();
         }
         let volumes = &question.volumes;
         self.answers
@@ -125,14 +125,14 @@ impl Machines {
     }
 }
 
-async fn ask(client: &Client, question: &Question) -> Answers {
-    let mut answers = Answers::default();
+async fn ask(client: &Client, question: &Question) -> Placements {
+    let mut answers = Placements::default();
     for volume in &question.volumes {
         let answer = match machine(client, volume).await {
-            Ok(machine) => machine.map_or(Answer::Movable, Answer::Bound),
-            Err(error) => Answer::Unknown(excerpt(&error.to_string())),
+            Ok(machine) => machine.map_or(VolumeBinding::Movable, VolumeBinding::Bound),
+            Err(error) => VolumeBinding::Unknown(excerpt(&error.to_string())),
         };
-        let failed = matches!(answer, Answer::Unknown(_));
+        let failed = matches!(answer, VolumeBinding::Unknown(_));
         answers.by_volume.insert(volume.clone(), answer);
         if failed {
             // The next question might only take another timeout.
@@ -321,20 +321,20 @@ mod tests {
         let after = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(
             *machines.update(&client, &question(&["a"]), start),
-            Answers::default()
+            Placements::default()
         );
         allowed.notify_one();
         wake.notified().await;
         let answers = loop {
             let answers = machines.update(&client, &question(&["a"]), start).clone();
-            if answers != Answers::default() {
+            if answers != Placements::default() {
                 break answers;
             }
             tokio::task::yield_now().await;
         };
         assert_eq!(
             answers.by_volume,
-            BTreeMap::from([("a".to_owned(), Answer::Movable)])
+            BTreeMap::from([("a".to_owned(), VolumeBinding::Movable)])
         );
         for (volumes, seconds, expected) in [
             (&["a"][..], 9, false),
@@ -346,6 +346,6 @@ mod tests {
             assert_eq!(due, expected, "{volumes:?} after {seconds} s");
         }
         let outdated = machines.update(&client, &question(&["a"]), after(60));
-        assert_eq!(*outdated, Answers::default());
+        assert_eq!(*outdated, Placements::default());
     }
 }

@@ -22,7 +22,7 @@ use crate::api::call;
 use crate::controller::observe::cache::Cache;
 use crate::controller::observe::dialer::Dialer;
 use crate::controller::observe::listener::Key;
-use crate::controller::observe::machines::{Answer, Machine, Machines, Question};
+use crate::controller::observe::machines::{Machine, Machines, Question, VolumeBinding};
 use crate::controller::observe::missing_pods::MissingPods;
 use crate::controller::observe::nodes::Nodes;
 use crate::controller::observe::ownership;
@@ -188,21 +188,21 @@ impl Observer {
         for claim in observed.claims.values_mut() {
             let answer = claim.volume.as_ref();
             match answer.and_then(|volume| answers.by_volume.get(volume)) {
-                Some(Answer::Bound(Machine::Gone(name))) => {
+                Some(VolumeBinding::Bound(Machine::Gone(name))) => {
                     claim.machine = Some(LostMachine {
                         name: name.clone(),
                         silent_seconds: None,
                     });
                 }
-                Some(Answer::Bound(Machine::Silent(name, since))) => {
+                Some(VolumeBinding::Bound(Machine::Silent(name, since))) => {
                     claim.machine = Some(LostMachine {
                         name: name.clone(),
                         silent_seconds: Some(seconds_since(Some(&Time(*since)), now)),
                     });
                 }
-                Some(Answer::Bound(Machine::Responds(name))) => claim.responding = Some(name.clone()),
-                Some(Answer::Movable) => claim.movable = true,
-                Some(Answer::Unknown(error)) => observed.machines_error = Some(error.clone()),
+                Some(VolumeBinding::Bound(Machine::Responds(name))) => claim.responding = Some(name.clone()),
+                Some(VolumeBinding::Movable) => claim.movable = true,
+                Some(VolumeBinding::Unknown(error)) => observed.machines_error = Some(error.clone()),
                 None => {}
             }
         }

@@ -37,8 +37,8 @@ const LATE_MAX: Duration = Duration::from_secs(30);
 const LOOK_UP_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Requests the ID of the cluster that a server belongs to; `None` if it does not tell.
-pub(crate) type ClusterOf = Arc<dyn Fn(Connection) -> Answer + Send + Sync>;
-type Answer = Pin<Box<dyn Future<Output = Option<u64>> + Send>>;
+pub(crate) type ClusterOf = Arc<dyn Fn(Connection) -> ClusterIdFuture + Send + Sync>;
+type ClusterIdFuture = Pin<Box<dyn Future<Output = Option<u64>> + Send>>;
 
 /// The connections of one client.
 pub(crate) struct Channels {

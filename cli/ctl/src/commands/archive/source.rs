@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftlog_archive::{ClusterSource, Error, Finder, Replicators, objects::Answer};
+use raftlog_archive::{ClusterSource, Error, Finder, Replicators, objects::ArchiveFuture};
 use raftlog_client::Options;
 
 use crate::{common::Common, failure::Failure, replicators};
@@ -39,7 +39,7 @@ async fn find(common: &Common, limit: Duration) -> Result<Replicators, Failure> 
 struct Flags(Common);
 
 impl Finder for Flags {
-    fn find(&self) -> Answer<'_, Replicators> {
+    fn find(&self) -> ArchiveFuture<'_, Replicators> {
         Box::pin(async {
             find(&self.0, FIND_AGAIN_TIMEOUT)
                 .await

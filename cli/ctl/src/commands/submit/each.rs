@@ -55,7 +55,7 @@ struct Given {
 }
 
 /// A committed operation.
-struct Answer {
+struct CommittedOperation {
     committed: Committed,
     outcome: Option<Outcome>,
     attributes: Option<Given>,
@@ -122,7 +122,7 @@ async fn commit(
     wait_for: WaitFor,
     options: &AppendArgs,
     timeout: Duration,
-) -> Result<Vec<Answer>, Error> {
+) -> Result<Vec<CommittedOperation>, Error> {
     let retries_end = Instant::now() + FREE_SPACE_NOTICE_MAX.min(timeout / 4);
     loop {
         let answers = match operations {
@@ -139,7 +139,11 @@ async fn commit(
     }
 }
 
-async fn submit(session: &Session, operation: &Bytes, wait_for: WaitFor) -> Result<Answer, Error> {
+async fn submit(
+    session: &Session,
+    operation: &Bytes,
+    wait_for: WaitFor,
+) -> Result<CommittedOperation, Error> {
     let (committed, outcome) = match wait_for {
         WaitFor::Committed => (session.submit(operation.clone()).await?, None),
         WaitFor::Executed => {
@@ -150,7 +154,7 @@ async fn submit(session: &Session, operation: &Bytes, wait_for: WaitFor) -> Resu
             (receipt.committed, Some(Outcome { skipped }))
         }
     };
-    Ok(Answer {
+    Ok(CommittedOperation {
         committed,
         outcome,
         attributes: None,
@@ -163,7 +167,7 @@ async fn append(
     operations: &[Bytes],
     wait_for: WaitFor,
     options: &AppendArgs,
-) -> Result<Vec<Answer>, Error> {
+) -> Result<Vec<CommittedOperation>, Error> {
     let append = options
         .append(operations.iter().cloned())
         .wait_for(match wait_for {
@@ -182,7 +186,7 @@ async fn append(
     };
     let answers = (0..operations.len()).map(|position| {
         let execution = appended.results.get(position);
-        Answer {
+        CommittedOperation {
             committed: Committed {
                 index: appended.first_index.saturating_add(position as u64),
                 term: appended.term,
@@ -206,7 +210,7 @@ fn is_committed(index: u64) -> String {
 fn print(
     output: &mut Output,
     records: &mut Records,
-    answer: &Answer,
+    answer: &CommittedOperation,
     operation: &[u8],
     width: usize,
 ) -> Result<(), Failure> {

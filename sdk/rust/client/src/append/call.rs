@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Append, AppendError, Appended, outcome};
 use crate::{
-    client::batches::{Answer, Content as _, Earlier, SUBMISSION_BYTES_MAX, Shareable as _},
+    client::batches::{Content as _, Earlier, SUBMISSION_BYTES_MAX, Shareable as _, SharedOutcome},
     client::{Call, Client, FailedAttempt, Writes},
     error::Error,
     retry::Verdict,
@@ -39,12 +39,12 @@ impl Client {
         let (_in_progress, shared) = can_share.then(|| batches.begin(self, &append.submission)).unzip();
         let answer = match shared.flatten() {
             Some(shared) => shared.wait(deadline).await,
-            None => Ok(Answer::Unsent),
+            None => Ok(SharedOutcome::Unsent),
         };
         let (mut sequence, mut earlier) = match answer {
-            Ok(Answer::Final(outcome)) => return outcome,
-            Ok(Answer::Repeat { sequence, earlier }) => (Some(sequence), earlier),
-            Ok(Answer::Unsent) => (None, Earlier::NotAppended),
+            Ok(SharedOutcome::Final(outcome)) => return outcome,
+            Ok(SharedOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
+            Ok(SharedOutcome::Unsent) => (None, Earlier::NotAppended),
             Err(true) => return Err(self.append_timed_out(Verdict::Unknown)),
             Err(false) => return Err(self.append_timed_out(Verdict::TimedOut)),
         };

@@ -35,7 +35,7 @@ use crate::{
     targets::Targets,
     traced,
 };
-use batches::{Answer, Batches, Deduplication, Earlier, SUBMISSION_BYTES_MAX};
+use batches::{Batches, Deduplication, Earlier, SUBMISSION_BYTES_MAX, SharedOutcome};
 
 /// An attempt of a query may take the remaining time divided by this.
 pub(crate) const QUERY_ATTEMPTS: u32 = 3;
@@ -289,12 +289,14 @@ impl Client {
         let (_in_progress, shared) = self.batches().begin(self, &submission.operation);
         let answer = match shared {
             Some(shared) => shared.wait(deadline).await,
-            None => Ok(Answer::Unsent),
+            None => Ok(SharedOutcome::Unsent),
         };
         let (sequence, maybe_appended) = match answer {
-            Ok(Answer::Final(committed)) => return Ok(committed),
-            Ok(Answer::Repeat { sequence, earlier }) => (Some(sequence), earlier != Earlier::NotAppended),
-            Ok(Answer::Unsent) => (self.batches().sequence(), false),
+            Ok(SharedOutcome::Final(committed)) => return Ok(committed),
+            Ok(SharedOutcome::Repeat { sequence, earlier }) => {
+                (Some(sequence), earlier != Earlier::NotAppended)
+            }
+            Ok(SharedOutcome::Unsent) => (self.batches().sequence(), false),
             Err(was_sent) => {
                 let verdict = if was_sent {
                     Verdict::Unknown

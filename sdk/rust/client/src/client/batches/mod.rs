@@ -106,7 +106,7 @@ impl<T: Shareable> Default for State<T> {
     }
 }
 
-type Caller<T> = oneshot::Sender<Answer<T>>;
+type Caller<T> = oneshot::Sender<SharedOutcome<T>>;
 
 #[derive(Debug)]
 struct SharedSession {
@@ -122,7 +122,7 @@ pub(crate) struct PendingSequence {
 }
 
 /// The outcome of a submission in a shared message.
-pub(crate) enum Answer<T: Shareable> {
+pub(crate) enum SharedOutcome<T: Shareable> {
     Final(T::Final),
     /// It was not sent: the caller submits it by itself.
     Unsent,
@@ -156,17 +156,17 @@ impl Drop for InProgress<'_> {
 pub(crate) struct Shared<'a, T: Shareable> {
     batches: &'a Batches<T>,
     ticket: Ticket,
-    answer: oneshot::Receiver<Answer<T>>,
+    answer: oneshot::Receiver<SharedOutcome<T>>,
 }
 
 impl<T: Shareable> Shared<'_, T> {
     /// Waits until the deadline. `Err` tells whether the operation was sent, and its outcome is unknown.
-    pub(crate) async fn wait(mut self, deadline: Instant) -> Result<Answer<T>, bool> {
+    pub(crate) async fn wait(mut self, deadline: Instant) -> Result<SharedOutcome<T>, bool> {
         match tokio::time::timeout_at(deadline.into(), &mut self.answer).await {
             Ok(Ok(answer)) => Ok(answer),
             // The task that sends messages has ended with its runtime.
             Ok(Err(_)) if self.is_sent() => Err(true),
-            Ok(Err(_)) => Ok(Answer::Unsent),
+            Ok(Err(_)) => Ok(SharedOutcome::Unsent),
             Err(_) => {
                 // From now on, no message takes the operation.
                 self.answer.close();

@@ -9,7 +9,7 @@ use std::{
 use raftlog_proto::{error, reason};
 use tonic::{Code, Request, Status};
 
-use super::{Answer, Batches, Caller, Earlier, PendingSequence, Shareable, SharedSession, State};
+use super::{Batches, Caller, Earlier, PendingSequence, Shareable, SharedOutcome, SharedSession, State};
 use crate::{
     client::{Client, WaitFor},
     connection::Connection,
@@ -144,7 +144,7 @@ impl<T: Shareable> Sender<T> {
         let callers = self.batches.lock().queue.give_back();
         for caller in callers {
             // The caller may have given up.
-            let _ = caller.send(Answer::Unsent);
+            let _ = caller.send(SharedOutcome::Unsent);
         }
     }
 
@@ -209,7 +209,7 @@ impl<T: Shareable> Batches<T> {
             Err(earlier) => {
                 for (sequence, caller) in batch {
                     // The caller may have given up.
-                    let _ = caller.send(Answer::Repeat { sequence, earlier });
+                    let _ = caller.send(SharedOutcome::Repeat { sequence, earlier });
                 }
             }
         }
@@ -266,7 +266,7 @@ impl<T: Shareable> Batches<T> {
         let mut outcome_of = T::outcomes(response);
         for (sequence, caller) in batch {
             let answer = match outcome_of(sequence.sequence) {
-                Ok(outcome) => Answer::Final(outcome),
+                Ok(outcome) => SharedOutcome::Final(outcome),
                 Err(status) => self.refused(sequence, status),
             };
             // The caller may have given up.
@@ -275,11 +275,11 @@ impl<T: Shareable> Batches<T> {
     }
 
     /// The caller submits a refused operation again, with the usual retries and errors.
-    fn refused(&self, sequence: PendingSequence, status: Option<Status>) -> Answer<T> {
+    fn refused(&self, sequence: PendingSequence, status: Option<Status>) -> SharedOutcome<T> {
         if status.as_ref().and_then(error::reason_of).as_deref() == Some(reason::SESSION_EXPIRED) {
             // The cluster has evicted the session. This was the first attempt in it.
             self.forget_session();
-            return Answer::Unsent;
+            return SharedOutcome::Unsent;
         }
         let earlier = match status {
             Some(status) if error::nothing_appended(&status) => Earlier::NotAppended,
@@ -288,7 +288,7 @@ impl<T: Shareable> Batches<T> {
                 .and_then(error::committed_index_of)
                 .map_or(Earlier::MaybeAppended, Earlier::Committed),
         };
-        Answer::Repeat { sequence, earlier }
+        SharedOutcome::Repeat { sequence, earlier }
     }
 }
 
