@@ -6,11 +6,6 @@
 
 use raftlog_proto::v1::NodeStatus;
 
-use crate::{
-    contents::Contents,
-    names::{self, Named},
-};
-
 /// The content of each record.
 pub(crate) const TEXT: &str = "The name of this object is the executor's last executed operation, its first parked operation, and its kind.\n";
 
@@ -101,28 +96,21 @@ pub enum Delivery {
     Unknown,
 }
 
-/// The delivery up to `target`; `None` if the cluster has no such executor. `snapshot` is the last operation and the kind of executor of
-/// the snapshot nearest to the target. The executor may have changed since.
-pub(crate) fn at(contents: &Contents, target: u64, snapshot: (u64, &str)) -> Option<(Executor, Delivery)> {
-    let in_snapshot = Executor::of(snapshot.1);
-    let record = contents
-        .progress
-        .filter(|record| in_snapshot.is_some() || record.executed >= snapshot.0);
+/// The delivery up to `target`, by the `newest` record; `None` if the cluster has no such executor. `snapshot_index` and
+/// `snapshot_executor` describe the snapshot nearest to the target. The executor may have changed since that snapshot.
+pub(crate) fn at(
+    newest: Option<Progress>,
+    target: u64,
+    snapshot_index: u64,
+    snapshot_executor: &str,
+) -> Option<(Executor, Delivery)> {
+    let in_snapshot = Executor::of(snapshot_executor);
+    let record = newest.filter(|record| in_snapshot.is_some() || record.executed >= snapshot_index);
     match record {
         None => Some((in_snapshot?, Delivery::Unknown)),
         Some(record) if record.first_undelivered() > target => Some((record.executor, Delivery::Complete)),
         Some(record) => Some((record.executor, Delivery::Before(record.first_undelivered()))),
     }
-}
-
-/// All records but the newest.
-pub(crate) fn outdated(all: &[(String, u64)], contents: &Contents) -> Vec<String> {
-    let is_outdated = |name: &&String| matches!(names::parse(contents.cluster, name), Some(Named::Progress(record)) if Some(record) != contents.progress);
-    all.iter()
-        .map(|(name, _)| name)
-        .filter(is_outdated)
-        .cloned()
-        .collect()
 }
 
 #[cfg(test)]

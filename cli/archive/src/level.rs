@@ -5,12 +5,6 @@
 
 use raftlog_raft::feature::FeatureLevel;
 
-use crate::{
-    contents::Contents,
-    error::Error,
-    restore::{MICROS_PER_MILLISECOND, Target},
-};
-
 /// The content of each record.
 pub(crate) const TEXT: &str =
     "The name of this object has an operation, a time, and the feature level of the cluster by then.\n";
@@ -35,43 +29,9 @@ pub struct Record {
     pub time: i64,
 }
 
-impl Record {
-    /// Whether the raise is known to precede the target, whose last operation is `index`. In doubt it does not: a command can raise the
-    /// level of a restored cluster, but nothing lowers it.
-    fn precedes(self, target: Target, index: u64) -> bool {
-        match target {
-            Target::Last => true,
-            Target::Index(_) => self.reached.index < index,
-            Target::Time(micros) => {
-                self.reached.index < index || self.time <= micros / MICROS_PER_MILLISECOND
-            }
-        }
-    }
-}
-
 /// The highest level in these records, and at least [`IMPLIED_MAX`].
 pub(crate) fn highest<'a>(records: impl Iterator<Item = &'a Record>) -> FeatureLevel {
     records
         .map(|record| record.reached.level)
         .fold(IMPLIED_MAX, Ord::max)
-}
-
-/// The level above [`IMPLIED_MAX`] of a cluster that is restored to the operation `index`, whose nearest snapshot has the level `of_snapshot`.
-pub(crate) fn at(
-    contents: &Contents,
-    target: Target,
-    index: u64,
-    of_snapshot: FeatureLevel,
-) -> Result<Option<FeatureLevel>, Error> {
-    let earlier = contents
-        .levels
-        .iter()
-        .filter(|record| record.precedes(target, index));
-    let level = highest(earlier).max(of_snapshot);
-    if level > FeatureLevel::LATEST {
-        return Err(Error::lasting(format!(
-            "the cluster had feature level {level} at operation {index}, which this version does not support: use a newer raftctl"
-        )));
-    }
-    Ok((level > IMPLIED_MAX).then_some(level))
 }

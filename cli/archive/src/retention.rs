@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use crate::{
     consumers,
     contents::Contents,
-    delivery,
     error::Error,
     names::{self, LogName, Named, SnapshotName},
     object::Format,
@@ -30,7 +29,7 @@ pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error>
         return Ok(0);
     };
     let mut records = consumers::outdated(&names, &contents, newest.0.index, time);
-    records.extend(delivery::outdated(&names, &contents));
+    records.extend(outdated_progress(&names, &contents));
     let needed = consumers::first_needed(store, &contents, newest.0.index, time).await?;
     let base = if needed <= newest.0.index && !contents.retains_all {
         base(store, &contents, time, needed).await?
@@ -160,6 +159,16 @@ fn beginnings(contents: &Contents) -> BTreeSet<SnapshotName> {
             .copied()
     };
     starts.filter_map(|listed| first_from(listed.first)).collect()
+}
+
+/// The names of all records of the executor's progress but the newest.
+fn outdated_progress(all: &[(String, u64)], contents: &Contents) -> Vec<String> {
+    let is_outdated = |name: &&String| matches!(names::parse(contents.cluster, name), Some(Named::Progress(record)) if Some(record) != contents.progress);
+    all.iter()
+        .map(|(name, _)| name)
+        .filter(is_outdated)
+        .cloned()
+        .collect()
 }
 
 #[cfg(test)]

@@ -13,6 +13,11 @@ pub(crate) fn printable(operation: &[u8]) -> String {
     printable_up_to(operation, PRINTED_BYTES_MAX)
 }
 
+/// Formats bytes as [`printable`] does, between single quotes.
+pub(crate) fn quote(data: &[u8]) -> String {
+    format!("'{}'", printable(data))
+}
+
 /// Formats an operation with its line breaks and tabs if it is text, and otherwise as [`printable`] does. Truncates it after `max` bytes.
 pub(crate) fn with_lines(operation: &[u8], max: usize) -> String {
     let (shown, rest) = operation.split_at(printed_length(operation, max));

@@ -1,19 +1,11 @@
 // All attempts of an append have one idempotency key, so the cluster appends it at most once.
 
-import { Attempts, type CallOptions, type Cluster, type Request } from "./cluster.js";
+import type { AppendOptions } from "./append-options.js";
+import { Attempts, type Cluster, type Request } from "./cluster.js";
 import { AppendError, RaftlogError } from "./errors.js";
 import { Failure } from "./failure.js";
 import { appendMistake } from "./mistakes.js";
 import { type NewOperation, toBytes, toWire } from "./operation.js";
-
-export interface AppendOptions extends CallOptions {
-  /** Append only if no operation with each subject has a higher index, usually `searchedThrough` of a read. 0: if it was never used. */
-  unchangedSince?: Record<string, number>;
-  /** Makes it safe to repeat the call, also in another process: 1 to 256 characters of printable ASCII. The default is a random key. */
-  idempotencyKey?: string;
-  /** Also wait until the operations are executed, and return their results. */
-  wait?: boolean;
-}
 
 export interface Appended {
   /** The index of the first operation. The others follow it. */

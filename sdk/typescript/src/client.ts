@@ -1,4 +1,5 @@
-import { append, type Appended, type AppendOptions } from "./append.js";
+import { append, type Appended } from "./append.js";
+import type { AppendOptions } from "./append-options.js";
 import { type CallOptions, type ClientOptions, Cluster } from "./cluster.js";
 import type { NewOperation } from "./operation.js";
 import { follow, read, subjects } from "./read.js";

@@ -1,4 +1,5 @@
-export type { Appended, AppendOptions } from "./append.js";
+export type { Appended } from "./append.js";
+export type { AppendOptions } from "./append-options.js";
 export { Client } from "./client.js";
 export type { CallOptions, ClientOptions, Logger } from "./cluster.js";
 export { AppendError, ParkError, RaftlogError, RetryAfterError } from "./errors.js";

@@ -1,7 +1,7 @@
 // Nothing checks the types in JavaScript, or under tsx. A key that the client does not know is ignored, because applications pass their own
 // objects. These checks find the keys that were meant for the client, and whose loss would do harm.
 
-import type { AppendOptions } from "./append.js";
+import type { AppendOptions } from "./append-options.js";
 import type { NewOperation } from "./operation.js";
 
 /** A name may have one typo for so many letters. */

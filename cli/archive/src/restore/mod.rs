@@ -18,6 +18,7 @@ mod buffered;
 mod directory;
 mod entries;
 mod erasure;
+mod feature_level;
 mod history;
 mod tables;
 mod target;
@@ -42,7 +43,6 @@ use crate::{
     contents::Contents,
     delivery::{self, Delivery, Executor},
     error::{Error, unless_temporary},
-    level,
     names::{self, SnapshotName},
     object::{ArchivePosition, Format, Head},
     operations,
@@ -59,8 +59,6 @@ pub use tables::Doubts;
 use tables::Search;
 use target::Choice;
 pub use target::Target;
-
-pub(crate) const MICROS_PER_MILLISECOND: i64 = 1000;
 
 /// A restore that was prepared, and has changed nothing yet.
 #[derive(Debug)]
@@ -237,12 +235,17 @@ impl<'a> Restore<'a> {
             consumers: None,
             doubts: Doubts::default(),
             needed,
-            delivery: delivery::at(contents, index, (nearest.name.index, &nearest.manifest.executor)),
+            delivery: delivery::at(
+                contents.progress,
+                index,
+                nearest.name.index,
+                &nearest.manifest.executor,
+            ),
             erased: None,
             has_history: true,
             plain: survey.plain_from(doubtful_from).collect(),
             retains_all: contents.retains_all,
-            level: level::at(contents, target, index, nearest.state.feature_level)?,
+            level: feature_level::at(&contents.levels, target, index, nearest.state.feature_level)?,
             contents: survey.contents,
             cluster,
             target: position,

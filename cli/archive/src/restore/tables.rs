@@ -12,8 +12,7 @@ use raftlog_consumers::stored::Stored;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_raft::ids::OperationIndex;
 
-use super::MICROS_PER_MILLISECOND;
-use super::target::{Choice, Target};
+use super::target::{Choice, MICROS_PER_MILLISECOND, Target};
 use crate::{
     consumers::{self, Exported, StoredConsumers},
     contents::Contents,

@@ -11,6 +11,9 @@ use crate::{
     survey::{Chain, Survey},
 };
 
+/// Targets and operations have times in microseconds, and the archiver records milliseconds.
+pub(super) const MICROS_PER_MILLISECOND: i64 = 1000;
+
 /// The operation up to which a cluster is restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
@@ -26,7 +29,7 @@ pub enum Target {
 pub(super) fn moment(own: Option<UnixMicros>, received: i64) -> i64 {
     match own {
         Some(UnixMicros(own @ 1..)) => i64::try_from(own).unwrap_or(i64::MAX),
-        _ => received.saturating_mul(1000),
+        _ => received.saturating_mul(MICROS_PER_MILLISECOND),
     }
 }
 

@@ -10,10 +10,11 @@ use super::{
     input::Input,
     instance::Instances,
     kills::{self, State},
-    reference::{Reference, is_alike, quote},
+    reference::{Reference, is_alike},
     report::{Blame as _, Broken, Report, Rule},
     restores, upgrade,
 };
+use crate::text::quote;
 
 /// The second instance applies each operation at least this much later than the first, so that a clock with whole seconds differs.
 const LATER: Duration = Duration::from_millis(1_050);

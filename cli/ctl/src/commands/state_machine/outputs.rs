@@ -4,7 +4,8 @@ use anyhow::{anyhow, bail, ensure};
 use raftlog_application::attributes::Submitter;
 use raftlog_proto::v1::{AppliedOperation, StateMachineOutput};
 
-use super::{instance::Instance, reference::quote};
+use super::instance::Instance;
+use crate::text::quote;
 
 /// Whether the operation is an output.
 pub(super) fn is_output(operation: &AppliedOperation) -> bool {

@@ -14,7 +14,7 @@ use super::{
     outputs::{Outputs, Queue, is_output},
     report::{Blame as _, Broken, Rule},
 };
-use crate::{attributes, text};
+use crate::{attributes, text::quote};
 
 /// A short file is repeated until the log has this many of its lines. Every file is applied twice at least, as results often show the
 /// state only when an operation is repeated.
@@ -437,10 +437,6 @@ pub(super) fn is_alike(one: &[u8], other: &[u8]) -> bool {
 fn now() -> u64 {
     let now = raftlog_process::clock::wall().since_1970();
     now.as_secs() * 1_000_000 + SUFFIX_MICROS
-}
-
-pub(super) fn quote(data: &[u8]) -> String {
-    format!("'{}'", text::printable(data))
 }
 
 fn describe(operation: &AppliedOperation) -> String {

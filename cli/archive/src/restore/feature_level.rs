@@ -1,0 +1,38 @@
+//! Chooses the feature level of a restored cluster from the [records](crate::level) in the archive.
+
+use raftlog_raft::feature::FeatureLevel;
+
+use super::target::{MICROS_PER_MILLISECOND, Target};
+use crate::{
+    error::Error,
+    level::{IMPLIED_MAX, Record, highest},
+};
+
+/// The level above [`IMPLIED_MAX`] of a cluster that is restored to the operation `index`, whose nearest snapshot has the level `of_snapshot`.
+pub(super) fn at(
+    records: &[Record],
+    target: Target,
+    index: u64,
+    of_snapshot: FeatureLevel,
+) -> Result<Option<FeatureLevel>, Error> {
+    let earlier = records.iter().filter(|record| precedes(record, target, index));
+    let level = highest(earlier).max(of_snapshot);
+    if level > FeatureLevel::LATEST {
+        return Err(Error::lasting(format!(
+            "the cluster had feature level {level} at operation {index}, which this version does not support: use a newer raftctl"
+        )));
+    }
+    Ok((level > IMPLIED_MAX).then_some(level))
+}
+
+/// Whether the level is known to have been raised before the target, whose last operation is `index`. In doubt the answer is no: a
+/// command can raise the level of a restored cluster, but nothing lowers it.
+fn precedes(record: &Record, target: Target, index: u64) -> bool {
+    match target {
+        Target::Last => true,
+        Target::Index(_) => record.reached.index < index,
+        Target::Time(micros) => {
+            record.reached.index < index || record.time <= micros / MICROS_PER_MILLISECOND
+        }
+    }
+}

@@ -1,0 +1,12 @@
+// The options of an append, which both the append and the checks of its arguments read.
+
+import type { CallOptions } from "./cluster.js";
+
+export interface AppendOptions extends CallOptions {
+  /** Append only if no operation with each subject has a higher index, usually `searchedThrough` of a read. 0: if it was never used. */
+  unchangedSince?: Record<string, number>;
+  /** Makes it safe to repeat the call, also in another process: 1 to 256 characters of printable ASCII. The default is a random key. */
+  idempotencyKey?: string;
+  /** Also wait until the operations are executed, and return their results. */
+  wait?: boolean;
+}
