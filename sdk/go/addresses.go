@@ -111,7 +111,9 @@ func (t *targets) beginCheck(address, leader string, now time.Time) bool {
 	if t.isChecking || address != t.currentLocked() || (leader == t.checked && now.Before(t.checkedUntil)) {
 		return false
 	}
-	t.isChecking, t.checked, t.checkedUntil = true, leader, now.Add(avoidFor)
+	t.isChecking = true
+	t.checked = leader
+	t.checkedUntil = now.Add(avoidFor)
 	return true
 }
 
@@ -123,8 +125,10 @@ func (t *targets) endCheck(isConfirmed bool) {
 	if !isConfirmed {
 		return
 	}
-	t.leader, t.checked = t.checked, ""
+	t.leader = t.checked
+	t.checked = ""
 	if at := slices.Index(t.addresses, t.leader); at >= 0 {
-		t.cursor, t.leader = at, ""
+		t.cursor = at
+		t.leader = ""
 	}
 }

@@ -137,7 +137,8 @@ func (a *appends) send(ctx context.Context, l link, request *raftlogv1.AppendReq
 		}
 		// A node that does not know the call keeps its cluster below feature level 3.
 		if status := a.client.status(ctx, l.address); status != nil {
-			f.class, f.reason = refused, ReasonFeatureUnavailable
+			f.class = refused
+			f.reason = ReasonFeatureUnavailable
 			f.message = fmt.Sprintf("node %d has a version without feature level 3: upgrade all members", status.GetNode())
 		}
 		return nil, f

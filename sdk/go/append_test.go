@@ -140,7 +140,8 @@ func TestSlowOperationDoesNotHoldUpTheResultsOfOthers(t *testing.T) {
 			deadline, _ := ctx.Deadline()
 			switch {
 			case string(data) == "parked":
-				outcome.ErrorReason, outcome.ErrorMetadata = string(ReasonNotExecuted), map[string]string{"cause": "parked"}
+				outcome.ErrorReason = string(ReasonNotExecuted)
+				outcome.ErrorMetadata = map[string]string{"cause": "parked"}
 				continue
 			case string(data) == "slow" && time.Until(deadline) <= sharedWaitMax:
 				outcome.ErrorReason = string(ReasonNotExecuted)
@@ -232,7 +233,8 @@ func TestBackpressureIsNotBlamedOnTheRate(t *testing.T) {
 func TestSubmissionThatWouldFailASharedRequestIsRefusedAtOnce(t *testing.T) {
 	t.Parallel()
 	node := &fakeNode{}
-	client, x := connect(t, node.start(t)), []byte("x")
+	client := connect(t, node.start(t))
+	x := []byte("x")
 	for name, test := range map[string]struct {
 		operations []NewOperation
 		opts       []AppendOption

@@ -50,8 +50,10 @@ func New(addresses string, opts ...Option) (*Client, error) {
 	c.open, c.close = context.WithCancel(context.Background())
 	c.connections = connections{open: c.open, identities: identities, dial: c.options.dial, addresses: list, current: map[string]*connection{}}
 	c.connections.lookUp = net.DefaultResolver.LookupHost
-	c.nodes.addresses, c.readers.addresses = list, list
-	c.appends.client, c.appends.opening = c, make(chan struct{}, 1)
+	c.nodes.addresses = list
+	c.readers.addresses = list
+	c.appends.client = c
+	c.appends.opening = make(chan struct{}, 1)
 	return c, nil
 }
 
@@ -117,7 +119,8 @@ func (c *Client) considerLeader(address, leader string) {
 	go func() {
 		ctx, cancel := context.WithTimeout(c.open, followTimeout)
 		defer cancel()
-		cluster, there := c.status(ctx, address).GetClusterId(), c.status(ctx, leader)
+		cluster := c.status(ctx, address).GetClusterId()
+		there := c.status(ctx, leader)
 		c.nodes.endCheck(cluster != 0 && there.GetClusterId() == cluster && there.GetRole() == raftlogv1.Role_ROLE_LEADER)
 	}()
 }

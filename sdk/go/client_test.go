@@ -28,7 +28,8 @@ func TestAddresses(t *testing.T) {
 }
 
 func TestUnusableCredentialsAreRefusedWithoutShowingThem(t *testing.T) {
-	words, utf16 := filepath.Join(t.TempDir(), "words"), filepath.Join(t.TempDir(), "utf16")
+	words := filepath.Join(t.TempDir(), "words")
+	utf16 := filepath.Join(t.TempDir(), "utf16")
 	write(t, words, "two secret words")
 	write(t, utf16, "\xff\xfet\x00o\x00k\x00\r\x00\n\x00")
 	for want, opts := range map[string][]Option{
@@ -60,7 +61,9 @@ func TestAddressesThatAreNoNodesAreSkipped(t *testing.T) {
 		}()
 		return listener.Addr().String()
 	}
-	web, silent, node := serve("HTTP/1.1 400 Bad Request\r\n\r\n"), serve(""), (&fakeNode{}).start(t)
+	web := serve("HTTP/1.1 400 Bad Request\r\n\r\n")
+	silent := serve("")
+	node := (&fakeNode{}).start(t)
 	equal(t, must(connect(t, web+","+silent+","+node).Append(t.Context(), operation("x"))).FirstIndex, 1)
 	for want, address := range map[string]string{"does not speak gRPC": web, "does not use TLS": "https://" + node} {
 		if _, err := connect(t, address).Append(t.Context(), operation("x")); OutcomeOf(err) != NotAppended || !strings.Contains(err.Error(), want) {

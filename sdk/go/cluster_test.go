@@ -20,7 +20,8 @@ func TestEventStoreThroughAFollower(t *testing.T) {
 	cluster := testcluster.New(t, 3)
 	cluster.StartAll()
 	leader := cluster.Leader()
-	client, ctx := connect(t, cluster.Addresses[(leader+1)%3]), t.Context()
+	client := connect(t, cluster.Addresses[(leader+1)%3])
+	ctx := t.Context()
 
 	placed := NewOperation{Data: []byte("placed"), Subject: "orders/1", Headers: map[string]string{"type": "ü"}}
 	first := must(client.AppendAll(ctx, []NewOperation{placed, {Data: []byte("other"), Subject: "stock/1"}}, IfUnchanged("orders/1", 0)))
@@ -31,7 +32,8 @@ func TestEventStoreThroughAFollower(t *testing.T) {
 		t.Errorf("read %+v after %+v", read, first)
 	}
 
-	paid, unchanged := NewOperation{Data: []byte("paid"), Subject: "orders/1"}, IfUnchanged("orders/1", history.SearchedThrough)
+	paid := NewOperation{Data: []byte("paid"), Subject: "orders/1"}
+	unchanged := IfUnchanged("orders/1", history.SearchedThrough)
 	equal(t, must(client.Append(ctx, paid, unchanged, WithIdempotencyKey("k"))).FirstIndex, 3)
 	equal(t, must(client.Append(ctx, paid, unchanged, WithIdempotencyKey("k"))).FirstIndex, 3)
 	_, err := client.Append(ctx, paid, unchanged)
@@ -97,7 +99,8 @@ func TestAppendsAndWatchOutlastTheLeader(t *testing.T) {
 	for name, fault := range map[string]func(*testcluster.Cluster, int){"killed": (*testcluster.Cluster).Kill, "frozen": (*testcluster.Cluster).Freeze} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			const callers, each = 32, 30
+			const callers = 32
+			const each = 30
 			cluster := testcluster.New(t, 3)
 			cluster.StartAll()
 			leader := cluster.Leader()
@@ -154,7 +157,8 @@ func TestConsumersAreManagedThroughAFollower(t *testing.T) {
 	t.Parallel()
 	cluster := testcluster.New(t, 3)
 	cluster.StartAll()
-	client, ctx := connect(t, cluster.Addresses[(cluster.Leader()+1)%3]), t.Context()
+	client := connect(t, cluster.Addresses[(cluster.Leader()+1)%3])
+	ctx := t.Context()
 	var last Receipt
 	for _, subject := range []string{"a", "b", "c"} {
 		last = must(client.Append(ctx, NewOperation{Subject: subject, Data: []byte("x")}))

@@ -18,12 +18,15 @@ const (
 	connectionsMax = 64
 	// A connection in use is checked at this interval. gRPC's own pings have a minimum of 10 seconds, which is most of a call's time.
 	checkInterval = time.Second
-	// The checks without a byte after which the server is asked for a sign of life, with calls in progress and with only streams. An
-	// idle watch gets a message every 5 seconds.
-	silentChecksOfCalls, silentChecksOfStreams = 1, 6
-	signOfLifeTimeout                          = 2 * time.Second
-	// The rate that a slow link has at least: half of 1 Mbit/s. Fewer than longTransferBytes delay nothing for long.
-	slowBytesPerSecond, longTransferBytes = 64 << 10, 32 << 10
+	// While calls are in progress, the server is asked for a sign of life after this many checks without a byte.
+	silentChecksOfCalls = 1
+	// A connection with only streams may be silent for more checks, because an idle watch gets a message only every 5 seconds.
+	silentChecksOfStreams = 6
+	signOfLifeTimeout     = 2 * time.Second
+	// The rate that a slow link has at least: half of 1 Mbit/s.
+	slowBytesPerSecond = 64 << 10
+	// A shorter transfer delays nothing for long, even on a slow link.
+	longTransferBytes = 32 << 10
 	// If DNS takes longer than slowLookUp, this many of the client's addresses are dialed, so that each does not wait for DNS in turn.
 	slowLookUp     = 500 * time.Millisecond
 	dialedAheadMax = 16
@@ -110,7 +113,9 @@ func (p *connections) connection(address string, id identity) *connection {
 
 // await reports whether the connection is dialed within connectWait.
 func (p *connections) await(ctx context.Context, c *connection, id identity) bool {
-	for slow, end := time.After(slowLookUp), time.After(connectWait); ; {
+	slow := time.After(slowLookUp)
+	end := time.After(connectWait)
+	for {
 		select {
 		case <-c.dialed:
 			return true
@@ -162,7 +167,8 @@ func (p *connections) run(c *connection) {
 			return
 		}
 		p.mu.Lock()
-		calls, streams := c.calls, c.streams
+		calls := c.calls
+		streams := c.streams
 		if p.current[c.address] == c && c.isBroken() {
 			delete(p.current, c.address)
 		}
@@ -172,7 +178,8 @@ func (p *connections) run(c *connection) {
 			return
 		}
 		if now := c.socket.received.Load(); now != received || calls+streams == 0 {
-			received, silent = now, 0
+			received = now
+			silent = 0
 		}
 		isSuspect := (calls > 0 && silent >= silentChecksOfCalls) || silent >= silentChecksOfStreams
 		if isSuspect && !c.showsLife(p.open) {

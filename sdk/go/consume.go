@@ -131,7 +131,8 @@ func (l *lease) lose() {
 
 // handle calls the handler for one operation after the other, and then passes the lease with its acknowledgement to the loop.
 func (w *worker) handle(l *lease) {
-	began, attempt := time.Now(), int(l.leased.GetAttempt())
+	began := time.Now()
+	attempt := int(l.leased.GetAttempt())
 	// This stays if the handler ends its goroutine.
 	l.ack.Action = raftlogv1.LeaseAction_LEASE_ACTION_NACK
 	defer func() {
@@ -139,7 +140,8 @@ func (w *worker) handle(l *lease) {
 			w.client.options.log().Error("a handler has panicked", "consumer", w.name, "panic", value, "stack", string(debug.Stack()))
 			l.fail(fmt.Errorf("panic: %v", value))
 		}
-		l.ack.Token, l.ack.DoneThrough = l.leased.GetToken(), l.doneThrough.Load()
+		l.ack.Token = l.leased.GetToken()
+		l.ack.DoneThrough = l.doneThrough.Load()
 		l.took = time.Since(began)
 		w.handled <- l
 	}()
@@ -160,7 +162,8 @@ func (w *worker) handle(l *lease) {
 
 func (l *lease) fail(err error) {
 	if marked := (*handlerError)(nil); errors.As(err, &marked) {
-		l.ack.Action, l.ack.DelayMilliseconds = marked.action, marked.delay
+		l.ack.Action = marked.action
+		l.ack.DelayMilliseconds = marked.delay
 	} else if l.ctx.Err() != nil {
 		l.ack.Action = raftlogv1.LeaseAction_LEASE_ACTION_RELEASE
 		return

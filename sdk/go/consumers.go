@@ -168,7 +168,8 @@ func (c *Client) callConsumers(ctx context.Context, action, method string, reque
 	deadline := c.deadline(ctx)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	began, wasLost := time.Now(), false
+	began := time.Now()
+	wasLost := false
 	err := c.repeat(ctx, action, func(l link) *failure {
 		ctx := ctx
 		if pull, isPull := request.(*raftlogv1.PullRequest); isPull {
@@ -187,7 +188,8 @@ func (c *Client) callConsumers(ctx context.Context, action, method string, reque
 		case f.class == unusable:
 			// A node that does not know the call keeps its cluster below feature level 4.
 			if status := c.status(ctx, l.address); status != nil {
-				f.class, f.reason = refused, ReasonFeatureUnavailable
+				f.class = refused
+				f.reason = ReasonFeatureUnavailable
 				f.message = fmt.Sprintf("node %d has a version without consumers: upgrade all members", status.GetNode())
 			}
 		case f.reason == ReasonNoSuchConsumer && wasLost && method == raftlogv1.Consumers_DeleteConsumer_FullMethodName:

@@ -31,8 +31,11 @@ type logMessage struct {
 // tokenAfter returns the resume token of an operation from a replicator before version 0.3, which sends one only for each message. Those
 // tokens are "1.", and then the cluster, the index and the running hash, with 16 hex digits each.
 func (m logMessage) tokenAfter(at int) string {
-	const version, digits = "1.", 16
-	switch token, operation := m.resumeToken, m.operations[at]; {
+	const version = "1."
+	const digits = 16
+	token := m.resumeToken
+	operation := m.operations[at]
+	switch {
 	case strings.HasPrefix(token, version) && len(token) == len(version)+3*digits:
 		return fmt.Sprintf("%s%016x%016x", token[:len(version)+digits], operation.GetIndex(), operation.GetRunningHash())
 	case at == len(m.operations)-1:
@@ -67,7 +70,8 @@ func (c *cursor) watchRequest() *raftlogv1.WatchRequest {
 	s := c.rest
 	request := &raftlogv1.WatchRequest{ResumeToken: s.ResumeToken, KeepAlive: true, Subjects: s.Subjects, SubjectPrefixes: s.Prefixes}
 	if s.ResumeToken == "" {
-		request.FromIndex, request.SinceMicros = s.From, s.sinceMicros()
+		request.FromIndex = s.From
+		request.SinceMicros = s.sinceMicros()
 	}
 	return request
 }
@@ -76,7 +80,8 @@ func (c *cursor) watchRequest() *raftlogv1.WatchRequest {
 func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 	s := &c.rest
 	if s.sinceMicros() != 0 {
-		s.From, s.Since = max(s.From, message.sinceIndex), time.Time{}
+		s.From = max(s.From, message.sinceIndex)
+		s.Since = time.Time{}
 	}
 	var operations []Operation
 	if count := uint64(len(message.operations)); count > 0 {
@@ -85,21 +90,27 @@ func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 			return Batch{}, fmt.Errorf("it sent %d operations instead of at most %d", count, remaining)
 		}
 		operations = make([]Operation, count)
-		next, hasGaps := s.From, s.hasFilter() || s.Last != 0
+		next := s.From
+		hasGaps := s.hasFilter() || s.Last != 0
 		for at, logged := range message.operations {
 			index := logged.GetIndex()
 			if index < next || index == 0 || index+1 == 0 || (index > next && next != 0 && !hasGaps) {
 				return Batch{}, fmt.Errorf("it sent operation %d instead of %d", index, next)
 			}
-			operations[at], next = operationOf(logged), index+1
+			operations[at] = operationOf(logged)
+			next = index + 1
 			if logged.GetResumeToken() == "" {
 				operations[at].ResumeToken = message.tokenAfter(at)
 			}
 		}
-		s.From, s.ResumeToken, c.searchedThrough = next, "", max(c.searchedThrough, next-1)
+		s.From = next
+		s.ResumeToken = ""
+		c.searchedThrough = max(c.searchedThrough, next-1)
 		if remaining != 0 {
 			// Once the first of the last operations is known, the others follow it.
-			s.Limit, s.Last, c.isComplete = remaining-count, 0, remaining == count
+			s.Limit = remaining - count
+			s.Last = 0
+			c.isComplete = remaining == count
 		}
 	}
 	if message.resumeToken != "" {

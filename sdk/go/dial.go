@@ -21,13 +21,16 @@ import (
 const (
 	// A call waits this long for a connection, and then tries the next address. The lookup of the name and the handshakes of TLS and
 	// HTTP/2 continue for up to connectMax, so that an address that is only slow is ready for a later attempt.
-	connectWait, connectMax = 2 * time.Second, 30 * time.Second
+	connectWait = 2 * time.Second
+	connectMax  = 30 * time.Second
 	// The next address of a name is tried after this time, while the earlier attempts continue (RFC 8305).
 	nextAddressAfter = 250 * time.Millisecond
-	// A host that takes no connection within acceptMax is dead. A server hangs if it needs more than greetingMax and these round trips.
-	// The queue of a slow link can hold each of them up for seconds.
-	acceptMax, greetingMax = 6 * time.Second, 2 * time.Second
-	greetingRoundTrips     = 16
+	// A host that takes no connection within this time is dead.
+	acceptMax = 6 * time.Second
+	// A server hangs if its greeting takes longer than greetingMax plus greetingRoundTrips round trips. The queue of a slow link can
+	// hold each round trip up for seconds.
+	greetingMax        = 2 * time.Second
+	greetingRoundTrips = 16
 
 	messageBytesMax = 8 << 20
 	// A server of HTTP/2 begins with a frame of this type, which is its fourth byte.
@@ -118,14 +121,17 @@ func race(ctx context.Context, attempts []attempt, interval time.Duration, isFin
 					}
 				}
 			}(attempts[0])
-			attempts, running, next = attempts[1:], running+1, time.After(interval)
+			attempts = attempts[1:]
+			running = running + 1
+			next = time.After(interval)
 		}
 		select {
 		case r := <-results:
 			if r.err == nil || isFinal(r.err) {
 				return r.transport, r.err
 			}
-			first, running = cmp.Or(first, r.err), running-1
+			first = cmp.Or(first, r.err)
+			running = running - 1
 		case <-next:
 		case <-ctx.Done():
 			return transport{}, errNoAnswer
@@ -162,7 +168,8 @@ func (d *dialer) handshake(ctx context.Context, conn net.Conn) (transport, error
 			conn.Close()
 			return transport{}, explainHandshake(err)
 		}
-		conn, security = secured, handshakeDone{credentials.NewTLS(nil)}
+		conn = secured
+		security = handshakeDone{credentials.NewTLS(nil)}
 	}
 	s := &socket{Conn: conn}
 	var isTaken atomic.Bool
@@ -249,7 +256,8 @@ type socket struct {
 func (s *socket) Read(buffer []byte) (int, error) {
 	n, err := s.Conn.Read(buffer)
 	if total := s.received.Add(uint64(n)); total == uint64(n) && n > 3 && buffer[3] != settingsFrame {
-		n, err = 0, mismatchError{errors.New("the server does not speak gRPC: give the client address of a node, and WithCAFile if it requires TLS")}
+		n = 0
+		err = mismatchError{errors.New("the server does not speak gRPC: give the client address of a node, and WithCAFile if it requires TLS")}
 	}
 	if err != nil {
 		failed := err

@@ -80,7 +80,8 @@ func failureOf(address string, err error) *failure {
 	f := &failure{address: address, message: answer.Message(), err: err}
 	for _, detail := range answer.Details() {
 		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.GetDomain() == errorDomain {
-			f.reason, f.metadata = Reason(info.GetReason()), info.GetMetadata()
+			f.reason = Reason(info.GetReason())
+			f.metadata = info.GetMetadata()
 		}
 	}
 	// A proxy gives no reason.

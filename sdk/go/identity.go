@@ -73,7 +73,8 @@ func (i *identities) get(maxAge time.Duration) identity {
 	if time.Since(i.checkedAt) >= maxAge {
 		i.checkedAt = time.Now()
 		// After an error, the previous version stays. A certificate and its key do not change at the same moment.
-		_, _ = i.readCertificates(), i.readToken()
+		_ = i.readCertificates()
+		_ = i.readToken()
 	}
 	return i.current
 }
@@ -138,7 +139,8 @@ func (i *identities) readCertificates() (err error) {
 		// It is shown whichever CAs the server asks for, so that a wrong certificate is an error, and does not make the client anonymous.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}
-	i.current.tls, i.pem = config, files
+	i.current.tls = config
+	i.pem = files
 	return nil
 }
 

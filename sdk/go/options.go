@@ -53,7 +53,10 @@ func WithCAFile(path string) Option {
 
 // WithCertificateFiles identifies the client by the certificate and the private key in these PEM files. It needs TLS.
 func WithCertificateFiles(certificate, key string) Option {
-	return func(o *options) { o.certFile, o.keyFile = certificate, key }
+	return func(o *options) {
+		o.certFile = certificate
+		o.keyFile = key
+	}
 }
 
 // WithTokenFile sends the token in this file with every call, such as that of a Kubernetes ServiceAccount. It needs TLS.

@@ -78,7 +78,8 @@ func TestReadTriesOtherMembersForAFilterAndForDroppedOperations(t *testing.T) {
 		}}).start(t)
 	}
 	through := uint64(2)
-	old, whole := member(&raftlogv1.ReadResponse{Operations: logged(1, 2)}, ""), member(&raftlogv1.ReadResponse{Operations: logged(2), SearchedThrough: &through}, "")
+	old := member(&raftlogv1.ReadResponse{Operations: logged(1, 2)}, "")
+	whole := member(&raftlogv1.ReadResponse{Operations: logged(2), SearchedThrough: &through}, "")
 	read := func(addresses string) (History, error) {
 		return connect(t, addresses).Read(t.Context(), Selection{Subjects: []string{"s"}})
 	}
@@ -96,7 +97,8 @@ func TestReadRejectsAMemberThatIgnoresItsTime(t *testing.T) {
 			return stream.Send(response)
 		}}).start(t)
 	}
-	old, current := member(&raftlogv1.ReadResponse{Operations: logged(1, 2)}), member(&raftlogv1.ReadResponse{Operations: logged(2), SinceIndex: 2})
+	old := member(&raftlogv1.ReadResponse{Operations: logged(1, 2)})
+	current := member(&raftlogv1.ReadResponse{Operations: logged(2), SinceIndex: 2})
 	since := Selection{Since: time.Now()}
 	equal(t, summary(must(connect(t, old+","+current).Read(t.Context(), since)).Operations), "2:x")
 	_, err := connect(t, old).Read(t.Context(), since)

@@ -44,9 +44,11 @@ func (a *attempts) next(f *failure, random float64) (delay time.Duration, retry 
 	case refused:
 		retry = false
 	case decided:
-		a.maybeAppended, retry = false, false
+		a.maybeAppended = false
+		retry = false
 	case lost, forgotten:
-		a.maybeAppended, retry = a.appends, f.class == lost
+		a.maybeAppended = a.appends
+		retry = f.class == lost
 	}
 	if !retry || f.reason != "" || a.last == nil || a.last.reason == "" {
 		a.last = f
@@ -92,7 +94,8 @@ func (a *attempts) error(ended error) *Error {
 		parts = append(parts, ended.Error())
 	}
 	if last := a.last; last != nil {
-		e.Reason, advice = last.reason, last.advice()
+		e.Reason = last.reason
+		advice = last.advice()
 		e.causes = append(e.causes, last.err)
 		if !a.maybeAppended {
 			// Details would suggest that nothing was appended.
@@ -105,7 +108,8 @@ func (a *attempts) error(ended error) *Error {
 		}
 	}
 	if a.maybeAppended {
-		e.Outcome, advice = Unknown, "the operations may have been appended, check the log before you append them again"
+		e.Outcome = Unknown
+		advice = "the operations may have been appended, check the log before you append them again"
 	} else if a.appends {
 		parts = append(parts, "nothing was appended")
 	}

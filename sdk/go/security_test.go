@@ -52,7 +52,9 @@ func (i issuer) token(account string, lifetime time.Duration) string {
 
 func TestCertificatesAndTokensFollowTheirFiles(t *testing.T) {
 	t.Parallel()
-	cluster, directory, ctx := testcluster.New(t, 1), t.TempDir(), t.Context()
+	cluster := testcluster.New(t, 1)
+	directory := t.TempDir()
+	ctx := t.Context()
 	path := func(name string) string { return filepath.Join(directory, name) }
 	for _, words := range []string{
 		"ca peer-ca", "ca client-ca", "ca other-ca", "issue --member node " + cluster.Host, "issue ada", "issue bob", "issue --ca other-ca eve",
@@ -69,7 +71,8 @@ func TestCertificatesAndTokensFollowTheirFiles(t *testing.T) {
 	cluster.NodeFlags = []string{"--tls-cert", path("node.crt"), "--tls-key", path("node.key"), "--tls-ca", path("peer-ca.crt"),
 		"--client-ca", path("client-ca.crt"), "--access", path("access.yaml")}
 	cluster.StartAll()
-	address, trust := cluster.Addresses[0], WithCAFile(path("peer-ca.crt"))
+	address := cluster.Addresses[0]
+	trust := WithCAFile(path("peer-ca.crt"))
 	submitter := func(client *Client) string {
 		index := must(client.Append(ctx, operation("x"))).FirstIndex
 		return must(client.Read(ctx, Selection{From: index, To: index})).Operations[0].Submitter

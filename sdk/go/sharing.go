@@ -85,7 +85,9 @@ func (a *appends) lane(k kind) *lane {
 }
 
 func (l *lane) push(call *appendCall) {
-	call.isWaiting, call.previous, call.next = true, l.last, nil
+	call.isWaiting = true
+	call.previous = l.last
+	call.next = nil
 	if l.last == nil {
 		l.first = call
 	} else {
@@ -107,7 +109,9 @@ func (l *lane) remove(call *appendCall) {
 	} else {
 		call.next.previous = call.previous
 	}
-	call.isWaiting, call.previous, call.next = false, nil, nil
+	call.isWaiting = false
+	call.previous = nil
+	call.next = nil
 	l.waiting--
 	l.bytes -= call.bytes
 }
@@ -191,7 +195,8 @@ func (a *appends) end(call *appendCall) {
 func (a *appends) take(call *appendCall) {
 	call.isTaken = true
 	if !call.hasKey {
-		call.session, call.message.Sequence = a.session, a.session.begin()
+		call.session = a.session
+		call.message.Sequence = a.session.begin()
 	}
 }
 
@@ -199,7 +204,8 @@ func (a *appends) take(call *appendCall) {
 func newRequest(k kind, s *session) *raftlogv1.AppendRequest {
 	request := &raftlogv1.AppendRequest{}
 	if s != nil {
-		request.ClientId, request.AcknowledgedThrough = s.id, s.acknowledged
+		request.ClientId = s.id
+		request.AcknowledgedThrough = s.acknowledged
 	}
 	if k.waits {
 		request.WaitFor = raftlogv1.WaitFor_WAIT_FOR_EXECUTED
@@ -301,9 +307,11 @@ func (a *appends) request(k kind, l *lane) {
 	a.mu.Unlock()
 
 	sent := time.Now()
-	limit, countsFor := c.options.timeout, stuckAfter
+	limit := c.options.timeout
+	countsFor := stuckAfter
 	if k.waits {
-		limit, countsFor = sharedWaitMax, longRoundTrip
+		limit = sharedWaitMax
+		countsFor = longRoundTrip
 		for _, call := range calls {
 			limit += transferTime(call.bytes)
 		}
@@ -347,7 +355,8 @@ func (a *appends) gather(l *lane) {
 	before := -1
 	for range gatheringTurnsMax {
 		a.mu.Lock()
-		waiting, isFull := l.waiting, l.isFull()
+		waiting := l.waiting
+		isFull := l.isFull()
 		a.mu.Unlock()
 		if waiting == before || isFull {
 			return

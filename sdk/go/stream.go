@@ -36,7 +36,8 @@ type reader struct {
 }
 
 func (c *Client) batches(ctx context.Context, selection Selection, isWatch bool) iter.Seq2[Batch, error] {
-	selection.Subjects, selection.Prefixes = slices.Clone(selection.Subjects), slices.Clone(selection.Prefixes)
+	selection.Subjects = slices.Clone(selection.Subjects)
+	selection.Prefixes = slices.Clone(selection.Prefixes)
 	return func(yield func(Batch, error) bool) {
 		r := reader{client: c, isWatch: isWatch, cursor: newCursor(selection), yield: yield}
 		r.progressed()
@@ -53,7 +54,9 @@ func (r *reader) progressed() {
 	if r.isWatch {
 		r.tries.action = "watch"
 	}
-	r.failingSince, r.dropped, r.askedForDropped = time.Time{}, nil, 0
+	r.failingSince = time.Time{}
+	r.dropped = nil
+	r.askedForDropped = 0
 }
 
 // run makes attempts at one member after another, until one returns nil or no member can help.
@@ -119,13 +122,16 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Only the time in which the stream is waited for counts, not that in the caller's loop.
-	began, asked := time.Now(), r.rest
-	waitingSince, stop := began, r.limitWait(ctx, l.socket, cancel)
+	began := time.Now()
+	asked := r.rest
+	waitingSince := began
+	stop := r.limitWait(ctx, l.socket, cancel)
 	receive, err := r.open(l.authorize(ctx), l)
 	stop()
 	for isFirst := true; err == nil; isFirst = false {
 		var message logMessage
-		waitingSince, stop = time.Now(), r.limitWait(ctx, l.socket, cancel)
+		waitingSince = time.Now()
+		stop = r.limitWait(ctx, l.socket, cancel)
 		message, err = receive()
 		stop()
 		if isFirst && (err == nil || err == io.EOF) && isIgnored(asked, message) {
@@ -174,11 +180,14 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 // limitWait calls cancel if a message takes too long, unless stop is called before. A silent member leaves time for another, but a long
 // message on a slow link gets all the time.
 func (r *reader) limitWait(ctx context.Context, s *socket, cancel func()) (stop func()) {
-	silenceMax, waitMax := r.client.options.timeout/2, time.Until(r.client.deadline(ctx))
+	silenceMax := r.client.options.timeout / 2
+	waitMax := time.Until(r.client.deadline(ctx))
 	if r.isWatch {
-		silenceMax, waitMax = max(silenceMax, watchSilenceMin), max(waitMax, watchTransferMax)
+		silenceMax = max(silenceMax, watchSilenceMin)
+		waitMax = max(waitMax, watchTransferMax)
 	}
-	received, stopped := s.received.Load(), make(chan struct{})
+	received := s.received.Load()
+	stopped := make(chan struct{})
 	timer := time.AfterFunc(silenceMax, func() {
 		for end := time.After(waitMax - silenceMax); s.received.Load()-received >= longTransferBytes; {
 			received = s.received.Load()

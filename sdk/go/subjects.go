@@ -95,7 +95,8 @@ func pageOf(query SubjectQuery, response *raftlogv1.ListSubjectsResponse) Subjec
 		page.Subjects = append(page.Subjects, subject)
 	}
 	if response.GetNext() != "" {
-		query.After, query.To = response.GetNext(), page.SearchedThrough
+		query.After = response.GetNext()
+		query.To = page.SearchedThrough
 		page.Next = &query
 	}
 	return page

@@ -67,7 +67,10 @@ func IfUnchanged(subject string, since uint64) AppendOption {
 // receipt. A key has 1 to 256 bytes. The cluster remembers the last 500,000 keys, for at most 24 hours.
 // It takes up to 8,333 new keys a second, and slows down callers beyond that.
 func WithIdempotencyKey(key string) AppendOption {
-	return func(s *submission) { s.message.IdempotencyKey, s.hasKey = key, true }
+	return func(s *submission) {
+		s.message.IdempotencyKey = key
+		s.hasKey = true
+	}
 }
 
 // WaitForResults waits until the leader's replicator has executed the operations, and fills [Receipt.Results]. If they are committed

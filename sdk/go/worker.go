@@ -66,10 +66,13 @@ func (w *worker) run(ctx context.Context) error {
 	defer stop(nil)
 	requests, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	w.handled, w.running, w.waiting = make(chan *lease, w.concurrency), map[string]*lease{}, map[string]*lease{}
+	w.handled = make(chan *lease, w.concurrency)
+	w.running = map[string]*lease{}
+	w.waiting = map[string]*lease{}
 	ticker := time.NewTicker(workerTick)
 	defer ticker.Stop()
-	stopped, closed := handlers.Done(), w.client.open.Done()
+	stopped := handlers.Done()
+	closed := w.client.open.Done()
 	var failure error
 	// active is when the stop came, a handler ended, or an answer arrived, whichever was last.
 	var active, nextLook time.Time
@@ -99,15 +102,18 @@ func (w *worker) run(ctx context.Context) error {
 		case <-stopped:
 			stopped = nil
 		case <-closed:
-			closed, failure = nil, cmp.Or[error](failure, (&attempts{action: "consume"}).error(ErrClosed))
+			closed = nil
+			failure = cmp.Or[error](failure, (&attempts{action: "consume"}).error(ErrClosed))
 		case pulled := <-w.pulling:
-			w.pulling, failure = nil, cmp.Or(failure, pulled.err)
+			w.pulling = nil
+			failure = cmp.Or(failure, pulled.err)
 			if pulled.err == nil {
 				w.start(handlers, pulled.response)
 				w.awaitQuickHandlers(len(pulled.response.GetLeases()))
 			}
 		case acknowledged := <-w.acknowledging:
-			w.acknowledging, failure = nil, cmp.Or(failure, acknowledged.err)
+			w.acknowledging = nil
+			failure = cmp.Or(failure, acknowledged.err)
 			w.extended(acknowledged.response.GetLost())
 		case l := <-w.handled:
 			if len(w.running) > 1 {
@@ -148,7 +154,8 @@ func (w *worker) start(ctx context.Context, pulled *raftlogv1.PullResponse) {
 	w.leaseTimeout = time.Duration(pulled.GetLeaseTimeoutMilliseconds()) * time.Millisecond
 	now := time.Now()
 	for _, leased := range pulled.GetLeases() {
-		l, subject := &lease{leased: leased, renewed: now}, leased.GetSubject()
+		l := &lease{leased: leased, renewed: now}
+		subject := leased.GetSubject()
 		l.ctx, l.cancel = context.WithCancelCause(ctx)
 		if earlier := w.running[subject]; earlier != nil {
 			// A queue has one lease at a time.
@@ -213,9 +220,11 @@ func (w *worker) acknowledge(ctx context.Context) {
 		return
 	}
 	request := &raftlogv1.AcknowledgeRequest{Name: w.name, Acks: w.ended}
-	w.ended, w.extending = nil, nil
+	w.ended = nil
+	w.extending = nil
 	if w.isExtensionDue {
-		w.isExtensionDue, w.extendingSince = false, time.Now()
+		w.isExtensionDue = false
+		w.extendingSince = time.Now()
 		for l := range w.held {
 			if w.extendingSince.Sub(l.renewed) >= w.leaseTimeout/3 {
 				w.extending = append(w.extending, l)

@@ -96,7 +96,9 @@ class Ledger(raftlog.StateMachine):
         return "done"
 
     def _transfer(self, index: int, command: Transfer) -> str:
-        payer, payee, amount = command.payer, command.payee, command.amount
+        payer = command.payer
+        payee = command.payee
+        amount = command.amount
         if self._balance(payee) is None:
             return f"refused: there is no account {payee}"
         balance = self._balance(payer)

@@ -84,7 +84,8 @@ class Handler(BaseHTTPRequestHandler):
 
     def is_signed(self, body: bytes) -> bool:
         """As Standard Webhooks specifies. Its libraries do the same."""
-        key, sent = self.headers.get("webhook-id", ""), self.headers.get("webhook-timestamp", "")
+        key = self.headers.get("webhook-id", "")
+        sent = self.headers.get("webhook-timestamp", "")
         if not sent.isdecimal() or len(sent) > 20 or abs(time.time() - int(sent)) > TOLERANCE_SECONDS:
             return False
         digest = hmac.digest(self.server.secret, f"{key}.{sent}.".encode() + body, "sha256")

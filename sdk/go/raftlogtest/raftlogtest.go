@@ -34,7 +34,8 @@ func Start(t testing.TB, flags ...string) *Server {
 	t.Helper()
 	arguments := append([]string{"dev", "--listen", "127.0.0.1:0", "--stop-on-stdin-close"}, flags...)
 	command := exec.Command(cmp.Or(os.Getenv("RAFTCTL"), "raftctl"), arguments...)
-	command.Stderr, command.WaitDelay = t.Output(), time.Second
+	command.Stderr = t.Output()
+	command.WaitDelay = time.Second
 	input, err := command.StdinPipe()
 	if err != nil {
 		t.Fatalf("cannot start raftctl dev: %v", err)

@@ -12,12 +12,15 @@ import (
 )
 
 const (
-	// The first versions with deadlines and with outputs.
-	timersVersion, outputsVersion = 2, 3
+	// timersVersion is the first version of the protocol with deadlines.
+	timersVersion = 2
+	// outputsVersion is the first version of the protocol with outputs.
+	outputsVersion = 3
 	// receivedMax is the number of messages that are received while a batch is applied. They form the next batch.
 	receivedMax = 4
 	// resultsBytesMax is the approximate size of a message with results, each of which adds resultFixedBytes.
-	resultsBytesMax, resultFixedBytes = 1 << 20, 8
+	resultsBytesMax  = 1 << 20
+	resultFixedBytes = 8
 )
 
 // An applyStream is one call of Apply.
@@ -117,7 +120,8 @@ func (s *service) begin(stream *applyStream) (position Position, _ agenda, err e
 		return Position{}, agenda{}, err
 	}
 	s.stream++
-	s.position, stream.number = position, s.stream
+	s.position = position
+	stream.number = s.stream
 	return position, s.agenda(stream.version), nil
 }
 

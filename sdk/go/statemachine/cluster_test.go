@@ -12,7 +12,9 @@ import (
 )
 
 func TestTimerFiresOnceAfterAFailoverAndARestartOfEveryMachine(t *testing.T) {
-	cluster, sockets, ctx := testcluster.New(t, 3), socketPath(t), t.Context()
+	cluster := testcluster.New(t, 3)
+	sockets := socketPath(t)
+	ctx := t.Context()
 	cluster.ReplicatorFlags = []string{"--executor=state-machine", "--state-machine=unix://" + sockets + "{member}"}
 	cluster.NodeFlags = []string{"--snapshot-every-operations=2"}
 	start := func(member int) func() { return serve(t, fmt.Sprint(sockets, member), InMemory(&alarms{})) }

@@ -15,7 +15,8 @@ const (
 	// acceptVariable has further names as in [DropAccepter], separated by commas.
 	acceptVariable = "STATE_MACHINE_ACCEPT_DROPPED"
 	// The limits of the protocol for dropped fields.
-	droppedMax, nameBytesMax = 16, 64
+	droppedMax   = 16
+	nameBytesMax = 64
 )
 
 var notInName = regexp.MustCompile(`[^A-Za-z0-9_.-]|^$`)

@@ -175,7 +175,9 @@ func (m *memory[S]) Restore(position Position, r io.Reader) error {
 	if m.dropped = unaccepted(snapshot.Dropped, state); len(m.dropped) > 0 {
 		slog.Warn("the state has dropped stored values: read these fields again, or list them in the method AcceptDropped", "fields", m.dropped)
 	}
-	m.state, m.position, m.timers = state, position, Timers{canFire: m.timers.canFire}
+	m.state = state
+	m.position = position
+	m.timers = Timers{canFire: m.timers.canFire}
 	for _, timer := range snapshot.Timers {
 		m.timers.set(timer.Key, timer.AtMicros)
 	}

@@ -19,11 +19,15 @@ import (
 
 const (
 	// The limits of an operation.
-	operationBytesMax, subjectBytesMax, headersMax, headersBytesMax = 1 << 20, 256, 16, 4 << 10
+	operationBytesMax = 1 << 20
+	subjectBytesMax   = 256
+	headersMax        = 16
+	headersBytesMax   = 4 << 10
 	// queueBytesMax is the limit for data, subjects and headers in a queue, as in the SDKs for Rust and Python.
 	queueBytesMax = 64 << 20
 	// An answer to Outputs ends at this number, or once it has this size.
-	answerOutputsMax, answerBytes = 1024, 1 << 20
+	answerOutputsMax = 1024
+	answerBytes      = 1 << 20
 	// searchedMax bounds the search for an output of the log, as in the SDKs for Rust and Python.
 	searchedMax = 256
 )

@@ -31,7 +31,8 @@ func (c alarmClock) Fire(key string, timers *Timers) {
 func (c alarmClock) Query([]byte) ([]byte, error) { return nil, nil }
 
 func TestOutputStaysInStateAndSnapshotsUntilTheLogHasIt(t *testing.T) {
-	first, second := InMemory(alarmClock{}), InMemory(alarmClock{})
+	first := InMemory(alarmClock{})
+	second := InMemory(alarmClock{})
 	output := Operation{Submitter: "state-machine", Data: []byte("b"), Time: time.UnixMicro(3)}
 	results, err := first.Apply(Batch{Operations: []Operation{
 		{Data: []byte("b"), Time: time.UnixMicro(1)}, {Data: []byte("a"), Time: time.UnixMicro(2)}, output,
@@ -65,7 +66,8 @@ func TestOutputStaysInStateAndSnapshotsUntilTheLogHasIt(t *testing.T) {
 }
 
 func TestEmitKeepsEachLimitToTheByte(t *testing.T) {
-	x, large := []byte("x"), make([]byte, 1<<20)
+	x := []byte("x")
+	large := make([]byte, 1<<20)
 	header := func(name, value string) Output { return Output{Headers: map[string]string{name: value}, Data: x} }
 	many := func(count int) Output {
 		output := header("0", "")

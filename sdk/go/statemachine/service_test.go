@@ -29,7 +29,8 @@ func socketPath(t *testing.T) string {
 // serve serves a machine until stop is called or the test ends.
 func serve(t *testing.T, path string, machine Machine) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
-	listener, done := must(Listen("unix://"+path)), make(chan struct{})
+	listener := must(Listen("unix://" + path))
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		equal(t, Serve(ctx, listener, machine), nil)
@@ -96,7 +97,8 @@ func (r replicator) snapshot() (index uint64, data string, err error) {
 		} else if err != nil || len(piece.Data) > 1<<20 {
 			return 0, "", errors.Join(err, errors.New("no complete snapshot"))
 		}
-		index, data = index+piece.AppliedIndex, data+string(piece.Data)
+		index = index + piece.AppliedIndex
+		data = data + string(piece.Data)
 	}
 }
 
@@ -190,7 +192,8 @@ func TestFailuresOfTheMachineReachTheReplicator(t *testing.T) {
 	r := replicatorOf(t, &flawed{})
 	stream, _ := r.begin(2)
 	first := must(exchange(stream, operations(1, "a", "b", "c", "fail", "d"))).GetResults()
-	second, failure := must(stream.Recv()).GetResults(), must(stream.Recv()).GetFailed()
+	second := must(stream.Recv()).GetResults()
+	failure := must(stream.Recv()).GetFailed()
 	equal(t, fmt.Sprint(first.AppliedIndex, len(first.Results), second.AppliedIndex, len(second.Results), second.Results[0][0]), "2 2 3 1 99")
 	equal(t, fmt.Sprint(failure.Index, " ", failure.Message), "4 disk full \ufffd")
 	if _, _, err := r.snapshot(); err == nil {

@@ -93,7 +93,8 @@ func (q timerQueue) Less(i, j int) bool { return firingOrder(q[i], q[j]) < 0 }
 
 func (q timerQueue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].place, q[j].place = i, j
+	q[i].place = i
+	q[j].place = j
 }
 
 func (q *timerQueue) Push(value any) {
@@ -105,6 +106,7 @@ func (q *timerQueue) Push(value any) {
 func (q *timerQueue) Pop() any {
 	at := len(*q) - 1
 	last := (*q)[at]
-	(*q)[at], *q = nil, (*q)[:at]
+	(*q)[at] = nil
+	*q = (*q)[:at]
 	return last
 }

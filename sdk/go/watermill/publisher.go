@@ -80,7 +80,8 @@ func operationOf(topic string, m *message.Message) raftlog.NewOperation {
 		operation.Headers[metadataHeader] = metadata.Encode()
 	}
 	if len(m.Payload) == 0 {
-		operation.Data, operation.Headers[emptyHeader] = []byte("null"), "true"
+		operation.Data = []byte("null")
+		operation.Headers[emptyHeader] = "true"
 	}
 	return operation
 }

@@ -68,7 +68,8 @@ func TestPubSub(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		first, second := <-messages, <-messages
+		first := <-messages
+		second := <-messages
 		if first.UUID > second.UUID {
 			first, second = second, first
 		}

@@ -57,7 +57,8 @@ func (s *Subscriber) declare(ctx context.Context, topic string) error {
 
 func (s *Subscriber) settings(topic string) raftlog.ConsumerSettings {
 	settings := s.Settings
-	settings.Subjects, settings.Prefixes = []string{topic}, []string{topic + "/"}
+	settings.Subjects = []string{topic}
+	settings.Prefixes = []string{topic + "/"}
 	if settings.Start == (raftlog.Start{}) {
 		settings.Start = raftlog.StartFirst()
 	}

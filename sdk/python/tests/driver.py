@@ -67,7 +67,8 @@ async def append(client: raftlog.AsyncClient, call: Json, timeout: float) -> Jso
 
 
 def selection(call: Json) -> Json:
-    subjects, prefixes = call.get("subjects") or None, call.get("prefixes") or None
+    subjects = call.get("subjects") or None
+    prefixes = call.get("prefixes") or None
     return {"subjects": subjects, "prefixes": prefixes, "from_index": call.get("from", 0)}
 
 

@@ -26,7 +26,8 @@ class Node:
     def __init__(self) -> None:
         self.requests: list[messages.AppendRequest] = []
         self.has_request = asyncio.Event()
-        self.may_open, self.may_answer = asyncio.Event(), asyncio.Event()
+        self.may_open = asyncio.Event()
+        self.may_answer = asyncio.Event()
         self.may_open.set()
         self.may_answer.set()
         self.index = 0
@@ -37,7 +38,8 @@ class Node:
         return messages.OpenSessionResponse(client_id="~1").SerializeToString()
 
     async def append(self, encoded: bytes, context: object) -> bytes:
-        request, response = messages.AppendRequest.FromString(encoded), messages.AppendResponse()
+        request = messages.AppendRequest.FromString(encoded)
+        response = messages.AppendResponse()
         self.requests.append(request)
         self.has_request.set()
         await self.may_answer.wait()
@@ -172,7 +174,8 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
         self.addCleanup(unblocked.set)
         _process.thread_loop().call_soon_threadsafe(unblocked.wait)
         with raftlog.Client(self.address, timeout=0.05) as client:
-            append, read = asyncio.to_thread(client.append, "late"), asyncio.to_thread(client.read)
+            append = asyncio.to_thread(client.append, "late")
+            read = asyncio.to_thread(client.read)
             for error in await asyncio.gather(append, read, return_exceptions=True):
                 self.assertRegex(str(error), "is blocked")
             unblocked.set()
@@ -251,8 +254,10 @@ class FailoverTests(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(tokens, [None, None, "Bearer token"])
 
     async def test_no_attempt_begins_too_late_for_its_answer(self) -> None:
-        sender, submission = mock.Mock(), mock.Mock(deadline=asyncio.get_running_loop().time() + 0.02)
-        sender.cluster.count, sender.cluster.loop = 2, asyncio.get_running_loop()
+        sender = mock.Mock()
+        submission = mock.Mock(deadline=asyncio.get_running_loop().time() + 0.02)
+        sender.cluster.count = 2
+        sender.cluster.loop = asyncio.get_running_loop()
         failures = [Failure(Kind.UNSENT, "a:1", "cannot connect"), Failure(Kind.UNKNOWN, "b:1", "no answer in time")]
         sender.attempt = mock.AsyncMock(side_effect=lambda _: failures.pop(0))
         with self.assertRaisesRegex(raftlog.NotAppendedError, "in time"):
@@ -261,7 +266,8 @@ class FailoverTests(unittest.IsolatedAsyncioTestCase):
 
 class ValueTests(unittest.TestCase):
     def test_secret_in_place_of_a_file_name_is_not_shown(self) -> None:
-        token, key = "eyJhbGci.private.c2ln", "-----BEGIN PRIVATE KEY-----\n" + "private" * 99
+        token = "eyJhbGci.private.c2ln"
+        key = "-----BEGIN PRIVATE KEY-----\n" + "private" * 99
         for credentials in [
             raftlog.Credentials(token_file=token),
             raftlog.Credentials(cert_file=__file__, key_file=key),

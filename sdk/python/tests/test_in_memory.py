@@ -67,7 +67,8 @@ class InMemoryTests(unittest.TestCase):
         self.assertEqual(apply(machine, 5_000, "look"), b"a")
 
     def test_restore_replaces_state_and_timers_or_nothing(self) -> None:
-        machine, other = Adapter(Alarms(["old"])), Adapter(Alarms([]))
+        machine = Adapter(Alarms(["old"]))
+        other = Adapter(Alarms([]))
         apply(machine, 1, "set a 2")
         apply(other, 1, "set b 1")
         snapshot = machine.snapshot()
@@ -98,7 +99,8 @@ class InMemoryTests(unittest.TestCase):
 
     def test_output_stays_in_state_and_snapshots_until_the_log_has_it(self) -> None:
         alarms = Alarms([])
-        machine, other = Adapter(alarms), Adapter(Alarms([]))
+        machine = Adapter(alarms)
+        other = Adapter(Alarms([]))
         apply(machine, 1, "set emits 1")
         apply(machine, 2, "set emits 1")
         self.assertEqual(apply(machine, 3, "output"), b"")
@@ -118,7 +120,8 @@ class InMemoryTests(unittest.TestCase):
             alarms.emit("from", "a query")
 
     def test_emit_keeps_each_limit_to_the_byte(self) -> None:
-        large, output = bytes(1 << 20), raftlog.Output
+        large = bytes(1 << 20)
+        output = raftlog.Output
         for valid, invalid in [
             (output("ä" * 128, b"x"), output("ä" * 128 + "s", b"x")),
             (output("a$", b"x"), output("$a", b"x")),

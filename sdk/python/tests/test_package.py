@@ -26,7 +26,9 @@ def normalized(file: FileDescriptorProto) -> str:
     for service in file.service:
         for method in service.method:
             method.ClearField("options")
-            method.client_streaming, method.server_streaming = method.client_streaming, method.server_streaming
+            # An assignment marks a field as present, so that an omitted default equals an explicit one.
+            method.client_streaming = method.client_streaming
+            method.server_streaming = method.server_streaming
     return str(file)
 
 

@@ -14,7 +14,9 @@ from raftlog.v1.state_machine_pb2 import RestoreRequest, StateMachineOutputsRequ
 class RestoreTests(unittest.TestCase):
     def restore(self, position_after: raftlog.Position, data: bytes) -> None:
         """Restores 4 bytes to index 5 of cluster 7, in a machine that reads none of them."""
-        machine, context, worker = mock.Mock(), mock.Mock(), Worker()
+        machine = mock.Mock()
+        context = mock.Mock()
+        worker = Worker()
         machine.position.return_value = position_after
         context.abort.side_effect = self.refuse
         thread = threading.Thread(target=worker.run)
@@ -22,7 +24,9 @@ class RestoreTests(unittest.TestCase):
         self.addCleanup(thread.join)
         self.addCleanup(worker.stop)
         first = RestoreRequest()
-        first.header.applied_index, first.header.cluster_id, first.header.size = 5, 7, 4
+        first.header.applied_index = 5
+        first.header.cluster_id = 7
+        first.header.size = 4
         Service(machine, worker).Restore(iter([first, RestoreRequest(data=data)]), context)
 
     def refuse(self, code: grpc.StatusCode, message: str) -> None:
@@ -39,7 +43,8 @@ class RestoreTests(unittest.TestCase):
 
 class OutputsTests(unittest.TestCase):
     def test_invalid_output_is_sent_without_data_and_holds_up_no_other(self) -> None:
-        machine, worker = mock.Mock(spec=raftlog.EmittingStateMachine), mock.Mock()
+        machine = mock.Mock(spec=raftlog.EmittingStateMachine)
+        worker = mock.Mock()
         worker.call.side_effect = lambda function: function()
         queue = [raftlog.Output("\ud800", b"x"), raftlog.Output("", bytes(9 << 20)), raftlog.Output("a", b"x")]
         machine.queued_output.side_effect = [*queue, None]

@@ -26,7 +26,8 @@ class ClusterTests(unittest.TestCase):
         self.addCleanup(self.client.close)
 
     def test_conditions_and_reads(self) -> None:
-        client, new = self.client, raftlog.NewOperation
+        client = self.client
+        new = raftlog.NewOperation
         first = client.append_all(
             [new("placed", "orders/1", {"b": "2", "a": "1"}), new(b"\xff", "orders/2")], conditions={"orders/1": 0}
         )
@@ -88,7 +89,8 @@ class ClusterTests(unittest.TestCase):
         self.assertEqual([operation.data for operation in rest], [b"hold T1 bob 9999"])
 
     def test_consumers_are_managed(self) -> None:
-        client, stop = self.client, threading.Event()
+        client = self.client
+        stop = threading.Event()
         first = client.append_all([raftlog.NewOperation("x", f"mail/{name}") for name in "abc"]).first_index
         settings = raftlog.ConsumerSettings(start=first + 1, prefixes="mail/", max_attempts=1)
         self.assertEqual(client.declare_consumer("mailer", settings).settings.max_attempts, 1)

@@ -16,7 +16,8 @@ from raftlog.testing import DevServer
 
 class WithDevServer(unittest.TestCase):
     def test_a_worker_logs_to_its_logger_and_calls_time_out_after_the_stop(self) -> None:
-        logger, stop = logging.getLogger("shop"), threading.Event()
+        logger = logging.getLogger("shop")
+        stop = threading.Event()
 
         def fail_once(delivery: raftlog.Delivery) -> None:
             if delivery.attempt == 1:

@@ -19,7 +19,8 @@ from pathlib import Path
 
 import raftlog
 
-ADDRESS, METRICS = sys.argv.pop(1), sys.argv.pop(1)
+ADDRESS = sys.argv.pop(1)
+METRICS = sys.argv.pop(1)
 PATIENCE = 40
 REQUESTS = 4
 

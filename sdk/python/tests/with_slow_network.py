@@ -32,7 +32,8 @@ class Link:
     """Forwards to a server. Like a router with a long queue, it takes data faster than it delivers them."""
 
     def __init__(self, target: str, rate: float) -> None:
-        self.target, self.rate = target, rate
+        self.target = target
+        self.rate = rate
         self.hangs_after = float("inf")
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -42,7 +43,8 @@ class Link:
             await asyncio.gather(self.pump(reader, far_writer), self.pump(far_reader, writer))
 
     async def pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        now, due = asyncio.get_running_loop().time, 0.0
+        now = asyncio.get_running_loop().time
+        due = 0.0
         with contextlib.closing(writer):
             while data := await reader.read(8_192):
                 self.hangs_after -= len(data)
@@ -58,7 +60,8 @@ class NameServer(asyncio.DatagramProtocol):
     """Gives these IPv4 addresses for every name, after a delay."""
 
     def __init__(self, delay: float, addresses: list[str]) -> None:
-        self.delay, self.addresses = delay, addresses
+        self.delay = delay
+        self.addresses = addresses
 
     def connection_made(self, transport: Any) -> None:
         self.transport = transport
@@ -113,13 +116,15 @@ class NetworkTests(unittest.IsolatedAsyncioTestCase):
 
     async def name_whose_first_address_hangs(self, connect: Callable[..., Call]) -> None:
         hung, link = await self.link(host="127.0.0.2")
-        link.hangs_after, port = 0, int(hung.split(":")[1])
+        link.hangs_after = 0
+        port = int(hung.split(":")[1])
         await self.link(host="127.0.0.3", port=port)
         await connect(f"{await self.name(0, ['127.0.0.2', '127.0.0.3'])}:{port}")("append", "x")
 
     async def member_that_hangs(self, connect: Callable[..., Call], data: bytes = b"x") -> None:
         hung, link = await self.link()
-        call, subject = connect([hung, (await self.link())[0]]), uuid.uuid4().hex
+        call = connect([hung, (await self.link())[0]])
+        subject = uuid.uuid4().hex
         await call("read", subject)
         # A long append first makes its own connection.
         link.hangs_after = len(data) // 2

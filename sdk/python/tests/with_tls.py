@@ -11,7 +11,8 @@ from pathlib import Path
 
 import raftlog
 
-ADDRESS, FILES = sys.argv.pop(1), Path(sys.argv.pop(1))
+ADDRESS = sys.argv.pop(1)
+FILES = Path(sys.argv.pop(1))
 CA = FILES / "peer-ca.crt"
 
 

@@ -114,10 +114,12 @@ export async function subjects(cluster: Cluster, query: SubjectQuery, options: C
 
 /** The complete server-sent events of a response. Only the time without data counts towards the limit, not that of the caller. */
 async function* events(body: ReadableStream<Uint8Array>, limit: Limit): AsyncGenerator<Map<string, string>> {
-  const [reader, decoder] = [body.getReader(), new TextDecoder()];
+  const reader = body.getReader();
+  const decoder = new TextDecoder();
   // A `fetch` of the application may not pass the signal on. A stream that has failed needs no cancelling.
   aborted(limit.signal).then(() => reader.cancel()).catch(() => undefined);
-  let [event, rest] = [new Map<string, string>(), ""];
+  let event = new Map<string, string>();
+  let rest = "";
   for (;;) {
     limit.set(SILENCE_MAX);
     const { done, value } = await reader.read();
@@ -158,11 +160,16 @@ export async function* follow(cluster: Cluster, selection: Selection, options: F
       // The stream has reached `to`.
       if (response.status === 204 || !response.body) return;
       for await (const event of events(response.body, limit)) {
-        const [name, data, id = resumeToken] = [event.get("event"), event.get("data"), event.get("id")];
+        const name = event.get("event");
+        const data = event.get("data");
+        const id = event.get("id") ?? resumeToken;
         if (name === "problem") throw refusal(address, 400, data ?? "");
         if (name === "reconnect") throw new Failure(`${address}: ${event.get("")}`, "");
         if (signal?.aborted) return;
-        if (id !== resumeToken) [resumeToken, attempts] = [id, new Attempts(cluster)];
+        if (id !== resumeToken) {
+          resumeToken = id;
+          attempts = new Attempts(cluster);
+        }
         if (name !== undefined || !data) continue;
         const operation = fromWire(JSON.parse(data) as WireOperation);
         yield { ...operation, resumeToken };

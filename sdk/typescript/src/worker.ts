@@ -238,7 +238,8 @@ export class Worker {
 
   async #handle(lease: Lease, earlier: Promise<void> | undefined): Promise<void> {
     await earlier?.catch(() => undefined);
-    const [began, { signal }] = [clock.now(), lease.cancel];
+    const began = clock.now();
+    const { signal } = lease.cancel;
     let end: Omit<Ack, "token" | "done_through"> = { action: "ack" };
     let { attempt } = lease;
     try {
@@ -253,7 +254,8 @@ export class Worker {
           end = { action: "release" };
           break;
         }
-        [lease.doneThrough, attempt] = [operation.index, 1];
+        lease.doneThrough = operation.index;
+        attempt = 1;
       }
     } catch (thrown) {
       // This also replaces half of a surrogate pair, which the node would refuse.

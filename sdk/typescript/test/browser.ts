@@ -52,7 +52,8 @@ export async function openPage(port: number): Promise<Page> {
 
   const env = { PATH: process.env.PATH, HOME: mkdtempSync(join(tmpdir(), "chromium-")) };
   const child = spawn("/bin/sh", ["-c", SCRIPT, "sh", ...FLAGS], { env, stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"] });
-  const [commands, answers] = [child.stdio[3] as Writable, child.stdio[4] as Readable];
+  const commands = child.stdio[3] as Writable;
+  const answers = child.stdio[4] as Readable;
   const waiting = new Map<number | string | undefined, (message: Message) => void>();
   const ended = (): never => {
     throw new Error("Chromium has ended");

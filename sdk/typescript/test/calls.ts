@@ -27,7 +27,8 @@ const clients = new Map<string, Client>();
 const stops = new Map<string | undefined, AbortController>();
 const handlers: { finish: (outcome: string) => void; cancelled: Promise<unknown> }[] = [];
 const deliveries = new TransformStream<CallResult, CallResult>();
-const [delivered, nextDelivery] = [deliveries.writable.getWriter(), deliveries.readable.getReader()];
+const delivered = deliveries.writable.getWriter();
+const nextDelivery = deliveries.readable.getReader();
 
 function view({ index, subject, text }: Operation): CallResult {
   return { index, subject, data: text };

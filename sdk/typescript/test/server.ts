@@ -71,7 +71,8 @@ export class Nodes {
     const problem = { status: trick.status, reason: trick.reason, detail: "the scenario says so", appended: trick.appended ?? "no" };
 
     const from = Number(request.headers["last-event-id"] ?? Number(query.get("from") ?? 1) - 1) + 1;
-    const [subjects, prefixes] = [query.getAll("subject"), query.getAll("prefix")];
+    const subjects = query.getAll("subject");
+    const prefixes = query.getAll("prefix");
     const matches = ({ subject = "" }: Logged): boolean =>
       subjects.length + prefixes.length === 0 || subjects.includes(subject) || prefixes.some((it) => subject.startsWith(it));
     const found = this.log.filter((it) => it.index >= from && matches(it));

@@ -44,7 +44,8 @@ func (c call) consume(ctx context.Context) (object, error) {
 }
 
 func (c call) handle(ctx context.Context, d raftlog.Delivery) error {
-	h, number := handler{make(chan string, 1), make(chan struct{})}, lastHandler.Add(1)
+	h := handler{make(chan string, 1), make(chan struct{})}
+	number := lastHandler.Add(1)
 	handlers.Store(number, h)
 	deliveries <- object{"handler": number, "worker": c.Worker, "key": d.ID(), "attempt": d.Attempt, "index": d.Index, "subject": d.Subject, "data": string(d.Data)}
 	select {

@@ -55,7 +55,8 @@ func main() {
 	defer client.Close()
 	var calls sync.WaitGroup
 	var writing sync.Mutex
-	input, output := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	input := json.NewDecoder(os.Stdin)
+	output := json.NewEncoder(os.Stdout)
 	for {
 		var c call
 		if err := input.Decode(&c); err == io.EOF {
@@ -147,7 +148,8 @@ func (c call) failure(err error) object {
 	var committed *raftlog.NotExecutedError
 	switch {
 	case errors.As(err, &conflict):
-		answer["subject"], answer["index"] = conflict.Subject, conflict.Index
+		answer["subject"] = conflict.Subject
+		answer["index"] = conflict.Index
 	case errors.As(err, &committed):
 		answer["first_index"] = committed.FirstIndex
 	case errors.Is(err, context.DeadlineExceeded):

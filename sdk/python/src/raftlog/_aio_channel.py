@@ -21,7 +21,8 @@ from ._loop import Result, sleep
 
 # Those that are not collected yet.
 CHANNELS: weakref.WeakSet[AioChannel] = weakref.WeakSet()
-DRAIN_ROUNDS, DRAIN_PAUSE = 3, 0.001
+DRAIN_ROUNDS = 3
+DRAIN_PAUSE = 0.001
 
 
 def is_polling() -> bool:

@@ -105,8 +105,10 @@ async def append(sender: Sender, submission: Submission) -> Appended:
 
 
 async def _retry(sender: Sender, submission: Submission, failure: Failure) -> Appended:
-    loop, attempts = sender.cluster.loop, Attempts(sender.cluster.count)
-    may_have_appended, may_reopen = False, True
+    loop = sender.cluster.loop
+    attempts = Attempts(sender.cluster.count)
+    may_have_appended = False
+    may_reopen = True
     committed: Failure | None = None
     # The last failure with a reason says more than a timeout of the last attempt.
     telling = failure
@@ -119,7 +121,9 @@ async def _retry(sender: Sender, submission: Submission, failure: Failure) -> Ap
             submission.session.has_ended = True
             if may_reopen and not may_have_appended and committed is None:
                 submission.leave()
-                submission.is_sent, may_reopen, delay = False, False, 0
+                submission.is_sent = False
+                may_reopen = False
+                delay = 0
         if delay is None:
             raise _error(failure, failure.reason, may_have_appended, committed)
         await sleep(loop, min(delay, submission.deadline - loop.time()))

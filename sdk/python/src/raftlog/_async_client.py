@@ -166,7 +166,8 @@ class AsyncClient:
 
     async def query(self, query: bytes | str, *, stale: bool = False, timeout: float | None = None) -> QueryAnswer:
         """Queries the state machine. The answer reflects all operations acknowledged so far, unless `stale`."""
-        loop, request = running_loop(), _query.prepare(query, stale)
+        loop = running_loop()
+        request = _query.prepare(query, stale)
         return await _query.query(self._shared.sender(loop).cluster, request, loop.time() + self._shared.limit(timeout))
 
     async def consume(

@@ -40,7 +40,8 @@ SLOW_BYTES_PER_SECOND = 125_000
 # A response with more bytes of results may have had no room for further results.
 CROWDED_BYTES = 2 << 20
 # The time to open a session. It doubles with each failure in a row, as the link may be slow.
-OPEN_TIMEOUT, OPEN_TIMEOUT_MAX = 3.0, 48.0
+OPEN_TIMEOUT = 3.0
+OPEN_TIMEOUT_MAX = 48.0
 GATHERING_TURNS_MAX = 16
 CLEAN_AT_MIN = 1_024
 # A queue looks for callers whose time has run out at most this often.
@@ -118,7 +119,8 @@ class Sender:
         return self._queues[submission.wait, has_key].add(submission)
 
     async def _alone(self, submission: Submission, has_key: bool) -> Outcome:
-        loop, is_bulk = self.cluster.loop, submission.size > SHARED_BYTES_MAX
+        loop = self.cluster.loop
+        is_bulk = submission.size > SHARED_BYTES_MAX
         try:
             connection = await self.cluster.connect(submission.deadline - loop.time(), is_bulk=is_bulk)
             if not has_key and submission.session is None:
@@ -145,7 +147,9 @@ class Sender:
         return self._session
 
     async def _open(self, connection: Connection) -> Failure | None:
-        request, timeout, began = messages.OpenSessionRequest(), self._open_timeout, self.cluster.loop.time()
+        request = messages.OpenSessionRequest()
+        timeout = self._open_timeout
+        began = self.cluster.loop.time()
         try:
             opened = await self.cluster.call(connection, "OpenSession", request, messages.OpenSessionResponse, timeout)
         except Failure as failure:
@@ -156,12 +160,14 @@ class Sender:
             return dataclasses.replace(failure, kind=kind)
         if not opened.client_id:
             return Failure(Kind.RETRY, connection.address, "it opened a session without an ID")
-        self._session, self._open_timeout = Session(opened.client_id), OPEN_TIMEOUT
+        self._session = Session(opened.client_id)
+        self._open_timeout = OPEN_TIMEOUT
         return None
 
     async def send(self, connection: Connection, submissions: Sequence[Submission], timeout: float) -> list[Outcome]:
         """Sends submissions of one session in a request."""
-        first, address = submissions[0], connection.address
+        first = submissions[0]
+        address = connection.address
         request = messages.AppendRequest(submissions=[submission.message for submission in submissions])
         if first.wait:
             request.wait_for = messages.WAIT_FOR_EXECUTED
@@ -179,7 +185,9 @@ class Sender:
         return [self._outcome(connection, outcome, is_crowded) for outcome in response.outcomes]
 
     def _outcome(self, connection: Connection, outcome: messages.SubmissionOutcome, is_crowded: bool) -> Outcome:
-        address, index, reason = connection.address, outcome.first_index, outcome.error_reason
+        address = connection.address
+        index = outcome.first_index
+        reason = outcome.error_reason
         if reason:
             metadata = dict(outcome.error_metadata)
             kind = Kind.UNKNOWN if reason == "NOT_EXECUTED" and "cause" in metadata else KINDS.get(reason, Kind.REPEAT)
@@ -226,10 +234,12 @@ class Queue:
     def _expire_at(self, time: float) -> None:
         if self._expiry is not None:
             self._expiry.cancel()
-        self._expiry, self._expiry_at = self._loop.call_later(time - self._loop.time(), self._expire), time
+        self._expiry = self._loop.call_later(time - self._loop.time(), self._expire)
+        self._expiry_at = time
 
     def _expire(self) -> None:
-        now, self._expiry_at = self._loop.time(), math.inf
+        now = self._loop.time()
+        self._expiry_at = math.inf
         earliest = math.inf
         for submission, answer in itertools.chain(self._waiting, *self._sent.values()):
             if submission.deadline <= now:
@@ -269,7 +279,8 @@ class Queue:
     async def _send(self, connection: Connection, taken: list[Entry]) -> None:
         """Answers all callers, however it ends."""
         request = object()
-        self._requests[request], self._sent[request] = False, taken
+        self._requests[request] = False
+        self._sent[request] = taken
         timer = self._loop.call_later(SLOW, functools.partial(self._is_slow, request))
         outcomes: list[Outcome] = [Failure(Kind.REPEAT, connection.address, "the request was cancelled")] * len(taken)
         try:
@@ -296,7 +307,8 @@ class Queue:
     def _take(self, session: Session | None, size_max: int) -> list[Entry]:
         taken: list[Entry] = []
         now = self._loop.time()
-        room, size = SUBMISSIONS_MAX if session is None else min(SUBMISSIONS_MAX, session.room()), 0
+        room = SUBMISSIONS_MAX if session is None else min(SUBMISSIONS_MAX, session.room())
+        size = 0
         while self._waiting and len(taken) < room and size < size_max:
             submission, answer = entry = self._waiting.popleft()
             if submission.deadline <= now:
@@ -309,7 +321,8 @@ class Queue:
         return taken
 
     def _timeout(self, submissions: Sequence[Submission], is_bulk: bool) -> float:
-        now, deadlines = self._loop.time(), [submission.deadline for submission in submissions]
+        now = self._loop.time()
+        deadlines = [submission.deadline for submission in submissions]
         if self._wait:
             upload = sum(submission.size for submission in submissions) / SLOW_BYTES_PER_SECOND if is_bulk else 0
             # Just before this time, the leader tells which operations are committed.

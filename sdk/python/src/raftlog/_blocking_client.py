@@ -69,7 +69,8 @@ class Client:
         self, work: Callable[[Sender], Awaitable[Result]], timeout: float, *, appends: bool = False, reads: bool = False
     ) -> Result:
         """Waits for a call on the loop. If it `reads`, it may take longer than its timeout while it makes progress."""
-        loop, deadline = _loop(NotAppendedError if appends else Error), monotonic() + timeout
+        loop = _loop(NotAppendedError if appends else Error)
+        deadline = monotonic() + timeout
         has_ended = Signal()
         results: list[Result] = []
         errors: list[BaseException] = []
@@ -195,7 +196,8 @@ class Client:
 
     def query(self, query: bytes | str, *, stale: bool = False, timeout: float | None = None) -> QueryAnswer:
         """Queries the state machine, see `AsyncClient.query`."""
-        request, timeout = _query.prepare(query, stale), self._shared.limit(timeout)
+        request = _query.prepare(query, stale)
+        timeout = self._shared.limit(timeout)
         deadline = monotonic() + timeout
         return self._run(lambda sender: _query.query(sender.cluster, request, deadline), timeout)
 
@@ -223,7 +225,8 @@ class Client:
 
     def declare_consumer(self, name: str, settings: ConsumerSettings, *, timeout: float | None = None) -> Consumer:
         """Creates a consumer, or changes its settings. `consume` does this by itself."""
-        request, limit = _consumers.declaration(name, settings), self._shared.limit(timeout)
+        request = _consumers.declaration(name, settings)
+        limit = self._shared.limit(timeout)
         return self._run(lambda sender: _consumers.declare(sender.cluster, request, limit), limit)
 
     def get_consumer(self, name: str, *, timeout: float | None = None) -> Consumer:

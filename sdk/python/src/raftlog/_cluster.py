@@ -30,8 +30,9 @@ FOLLOW_TIMEOUT = 10.0
 AVOID_FOR = 30.0
 # gRPC ends a call by its timeout. The client waits this much longer for that.
 GRPC_DELAY_MAX = 0.1
-# A member hangs if it does not answer in the longer time, while another answers in the shorter.
-ANSWER_QUICK, ANSWER_LATE = 1.0, 3.0
+# A member counts as hanging if it does not answer within ANSWER_LATE, while another answers within ANSWER_QUICK.
+ANSWER_QUICK = 1.0
+ANSWER_LATE = 3.0
 # A node passes this call on to its replicator.
 GET_LOG_STATUS = "/raftlog.v1.OperationLog/GetLogStatus"
 UNANSWERED = {StatusCode.UNAVAILABLE, StatusCode.DEADLINE_EXCEEDED, StatusCode.CANCELLED}
@@ -87,7 +88,8 @@ class Cluster:
 
         Attempts to connect continue after a failure of this method, so a later call of it may use them.
         """
-        address, connections = leader or self.target, self.connections
+        address = leader or self.target
+        connections = self.connections
         if problem := CLOSED if connections.is_closed else _process.problem():
             raise Failure(Kind.REFUSED, address, problem)
         identity = self._identity()
@@ -107,7 +109,8 @@ class Cluster:
             for candidate in (address, *slow):
                 if connection := connections.ready(candidate, is_bulk, identity):
                     if candidate != address:
-                        self._cursor, self._leader = self._addresses.index(candidate), None
+                        self._cursor = self._addresses.index(candidate)
+                        self._leader = None
                     return connection
         answer = outcome(dial)
         self.leave(address)
@@ -126,7 +129,8 @@ class Cluster:
         """Makes one attempt of a unary call."""
         if self.connections.is_closed or not connection.channel.is_ready():
             raise Failure(Kind.UNSENT, connection.address, "the connection was closed")
-        release, answer = self.connections.use(connection), None
+        release = self.connections.use(connection)
+        answer = None
         # The status needs no token, and is also requested from hosts that may not belong to this cluster.
         metadata = () if method == "GetStatus" else connection.metadata
         try:
@@ -153,7 +157,8 @@ class Cluster:
         A member has `begin` seconds to begin its answer. The message has `timeout` seconds, as it may be long and the
         link slow. Without `timeout`, silence is no sign of a member that hangs, and every message has `begin` seconds.
         """
-        reading, began = stream.read(), self.loop.time()
+        reading = stream.read()
+        began = self.loop.time()
         try:
             probe = None if timeout is None else GET_LOG_STATUS
             await self._wait(connection, reading, begin, probe)
@@ -182,7 +187,8 @@ class Cluster:
         self, connection: Connection, answer: asyncio.Future[Any], timeout: float, probe: str | None
     ) -> None:
         """Waits for an answer. Meanwhile, calls of the method `probe` tell a member that hangs from a slow link."""
-        deadline, key = self.loop.time() + timeout, (connection.address, probe or "")
+        deadline = self.loop.time() + timeout
+        key = (connection.address, probe or "")
         while not answer.done() and (remaining := deadline - self.loop.time()) > 0:
             await wait_any(self.loop, [answer], min(remaining, ANSWER_QUICK) if probe else remaining)
             if not probe or answer.done() or remaining <= ANSWER_QUICK:
@@ -276,7 +282,8 @@ class Cluster:
         if not leads:
             self._avoided = (leader, self.loop.time() + AVOID_FOR)
         elif leader in self._addresses:
-            self._cursor, self._leader = self._addresses.index(leader), None
+            self._cursor = self._addresses.index(leader)
+            self._leader = None
         else:
             self._leader = leader
         for other in list(self.connections.current.values()):

@@ -101,7 +101,9 @@ def _start(start: Start) -> pb.ConsumerStart:
 async def call(cluster: Cluster, request: Message, response: type[Response], timeout: float) -> Response:
     """Makes the call that takes this type of request."""
     method = request.DESCRIPTOR.name.removesuffix("Request")
-    attempts, best, was_lost = Attempts(cluster.count), None, False
+    attempts = Attempts(cluster.count)
+    best = None
+    was_lost = False
     deadline = cluster.loop.time() + timeout
     wait = request.wait_milliseconds / 1000 if isinstance(request, pb.PullRequest) else 0
     while True:
@@ -146,7 +148,8 @@ async def delete(cluster: Cluster, name: str, timeout: float) -> None:
 
 
 async def queues(cluster: Cluster, name: str, timeout: float) -> list[pb.Queue]:
-    request, deadline = pb.ListQueuesRequest(name=name), cluster.loop.time() + timeout
+    request = pb.ListQueuesRequest(name=name)
+    deadline = cluster.loop.time() + timeout
     found: list[pb.Queue] = []
     while True:
         page = await call(cluster, request, pb.ListQueuesResponse, deadline - cluster.loop.time())

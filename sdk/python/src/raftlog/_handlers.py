@@ -108,7 +108,8 @@ class Lease:
         self._logger = logger
         self._consumer = consumer
         self._leased = leased
-        self.subject, self.token = leased.subject, leased.token
+        self.subject = leased.subject
+        self.token = leased.token
         self.done_through = 0
         self.ack = pb.Acknowledgement(token=leased.token, action=pb.LEASE_ACTION_RELEASE)
         self.mistake: HandlerTypeError | None = None
@@ -128,12 +129,14 @@ class Lease:
 
     def deliveries(self) -> Iterator[Delivery]:
         """Each operation counts as done when the next is asked for."""
-        began, attempt = monotonic(), self._leased.attempt
+        began = monotonic()
+        attempt = self._leased.attempt
         for logged in self._leased.operations:
             if self.cancelled.is_set() or monotonic() - began >= LEASE_USE_MAX:
                 return
             yield Delivery(to_operation(logged), attempt, self.cancelled)
-            self.done_through, attempt = logged.index, 1
+            self.done_through = logged.index
+            attempt = 1
         self.ack.action = pb.LEASE_ACTION_ACK
 
     def fail(self, error: BaseException) -> None:

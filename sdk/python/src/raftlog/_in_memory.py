@@ -102,7 +102,9 @@ class Adapter(EmittingStateMachine):
         return self._outputs.get(number)
 
     def apply(self, operations: Sequence[Operation], position: Position) -> list[bytes]:
-        machine, timers, results = self._machine, self._timers, []
+        machine = self._machine
+        timers = self._timers
+        results = []
         machine._raftlog_outputs = self._outputs
         for operation in operations:
             try:
@@ -116,7 +118,8 @@ class Adapter(EmittingStateMachine):
             except Exception as error:
                 # Also for an ApplyError: the state may be half changed.
                 raise RuntimeError(f"operation {operation.index} raised {error!r}") from error
-        machine._raftlog_outputs, self._position = None, position
+        machine._raftlog_outputs = None
+        self._position = position
         return results
 
     def query(self, query: bytes) -> bytes | str:
@@ -147,7 +150,9 @@ class Adapter(EmittingStateMachine):
             dropped = unaccepted(lost, self._machine.accept_dropped)
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             raise InvalidSnapshotError(f"the snapshot is not of this state machine: {error!r}") from error
-        self._machine.state, self._timers, self._position = state, Timers(deadlines), position
+        self._machine.state = state
+        self._timers = Timers(deadlines)
+        self._position = position
         self._outputs = outputs
         self.dropped_fields = dropped
         if dropped:
@@ -171,7 +176,8 @@ class Adapter(EmittingStateMachine):
 def _check_json(state: object) -> None:
     """Raises an error unless JSON gives the same value back. Otherwise a restored member would diverge."""
     advice = "change the state, or override to_json and from_json"
-    unchecked, containers = [state], set()
+    unchecked = [state]
+    containers = set()
     while unchecked:
         value = unchecked.pop()
         if type(value) in (str, int, float, bool, type(None)):

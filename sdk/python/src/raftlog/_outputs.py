@@ -143,7 +143,8 @@ def _header_bytes(headers: Mapping[str, str]) -> int:
 
 
 def _broken_rule(output: Output) -> str | None:
-    subject, headers = output.subject, output.headers or {}
+    subject = output.subject
+    headers = output.headers or {}
     if NOT_TEXT.search(subject) or len(subject.encode()) > SUBJECT_BYTES_MAX or subject.startswith("$"):
         return "a subject has at most 256 bytes and no control characters, and does not begin with '$'"
     if not all(HEADER_NAME.fullmatch(name) and not NOT_TEXT.search(value) for name, value in headers.items()):

@@ -101,7 +101,8 @@ class PlainChannel:
 
     def run(self, method: str, work: Callable[[], Result]) -> asyncio.Future[Result | Status]:
         """Runs a part of a call that blocks."""
-        answer, has_ended = self.loop.create_future(), threading.Event()
+        answer = self.loop.create_future()
+        has_ended = threading.Event()
         worker = self._idle.pop() if self._idle else Worker()
 
         def job() -> None:

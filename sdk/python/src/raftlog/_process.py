@@ -149,7 +149,8 @@ def _pause(loop: ThreadLoop, resume: Signal) -> bool:
 
 
 def _before_fork() -> None:
-    resume, thread = Signal(), threading.get_ident()
+    resume = Signal()
+    thread = threading.get_ident()
     if thread in _forks:
         return
     _forks[thread] = resume, UNSAFE_FORK.format("a Client was blocked", "do not fork in a finalizer")

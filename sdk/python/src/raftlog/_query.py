@@ -24,7 +24,8 @@ def prepare(query: bytes | str, stale: bool) -> QueryRequest:
 
 
 async def query(cluster: Cluster, request: QueryRequest, deadline: float) -> QueryAnswer:
-    attempts, best = Attempts(cluster.count), None
+    attempts = Attempts(cluster.count)
+    best = None
     while True:
         try:
             response = await _attempt(cluster, request, deadline)

@@ -24,7 +24,9 @@ SILENCE_MAX = 20.0
 # A watch that breaks after this time, without a reason, may only have been idle for too long for a proxy.
 IDLE_MIN = 1.0
 # A token of version 0.2.0 is `1.`, the cluster, an index and its running hash, each as 16 hexadecimal digits.
-TOKEN_BEGINNING, TOKEN_LENGTH, TOKEN_INDEX_AT = "1.", 50, 18
+TOKEN_BEGINNING = "1."
+TOKEN_LENGTH = 50
+TOKEN_INDEX_AT = 18
 
 Texts = str | Iterable[str] | None
 
@@ -161,7 +163,9 @@ class Reader:
         if cluster is not self._cluster:
             if self._cluster is not None and self._stream is not None:
                 self._cluster.connections.post(self._stream.close)
-            self._cluster, self._stream, self._receiving = cluster, None, None
+            self._cluster = cluster
+            self._stream = None
+            self._receiving = None
         while self._receiving is not None and not self._receiving.done():
             await wait_any(cluster.loop, [self._receiving], SILENCE_MAX)
         self._receiving = receiving = cluster.loop.create_future()
@@ -200,7 +204,9 @@ class Reader:
             if self._is_closed:
                 return
             self._stream = _OpenStream(connection, self._open(connection), cluster.connections.use(connection))
-        connection, stream, remaining = self._stream.connection, self._stream.stream, deadline - monotonic()
+        connection = self._stream.connection
+        stream = self._stream.stream
+        remaining = deadline - monotonic()
         # If this member hangs, a read has time left for another.
         limits = (self._silence_max, None) if self._follows else (min(remaining, self.timeout / 2), remaining)
         try:
@@ -244,7 +250,8 @@ class Reader:
         if self._request.since_micros:
             if not message.since_index:
                 raise _too_old(address)
-            self._next, self._request.since_micros = max(self._next, message.since_index), 0
+            self._next = max(self._next, message.since_index)
+            self._request.since_micros = 0
         token = message.resume_token if isinstance(message, WatchResponse) else ""
         if self._token and message.operations and not token:
             # Version 0.1.0 may ignore the token, and start at index 1.
@@ -272,7 +279,8 @@ class Reader:
 
     def _advance(self, message: ReadResponse | WatchResponse) -> None:
         """Leaves out of the request what a message has covered."""
-        request, count = self._request, len(message.operations)
+        request = self._request
+        count = len(message.operations)
         if count:
             self._silence_max = SILENCE_MAX
             self.searched_through = max(self.searched_through, self._next - 1)
@@ -283,7 +291,8 @@ class Reader:
                 self._end()
                 return
             # Once the first of the last operations is known, the others follow it.
-            request.limit, request.last = max(remaining, 0), 0
+            request.limit = max(remaining, 0)
+            request.last = 0
             self._has_last = remaining <= 0
         self.searched_through = max(self.searched_through, message.searched_through)
         # The last operations of a range can precede what was searched.

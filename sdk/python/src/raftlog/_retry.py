@@ -92,7 +92,8 @@ class Failure(Exception):
 
 
 def failure_of(address: str, status: Status) -> Failure:
-    code, info = status.code, _error_info(status.details)
+    code = status.code
+    info = _error_info(status.details)
     # A proxy gives no reason.
     reason = info.reason or DENIALS.get(code, "")
     if reason in KINDS:
@@ -142,7 +143,8 @@ class Attempts:
             self._unreached += 1
             if self._unreached % self._addresses:
                 return 0
-        delay, self._delay = self._delay, min(2 * self._delay, DELAY_MAX)
+        delay = self._delay
+        self._delay = min(2 * self._delay, DELAY_MAX)
         return _JITTER.uniform(delay / 2, delay)
 
 

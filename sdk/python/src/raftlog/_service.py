@@ -257,7 +257,8 @@ class Service(StateMachineServicer):
         self, request: messages.StateMachineOutputsRequest, context: grpc.ServicerContext
     ) -> messages.StateMachineOutputsResponse:
         def outputs() -> messages.StateMachineOutputsResponse:
-            response, total = messages.StateMachineOutputsResponse(), 0
+            response = messages.StateMachineOutputsResponse()
+            total = 0
             for number in range(request.after + 1, request.after + 1 + OUTPUTS_MAX):
                 if self._emitter is None or total >= OUTPUTS_BYTES:
                     break
@@ -317,7 +318,8 @@ def _parts(results: Sequence[bytes]) -> Iterator[list[bytes]]:
     for result in results:
         if len(part) == RESULTS_MAX or size >= RESULTS_BYTES_MAX:
             yield part
-            part, size = [], 0
+            part = []
+            size = 0
         part.append(result)
         size += len(result)
     yield part
@@ -346,5 +348,6 @@ class _SnapshotFile(io.RawIOBase):
             self._piece = memoryview(request.data)
             self._missing -= len(self._piece)
         count = min(len(buffer), len(self._piece))
-        buffer[:count], self._piece = self._piece[:count], self._piece[count:]
+        buffer[:count] = self._piece[:count]
+        self._piece = self._piece[count:]
         return count

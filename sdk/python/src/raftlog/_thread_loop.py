@@ -146,7 +146,9 @@ class _Task(asyncio.Future[Result]):
         return not self.done()
 
     def _step(self, _: object = None) -> None:
-        must_cancel, self._must_cancel, self._awaited = self._must_cancel, False, None
+        must_cancel = self._must_cancel
+        self._must_cancel = False
+        self._awaited = None
         try:
             self._awaited = self._work.throw(asyncio.CancelledError()) if must_cancel else self._work.send(None)
         except StopIteration as end:

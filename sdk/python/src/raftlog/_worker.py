@@ -87,7 +87,8 @@ class Worker:
     async def run(self, loop: Loop) -> None:
         """The first cancellation is a stop, and the second ends the call at once."""
         self.is_idle.clear()
-        self._loop, self._cluster = loop, self._shared.sender(loop, self).cluster
+        self._loop = loop
+        self._cluster = self._shared.sender(loop, self).cluster
         cancelled = None
         try:
             while self._step():
@@ -147,7 +148,8 @@ class Worker:
 
     def _begin_stop(self) -> None:
         if not self._is_stopping:
-            self._is_stopping, self._active = True, self._loop.time()
+            self._is_stopping = True
+            self._active = self._loop.time()
             for lease in (*self._running.values(), *self._waiting.values()):
                 lease.cancel()
 

@@ -24,10 +24,12 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 import raftlog
 from raftlog._worker import PULL_WAIT
 
-ADDRESS, METRICS = os.environ["ADDRESS"], os.environ["METRICS"]
+ADDRESS = os.environ["ADDRESS"]
+METRICS = os.environ["METRICS"]
 SUBJECT = f"script/{os.getpid()}"
 check = unittest.TestCase()
-client, async_client = raftlog.Client(ADDRESS, timeout=30), raftlog.AsyncClient(ADDRESS, timeout=30)
+client = raftlog.Client(ADDRESS, timeout=30)
+async_client = raftlog.AsyncClient(ADDRESS, timeout=30)
 
 
 def append(number: int = 0) -> int:
@@ -70,7 +72,8 @@ def loops() -> None:
     async def take() -> int:
         return (await anext(watch)).index
 
-    first, second = asyncio.run(take()), asyncio.run(take())
+    first = asyncio.run(take())
+    second = asyncio.run(take())
     third = append_in_a_new_loop()
     check.assertEqual([first, second, asyncio.run(take())], [it.index for it in client.read(SUBJECT).operations])
     check.assertLess(second, third)
@@ -90,7 +93,8 @@ def forks() -> None:
 
 def forks_during_calls() -> None:
     append()
-    watch, is_forking = client.watch(SUBJECT), True
+    watch = client.watch(SUBJECT)
+    is_forking = True
 
     def write() -> int:
         count = 0
@@ -104,7 +108,8 @@ def forks_during_calls() -> None:
         check.assertTrue(any(operation.index == index for operation in watch))
 
     with ThreadPoolExecutor() as threads:
-        writers, seen = [threads.submit(write) for _ in range(2)], []
+        writers = [threads.submit(write) for _ in range(2)]
+        seen = []
         try:
             for _ in range(5):
                 seen.append(next(watch))
@@ -202,7 +207,8 @@ def gevent_fork_with_an_open_async_client() -> None:
 def dropped() -> None:
     gc.disable()
     append()
-    files, threads = len(os.listdir("/proc/self/fd")), threading.active_count()
+    files = len(os.listdir("/proc/self/fd"))
+    threads = threading.active_count()
     for _ in range(20):
         next(client.watch(SUBJECT))
         next(raftlog.Client(ADDRESS).watch(SUBJECT))
@@ -220,7 +226,8 @@ def dropped() -> None:
 def finalizers_and_exit() -> None:
     class Owner:
         def __init__(self) -> None:
-            self.client, self.cycle = raftlog.Client(ADDRESS), self
+            self.client = raftlog.Client(ADDRESS)
+            self.cycle = self
             self.watch = self.client.watch(SUBJECT)
             next(self.watch)
 

@@ -8,8 +8,10 @@ from typing import Any
 
 import raftlog
 
-ADDRESS, SUBJECT = os.environ["ADDRESS"], os.environ["SUBJECT"]
-client, async_client = raftlog.Client(ADDRESS, timeout=30), raftlog.AsyncClient(ADDRESS, timeout=30)
+ADDRESS = os.environ["ADDRESS"]
+SUBJECT = os.environ["SUBJECT"]
+client = raftlog.Client(ADDRESS, timeout=30)
+async_client = raftlog.AsyncClient(ADDRESS, timeout=30)
 
 
 def work() -> None:
