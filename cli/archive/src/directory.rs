@@ -29,11 +29,10 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Opens a directory. With `create`, a missing directory is created.
-    pub(crate) fn open(path: &Path, create: bool) -> Result<Self, Error> {
+    pub(crate) fn open(path: &Path, if_missing: IfMissing) -> Result<Self, Error> {
         let failed =
             |why: String| Error::lasting(format!("cannot open the archive {}: {why}", path.display()));
-        if create {
+        if if_missing == IfMissing::Create {
             fs::create_dir_all(path).map_err(|error| failed(format!("{error}; check the path")))?;
         }
         if !path.is_dir() {
@@ -202,9 +201,18 @@ fn fsync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Opens the archive in a local directory. With `create`, a missing directory is created.
-pub fn open_directory(path: &Path, create: bool) -> Result<Store, Error> {
-    Ok(Store::new(Arc::new(Directory::open(path, create)?)))
+/// The way to open an archive whose directory does not exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IfMissing {
+    /// Create the directory and its parents.
+    Create,
+    /// Return an error.
+    Fail,
+}
+
+/// Opens the archive in a local directory.
+pub fn open_directory(path: &Path, if_missing: IfMissing) -> Result<Store, Error> {
+    Ok(Store::new(Arc::new(Directory::open(path, if_missing)?)))
 }
 
 #[cfg(test)]
@@ -216,12 +224,12 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("new/archive");
         assert!(
-            Directory::open(&path, false)
+            Directory::open(&path, IfMissing::Fail)
                 .unwrap_err()
                 .to_string()
                 .contains("no such directory")
         );
-        let directory = Directory::open(&path, true).unwrap();
+        let directory = Directory::open(&path, IfMissing::Create).unwrap();
         assert_eq!(directory.create("a/b/c", "first".into()).await, Ok(Created::Now));
         assert_eq!(
             directory.create("a/b/c", "second".into()).await,

@@ -90,7 +90,7 @@ pub mod verify;
 pub use archiver::{Archiver, Event, Settings};
 pub use client_source::{ClusterSource, Finder, Replicators};
 pub use cloud::{BucketOptions, open_bucket};
-pub use directory::open_directory;
+pub use directory::{IfMissing, open_directory};
 pub use error::Error;
 pub use location::{BucketLocation, Location, Provider};
 pub use store::Store;

@@ -23,8 +23,8 @@ pub trait Source: Sync {
     /// Asks each replicator which operations it has dropped, after [`Next::NoLongerHeld`] instead of the operation `next`.
     fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = Dropped> + Send;
 
-    /// Reads the committed operations of this cluster from this index on. With `until_current`, up to those that are committed now.
-    fn operations(&self, cluster: u64, from: u64, until_current: bool) -> Self::Operations;
+    /// Reads the committed operations of this cluster from this index on.
+    fn operations(&self, cluster: u64, from: u64, until: Until) -> Self::Operations;
 
     /// The committed table of this cluster's consumers; `None` below their feature level. The consumers may be left out unless the
     /// revision is above `known`.
@@ -42,6 +42,15 @@ pub trait Source: Sync {
 
     /// Has a node take a snapshot.
     fn snapshot(&self) -> impl Future<Output = Result<(Taken, Self::Data), Error>> + Send;
+}
+
+/// The point at which a read of operations ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Until {
+    /// It ends with [`Next::End`] after the operations that are committed when it begins.
+    Current,
+    /// It waits for new operations until its caller stops reading.
+    Stopped,
 }
 
 /// A cluster as one of its replicators knows it, which may lag.

@@ -40,12 +40,12 @@ impl From<Vec<Endpoint>> for Replicators {
 /// Returns the addresses in `--replicators`, or else those that the nodes report. So a command never reads the log of another cluster
 /// than that of `--endpoints`. Waits up to `limit` for a node that answers.
 pub(crate) async fn find(common: &Common, limit: Duration) -> Result<Replicators, Failure> {
-    search(common, limit, false).await
+    search(common, limit, Accept::OnlyReplicators).await
 }
 
 /// Like [`find`], for commands that read from any replicator. If none can be reached from here, the nodes pass their logs on.
 pub(crate) async fn find_any(common: &Common, limit: Duration) -> Result<Vec<Endpoint>, Failure> {
-    Ok(search(common, limit, true).await?.endpoints)
+    Ok(search(common, limit, Accept::NodesToo).await?.endpoints)
 }
 
 /// The addresses of the nodes that answer, and serve the logs of their replicators.
@@ -59,7 +59,15 @@ pub(crate) fn serving_nodes(nodes: &[Observation]) -> Vec<Endpoint> {
         .collect()
 }
 
-async fn search(common: &Common, limit: Duration, may_use_nodes: bool) -> Result<Replicators, Failure> {
+/// The servers whose addresses a search may return.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Accept {
+    OnlyReplicators,
+    /// If no replicator answers, the search returns the nodes that pass on the logs of their replicators.
+    NodesToo,
+}
+
+async fn search(common: &Common, limit: Duration, accept: Accept) -> Result<Replicators, Failure> {
     if let Some(given) = &common.replicators {
         return Ok(given.to_vec().into());
     }
@@ -76,7 +84,8 @@ async fn search(common: &Common, limit: Duration, may_use_nodes: bool) -> Result
         let named = named(&nodes);
         let mut clusters = nodes.iter().filter_map(|node| node.status.as_ref());
         if let Some(view) = clusters.find(|view| view.cluster_id != 0) {
-            let serving = Some(serving_nodes(&nodes)).filter(|serving| may_use_nodes && !serving.is_empty());
+            let serving = Some(serving_nodes(&nodes))
+                .filter(|serving| accept == Accept::NodesToo && !serving.is_empty());
             // Seen from here, the address of a replicator may belong to another cluster.
             let cluster = serving.as_ref().map(|_| view.cluster_id);
             if !named.endpoints.is_empty() && !answering(common, &named.endpoints, cluster).await?.is_empty()
@@ -86,17 +95,19 @@ async fn search(common: &Common, limit: Duration, may_use_nodes: bool) -> Result
             if let Some(serving) = serving {
                 return Ok(serving.into());
             }
-            // Earlier versions do not report them. Or their host names are unknown here, as those of containers and pods, and their ports are
+            // Nodes of earlier versions do not report their replicators. Or the host names are unknown here, as those of containers and pods, and their ports are
             // forwarded.
             let local = answering(common, &default_replicators()?, Some(view.cluster_id)).await?;
-            return match (local.is_empty(), named.endpoints.is_empty()) {
-                (false, _) => Ok(local.into()),
-                (true, false) => Ok(named),
-                (true, true) => Err(Failure::failed(format!(
-                    "the nodes of cluster {} do not report the addresses of their replicators: give --replicators HOST:PORT,...",
-                    text::id(view.cluster_id)
-                ))),
-            };
+            if !local.is_empty() {
+                return Ok(local.into());
+            }
+            if !named.endpoints.is_empty() {
+                return Ok(named);
+            }
+            return Err(Failure::failed(format!(
+                "the nodes of cluster {} do not report the addresses of their replicators: give --replicators HOST:PORT,...",
+                text::id(view.cluster_id)
+            )));
         }
         // As long as no node answers, the replicators on this host may still serve the log.
         if common.origin == Origin::Default {

@@ -69,7 +69,9 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
         credentials,
     } = flags;
     let context = context.filter(|name| !name.is_empty());
-    if let (Some(endpoints), true) = (&endpoints, !chosen.context) {
+    if let Some(endpoints) = &endpoints
+        && !chosen.context
+    {
         return Ok(Common {
             endpoints: endpoints.clone(),
             origin: Origin::Chosen,

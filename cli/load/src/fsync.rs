@@ -130,7 +130,7 @@ fn write_and_sync(file: &File, round: u32) -> io::Result<()> {
 }
 
 fn offset(round: u32) -> u64 {
-    u64::from(round) * 512
+    u64::from(round) * WRITE_BYTES as u64
 }
 
 #[cfg(test)]

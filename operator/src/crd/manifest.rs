@@ -40,7 +40,7 @@ fn complete(crd: &mut Value) {
             json!({"type": "object", "properties": {"name": {"type": "string", "maxLength": 253}}});
         deprecate_newer_fields(&mut schema["spec"]);
         bounds::fill_in(&mut schema["spec"]);
-        remove_defaults_of_parts(&mut schema["spec"], false);
+        remove_defaults_of_parts(&mut schema["spec"], Within::Granular);
         schema["status"]["default"] = json!({"observedGeneration": 0});
     }
 }
@@ -60,27 +60,35 @@ fn deprecate_newer_fields(schema: &mut Value) {
     }
 }
 
+/// Whether any map or list that encloses a schema is atomic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Within {
+    Granular,
+    Atomic,
+}
+
 /// Removes the defaults within atomic maps and lists. The API server compares these as a whole: with defaults in them, `kubectl apply
 /// --server-side` conflicts with an earlier `kubectl apply` of the same manifest.
-fn remove_defaults_of_parts(schema: &mut Value, is_part: bool) {
+fn remove_defaults_of_parts(schema: &mut Value, within: Within) {
     let Some(schema) = schema.as_object_mut() else {
         return;
     };
-    if is_part {
+    if within == Within::Atomic {
         schema.remove("default");
     }
     let kinds = ["x-kubernetes-map-type", "x-kubernetes-list-type"];
     let is_atomic = kinds
         .iter()
         .any(|kind| schema.get(*kind).is_some_and(|kind| kind == "atomic"));
+    let within = if is_atomic { Within::Atomic } else { within };
     for key in ["items", "additionalProperties"] {
         if let Some(inner) = schema.get_mut(key) {
-            remove_defaults_of_parts(inner, is_part || is_atomic);
+            remove_defaults_of_parts(inner, within);
         }
     }
     let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
     for property in properties.into_iter().flat_map(Map::values_mut) {
-        remove_defaults_of_parts(property, is_part || is_atomic);
+        remove_defaults_of_parts(property, within);
     }
 }
 

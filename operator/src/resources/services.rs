@@ -45,7 +45,9 @@ fn clients(cluster: &RaftCluster, name: String) -> Resource {
     });
     let mut service = service(cluster, name, &spec);
     let annotations: &BTreeMap<String, String> = &cluster.spec.service.annotations;
-    if let (Some(body), false) = (&mut service.body, annotations.is_empty()) {
+    if let Some(body) = &mut service.body
+        && !annotations.is_empty()
+    {
         body["metadata"]["annotations"] = json!(annotations);
     }
     service

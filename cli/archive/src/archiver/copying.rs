@@ -16,12 +16,15 @@ use crate::{
     names::LogName,
     object::{ArchivePosition, Format, Head, Kind},
     segment::Operation,
-    source::{Next, Operations as _, Source},
+    source::{Next, Operations as _, Source, Until},
 };
 
-/// The end of the archive counts as known for this time, or for half of the retention period if that is shorter. Later, retention of another
-/// archiver may have deleted the objects that follow.
+/// The end of the archive counts as known for at most this time. Later, retention of another archiver may have deleted the objects that
+/// follow.
 const END_KNOWN: Duration = Duration::from_hours(1);
+/// With a short retention period, the end counts as known for only this part of the period, so that the archiver looks again well before
+/// retention can delete those objects.
+const END_KNOWN_KEEP_DIVISOR: u32 = 2;
 /// Time limit for the look at the previous object after a write, during which nothing is archived.
 const LOOK_BACK_MAX: Duration = Duration::from_secs(2);
 
@@ -112,7 +115,12 @@ impl<'a, S: Source> Copying<'a, S> {
             settings,
             ..
         } = self.session;
-        source.operations(*cluster, self.end().index + 1, settings.once)
+        let until = if settings.once {
+            Until::Current
+        } else {
+            Until::Stopped
+        };
+        source.operations(*cluster, self.end().index + 1, until)
     }
 
     async fn take(&mut self, read: Vec<LoggedOperation>) -> Step {
@@ -197,7 +205,7 @@ impl<'a, S: Source> Copying<'a, S> {
             .session
             .settings
             .keep
-            .map_or(END_KNOWN, |keep| END_KNOWN.min(keep / 2));
+            .map_or(END_KNOWN, |keep| END_KNOWN.min(keep / END_KNOWN_KEEP_DIVISOR));
         if !self.chain.is_outdated((self.session.wall)(), known) {
             return Ok(true);
         }

@@ -5,7 +5,12 @@ use std::{cell::Cell, time::Duration};
 use tokio::time::Instant;
 
 use super::Session;
-use crate::{error::Error, object::ArchivePosition, snapshot::Pending, source::Source};
+use crate::{
+    error::Error,
+    object::ArchivePosition,
+    snapshot::{Pending, Place},
+    source::Source,
+};
 
 /// How long a gap waits for a replicator that may hold its operations. Nothing is archived meanwhile.
 const GRACE: Duration = Duration::from_mins(5);
@@ -45,7 +50,7 @@ impl<S: Source> Session<'_, S> {
                 snapshot.index
             )));
         }
-        pending.archive(self.store, now, false).await?;
+        pending.archive(self.store, now, Place::AfterGap).await?;
         // The replicators may have dropped more during the upload.
         let dropped = self.last_dropped(next).await?;
         let dropped = dropped.filter(|last| (next..snapshot.index).contains(&last.index));

@@ -11,7 +11,7 @@ use crate::{
     names::{self, SnapshotName},
     object::{ArchivePosition, Format},
     retention,
-    snapshot::{self, Pending},
+    snapshot::{self, Pending, Place},
     source::Source,
 };
 
@@ -111,7 +111,7 @@ impl<S: Source> Session<'_, S> {
         reach(position.index).await?;
         self.check_history(position).await?;
         self.note_retain_all().await?;
-        pending.archive(self.store, now, true).await?;
+        pending.archive(self.store, now, Place::InLog).await?;
         (self.report)(Event::Snapshot(position));
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::{
     contents::Contents,
     error::Error,
     segment::Operation,
-    source::{Next, Operations as _, Source},
+    source::{Next, Operations as _, Source, Until},
     survey::{Hole, Survey},
 };
 
@@ -202,7 +202,7 @@ impl<S: Source> Session<'_, S> {
         let first = hole.before.index + 1;
         let time = hole.received.unwrap_or_else(self.wall);
         let mut chain = Chain::new(self.cluster, hole.before, Duration::ZERO, time);
-        let mut operations = self.source.operations(self.cluster, first, false);
+        let mut operations = self.source.operations(self.cluster, first, Until::Stopped);
         let mut is_held = true;
         while is_held && chain.last().index < hole.last {
             let next = timeout(STANDSTILL_MAX, operations.next()).await.map_err(|_| {

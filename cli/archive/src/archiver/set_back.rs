@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use crate::{
     error::Error,
     object::ArchivePosition,
-    source::{Next, Operations as _, Source},
+    source::{Next, Operations as _, Source, Until},
     store::Store,
 };
 
@@ -21,7 +21,7 @@ pub(super) async fn check(
         Ordering::Greater => false,
         Ordering::Equal => end.index > 0 && !committed.agrees_with(end),
         // The replicator may lag, so the leader has to confirm it. Without a leader, the reader of the log asks again later.
-        Ordering::Less => source.operations(cluster, end.index, true).next().await == Ok(Next::End),
+        Ordering::Less => source.operations(cluster, end.index, Until::Current).next().await == Ok(Next::End),
     };
     if !is_set_back {
         return Ok(());

@@ -9,7 +9,7 @@
 use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
-use raftlog_client::{Endpoint, Error as ClientError, Watch};
+use raftlog_client::{Endpoint, Error as ClientError, Selection, Watch};
 use raftlog_proto::v1::LoggedOperation;
 use tokio::{
     sync::mpsc,
@@ -20,7 +20,7 @@ use tokio::{
 use super::{Finder, Replicators, temporary};
 use crate::{
     error::Error,
-    source::{Next, Operations},
+    source::{Next, Operations, Until},
 };
 
 /// Number of groups of operations that are read ahead of the archiver.
@@ -65,20 +65,24 @@ impl Reading {
         }
     }
 
-    /// A replicator that has `committed` less may only lag, so the leader has to confirm it.
+    /// Whether the cluster has lost the operation before `next`. A replicator whose commit index, `committed`, is below that operation may
+    /// only lag, so the leader has to confirm the loss.
     async fn is_set_back(&self, committed: u64, next: u64) -> bool {
         let last = next.saturating_sub(1);
-        committed < last
-            && matches!(
-                self.replicators.log.watch(last, true, false).next().await,
-                Ok(None)
-            )
+        committed < last && matches!(self.watch(last, Until::Current).next().await, Ok(None))
+    }
+
+    /// Watches the log from this index on, and does not allow stale answers.
+    fn watch(&self, from: u64, until: Until) -> Watch {
+        let selection = Selection::new().from_index(from);
+        self.replicators
+            .log
+            .watch_selected(selection, until == Until::Current)
     }
 
     /// Sends groups of operations. Returns the reason why there are no more.
-    async fn read(&self, from: u64, until_current: bool, sender: &mpsc::Sender<Read>) -> Read {
-        let log = &self.replicators.log;
-        let mut watch = log.watch(from, until_current, false);
+    async fn read(&self, from: u64, until: Until, sender: &mpsc::Sender<Read>) -> Read {
+        let mut watch = self.watch(from, until);
         let mut next = from;
         let mut pace = Pace::new(Instant::now());
         loop {
@@ -89,10 +93,10 @@ impl Reading {
             };
             let is_busy = pace.is_busy(group.operations.len(), Instant::now());
             next = watch.next_index().unwrap_or(from);
-            let pauses = is_busy && group.is_current && !until_current;
+            let pauses = is_busy && group.is_current && until == Until::Stopped;
             if pauses {
                 // The new watch connects only when it is read.
-                watch = log.watch(next, until_current, false);
+                watch = self.watch(next, until);
             }
             if let Some(replicator) = &group.replicator {
                 if self.replicators.status(replicator).await?.cluster_id != self.cluster {
@@ -179,10 +183,10 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    pub(super) fn start(reading: Reading, from: u64, until_current: bool) -> Self {
+    pub(super) fn start(reading: Reading, from: u64, until: Until) -> Self {
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let task = tokio::spawn(async move {
-            let end = Box::pin(reading.read(from, until_current, &sender)).await;
+            let end = Box::pin(reading.read(from, until, &sender)).await;
             let _ = sender.send(end).await;
         });
         Self { receiver, task }

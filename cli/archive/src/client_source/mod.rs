@@ -25,7 +25,7 @@ use crate::{
     error::Error,
     level::Reached,
     object::ArchivePosition,
-    source::{Data, Dropped, Found, Source, Taken},
+    source::{Data, Dropped, Found, Source, Taken, Until},
 };
 use log_reader::{LogReader, Reading};
 pub use replicators::{Finder, Replicators};
@@ -125,13 +125,13 @@ impl Source for ClusterSource {
         self.replicators().dropped(cluster, next).await
     }
 
-    fn operations(&self, cluster: u64, from: u64, until_current: bool) -> LogReader {
+    fn operations(&self, cluster: u64, from: u64, until: Until) -> LogReader {
         let reading = Reading {
             replicators: self.replicators(),
             finder: Arc::clone(&self.finder),
             cluster,
         };
-        LogReader::start(reading, from, until_current)
+        LogReader::start(reading, from, until)
     }
 
     async fn consumers(&self, cluster: u64, known: u64) -> Result<Option<Exported>, Error> {

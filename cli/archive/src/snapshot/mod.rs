@@ -18,7 +18,7 @@ use crate::{
     segment::position_at,
     store::Store,
 };
-pub(crate) use upload::Pending;
+pub(crate) use upload::{Pending, Place};
 
 /// Length of all parts but the last.
 pub const PART_BYTES: usize = 8 << 20;

@@ -15,6 +15,15 @@ use crate::{
     store::Store,
 };
 
+/// The place of a new snapshot in relation to the archived log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// The archived log has reached the last operation of the snapshot.
+    InLog,
+    /// The snapshot ends after operations that are lost, and their gap is written next.
+    AfterGap,
+}
+
 /// A snapshot that a node has taken, and that is not in the archive yet.
 pub(crate) struct Pending<D> {
     taken: Taken,
@@ -51,8 +60,8 @@ impl<D: Data> Pending<D> {
         self.taken.position
     }
 
-    /// Copies it to the archive at the time `now`. `is_in_log` says that the archived log has reached it.
-    pub(crate) async fn archive(self, store: &Store, now: i64, is_in_log: bool) -> Result<(), Error> {
+    /// Copies the snapshot to the archive at the time `now`.
+    pub(crate) async fn archive(self, store: &Store, now: i64, place: Place) -> Result<(), Error> {
         let Self {
             taken,
             metadata,
@@ -80,7 +89,7 @@ impl<D: Data> Pending<D> {
             upload.push(piece).await?;
         }
         let (parts, state) = upload.finish(taken.manifest.bytes).await?;
-        let manifest = manifest(&taken, parts, &state, is_in_log);
+        let manifest = manifest(&taken, parts, &state, place);
         let body = serde_json::to_vec(&manifest)
             .map_err(|error| Error::lasting(format!("cannot write a manifest: {error}")))?;
         let before = ArchivePosition::at(taken.position.index.saturating_sub(1));
@@ -97,7 +106,7 @@ impl<D: Data> Pending<D> {
     }
 }
 
-fn manifest(taken: &Taken, parts: Vec<u32>, state: &ReplicatedState, is_in_log: bool) -> Manifest {
+fn manifest(taken: &Taken, parts: Vec<u32>, state: &ReplicatedState, place: Place) -> Manifest {
     let SnapshotManifest {
         last_log_index,
         last_log_term,
@@ -114,7 +123,7 @@ fn manifest(taken: &Taken, parts: Vec<u32>, state: &ReplicatedState, is_in_log: 
         parts,
         executor: taken.executor.clone(),
         parent: state.parent.map(ParentView::from),
-        is_in_log,
+        is_in_log: place == Place::InLog,
         attributes_from: state.attributes_from.0,
     }
 }

@@ -42,7 +42,7 @@ use crate::{
     restore::{Restore, Target},
     segment::{self, Operation},
     snapshot::{Metadata, Pending},
-    source::{Data, Dropped, Found, Next, Operations, Source, Taken},
+    source::{Data, Dropped, Found, Next, Operations, Source, Taken, Until},
     verify,
 };
 
@@ -145,7 +145,7 @@ impl Source for Cluster {
         }
     }
 
-    fn operations(&self, _cluster: u64, from: u64, until_current: bool) -> Reader {
+    fn operations(&self, _cluster: u64, from: u64, until: Until) -> Reader {
         if from < self.first {
             return Reader(Mutex::new(vec![Ok(Next::NoLongerHeld)]));
         }
@@ -163,7 +163,7 @@ impl Source for Cluster {
         let end = if self.is_lost {
             Some(Err(Error::temporary("no replicator answers")))
         } else {
-            (until_current || !self.is_live).then_some(Ok(Next::End))
+            (until == Until::Current || !self.is_live).then_some(Ok(Next::End))
         };
         let mut next: Vec<_> = batches.chain(end).collect();
         next.reverse();
@@ -401,7 +401,10 @@ async fn failure(cluster: &Cluster, store: &Store) -> String {
 /// Archives a snapshot without regard to the log.
 async fn store_snapshot(cluster: &Cluster, store: &Store) {
     let pending = Pending::take(cluster, CLUSTER).await.unwrap();
-    pending.archive(store, 1000, false).await.unwrap();
+    pending
+        .archive(store, 1000, crate::snapshot::Place::AfterGap)
+        .await
+        .unwrap();
 }
 
 /// The operations and problems that `verify` finds.

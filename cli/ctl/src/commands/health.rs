@@ -223,13 +223,16 @@ fn judge(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -> Health
         .filter(|view| view.ready);
     let situation = Situation::new(nodes);
     let findings = raftlog_health::findings(&situation, advice::IN_FINDINGS);
-    let lines = |are_problems: bool| -> Vec<String> {
-        let chosen = findings
-            .iter()
-            .filter(|finding| is_problem(finding) == are_problems);
-        chosen.map(|finding| words::continued(&finding.cause)).collect()
-    };
-    let problems = lines(true);
+    let mut problems = Vec::new();
+    let mut remarks = Vec::new();
+    for finding in &findings {
+        let line = words::continued(&finding.cause);
+        if is_problem(finding) {
+            problems.push(line);
+        } else {
+            remarks.push(line);
+        }
+    }
     Health {
         healthy: problems.is_empty(),
         available: situation.is_available(),
@@ -239,7 +242,7 @@ fn judge(nodes: &[Observation], is_problem: impl Fn(&Finding) -> bool) -> Health
         asked: nodes.len(),
         unchecked: nodes.iter().filter(|node| node.hidden.is_some()).count(),
         problems,
-        remarks: lines(false),
+        remarks,
         notes: raftlog_health::notes(&situation)
             .iter()
             .map(|note| words::continued(note))

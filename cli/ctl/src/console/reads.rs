@@ -43,7 +43,9 @@ impl Reads {
             None => self.common.log_of(replicators.clone(), Options::default()).ok()?,
         };
         let start = Instant::now();
-        let mut read = log.watch(next, true, false);
+        let until_current = true;
+        let allow_stale = false;
+        let mut read = log.watch(next, until_current, allow_stale);
         let answer = timeout(ANSWER_TIMEOUT, async {
             while read.next().await?.is_some() {}
             Ok::<(), raftlog_client::Error>(())

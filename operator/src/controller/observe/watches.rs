@@ -208,7 +208,7 @@ impl Watch {
                     Err(_) => return Err(no_response()),
                 };
                 if is_watch && response.status().is_success() {
-                    watch.succeeded(false);
+                    watch.succeeded();
                 }
                 Ok::<_, BoxError>(response)
             }
@@ -224,8 +224,8 @@ impl Watch {
     /// Notes an event that the cache already holds.
     pub fn received<K>(&self, event: &Event<K>) {
         match event {
-            Event::InitDone => self.succeeded(true),
-            Event::Apply(_) | Event::Delete(_) => self.succeeded(false),
+            Event::InitDone => self.listed(),
+            Event::Apply(_) | Event::Delete(_) => self.succeeded(),
             // The list has only begun, and may still be forbidden.
             Event::Init | Event::InitApply(_) => {}
         }
@@ -273,10 +273,20 @@ impl Watch {
         pause
     }
 
-    fn succeeded(&self, listed: bool) {
+    /// Notes that the list of all objects is complete, which is a success too.
+    fn listed(&self) {
+        self.watches
+            .lock()
+            .entry(self.watched.clone())
+            .or_default()
+            .listed = true;
+        self.succeeded();
+    }
+
+    /// Notes a successful response, which ends the present failure, if there is one.
+    fn succeeded(&self) {
         let mut by_watched = self.watches.lock();
         let health = by_watched.entry(self.watched.clone()).or_default();
-        health.listed |= listed;
         let Some(failure) = health.failure.take() else {
             return;
         };
@@ -420,7 +430,7 @@ mod tests {
         let failing = metrics.failing.get_or_create(&label(&sets.watched)).get();
         assert_eq!((failing, *wakes.0.lock().unwrap()), (1, 0));
 
-        sets.succeeded(false);
+        sets.succeeded();
         assert_eq!(watches.failure(None, after(31)), None);
         watches.check(after(31)).unwrap();
         let failing = metrics.failing.get_or_create(&label(&sets.watched)).get();

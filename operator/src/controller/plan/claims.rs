@@ -68,19 +68,23 @@ fn after_removal(
 ) -> Option<Step> {
     let name = claim.name.clone();
     let uid = claim.uid.clone();
-    let keep = |kept| Step::KeepClaim {
-        claim: name.clone(),
-        uid: uid.clone(),
-        kept,
-    };
     if claim.kept {
-        return observed.pods.contains_key(&node).then(|| keep(false));
+        let is_used_again = observed.pods.contains_key(&node);
+        return is_used_again.then_some(Step::KeepClaim {
+            claim: name,
+            uid,
+            kept: false,
+        });
     }
     if !is_unused(node, claim, desired, observed, raft) {
         return None;
     }
     Some(match desired.cluster.spec.storage.retention.when_scaled {
-        Retention::Retain => keep(true),
+        Retention::Retain => Step::KeepClaim {
+            claim: name,
+            uid,
+            kept: true,
+        },
         Retention::Delete => Step::DeleteClaim { claim: name, uid },
     })
 }

@@ -15,9 +15,11 @@ use crate::controller::view::pod::PodView;
 use crate::resources::names;
 use kube::ResourceExt as _;
 
-/// A removed node starts and learns of its removal within this time and two election timeouts. Nodes of versions that do not report
-/// it are assumed to know by then.
+/// A removed node starts and learns of its removal within this time plus [`ELECTION_TIMEOUTS_TO_LEARN`]. Nodes of versions that do not
+/// report their removal are assumed to know of it by then.
 const LEARNS_OF_REMOVAL: Duration = Duration::from_secs(15);
+/// The number of election timeouts that a removed node gets in addition to [`LEARNS_OF_REMOVAL`].
+const ELECTION_TIMEOUTS_TO_LEARN: u32 = 2;
 /// A learner that was unreachable when it was removed never learns of it, however often it restarts.
 const STRAYS_DELETED_MAX: u32 = 2;
 
@@ -278,7 +280,7 @@ impl Membership<'_> {
 
     /// Pods whose member was removed from this cluster, and has learnt of it or had enough time to.
     fn strays(&self) -> impl Iterator<Item = (u32, &PodView, &NodeStatus)> {
-        let learns = (LEARNS_OF_REMOVAL + self.patience * 2).as_secs();
+        let learns = (LEARNS_OF_REMOVAL + self.patience * ELECTION_TIMEOUTS_TO_LEARN).as_secs();
         self.responding().filter(move |(_, pod, status)| {
             let had_time = u64::try_from(pod.age_seconds).is_ok_and(|age| age >= learns);
             status.cluster_id == self.leader.cluster_id

@@ -23,11 +23,20 @@ pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings
     }
 }
 
+/// The fields of [`PinnedSettings`] that the pods of a released operator may lack.
+struct Newer {
+    http_api: bool,
+    ends_retain_all: bool,
+}
+
 /// The properties of the template in use, or else of the last that worked, or else those of a new cluster.
 fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
     let in_use = observed.stateful_set.as_ref().map(|set| set.has_certificates);
     let recorded = || observed.record.good_template.as_ref().map(has_certificates);
-    let with = |(http_api, ends_retain_all)| {
+    let with = |Newer {
+                    http_api,
+                    ends_retain_all,
+                }| {
         let mut kept = PinnedSettings {
             defaults: observed.pod_defaults(),
             certificates: in_use
@@ -45,11 +54,20 @@ fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
         .fields
         .as_ref()
         .is_some_and(|fields| fields.retains_all.is_some());
-    let released = [(false, has_retained), (true, has_retained)].into_iter();
+    let released = [false, true].map(|http_api| Newer {
+        http_api,
+        ends_retain_all: has_retained,
+    });
     released
+        .into_iter()
         .map(with)
         .find(|released| desired.is_in_use(observed, *released))
-        .unwrap_or_else(|| with((true, true)))
+        .unwrap_or_else(|| {
+            with(Newer {
+                http_api: true,
+                ends_retain_all: true,
+            })
+        })
 }
 
 fn is_ready(desired: &Desired<'_>, observed: &Observed) -> bool {

@@ -9,7 +9,9 @@ use crate::crd::status::RaftClusterStatus;
 
 /// The conditions that an election changes.
 const HELD: [&str; 3] = ["Ready", "Available", "QuorumAtRisk"];
-/// An election takes up to two election timeouts. Pods are ready again this long after it.
+/// An election takes up to this many election timeouts.
+const TIMEOUTS_PER_ELECTION: u32 = 2;
+/// Pods are ready again this long after an election.
 const PROBED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The election in progress, if any.
@@ -58,7 +60,7 @@ impl Election {
             .iter()
             .all(|kind| value(before, kind) == value(&status.conditions, kind));
         let has_other_cause = !elects && available.is_none_or(|available| available.status != "True");
-        let lasts = now.saturating_duration_since(*since) >= patience * 2 + PROBED_WITHIN;
+        let lasts = now.saturating_duration_since(*since) >= patience * TIMEOUTS_PER_ELECTION + PROBED_WITHIN;
         let is_over = is_as_before || has_other_cause || lasts;
         let change = Change {
             from: with_held(last, before),

@@ -24,7 +24,9 @@ use crate::activity::Activity;
 
 /// A socket is checked this many times within `keep_alive`.
 const CHECKS: u32 = 4;
-/// Half of 1 Mbit/s.
+/// A ping is unanswered after this many silent checks: hyper sends it after one `keep_alive`, and the server gets another to answer.
+const CHECKS_UNTIL_UNANSWERED: u32 = 2 * CHECKS;
+/// The rate that even a slow link is assumed to have: half of 1 Mbit/s.
 const SLOW_BYTES_PER_SECOND: u32 = 64 << 10;
 /// Fewer bytes delay no ping for long.
 const LONG_UPLOAD_BYTES: usize = 32 << 10;
@@ -97,7 +99,7 @@ impl Watchdog {
     async fn ping_unanswered(&self) -> usize {
         let mut signs = self.activity.signs_of_life();
         let mut silent = 0;
-        while silent < 2 * CHECKS {
+        while silent < CHECKS_UNTIL_UNANSWERED {
             sleep(self.interval).await;
             let before = std::mem::replace(&mut signs, self.activity.signs_of_life());
             silent = if signs == before { silent + 1 } else { 0 };

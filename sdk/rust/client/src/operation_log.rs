@@ -27,7 +27,7 @@ use crate::{
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
     options::Options,
     resume_token,
-    retry::{Attempts, Failure, Step, Verdict},
+    retry::{Attempts, CallKind, Failure, Step, Verdict},
     security::{Identity, Security},
     selection::{Count, History, Selection},
     subjects::{SubjectPage, SubjectQuery},
@@ -42,6 +42,9 @@ const AHEAD_MIN: Duration = Duration::from_secs(1);
 
 /// A watch that breaks after this time, without an error of its replicator, may only have been idle for too long for a proxy.
 const IDLE_MIN: Duration = Duration::from_secs(1);
+
+/// With a short timeout, this part of it takes the place of [`IDLE_MIN`], so that a watch can count as idle before it times out.
+const IDLE_TIMEOUT_DIVISOR: u32 = 2;
 
 /// Reads committed operations. It uses any reachable replicator, and continues at the next after a failure.
 ///
@@ -99,7 +102,9 @@ impl OperationLog {
     }
 
     pub(crate) fn with_channels(endpoints: Vec<Endpoint>, options: Options, channels: Arc<Channels>) -> Self {
-        let targets = Mutex::new(Targets::new(endpoints, false));
+        // Any replicator serves the log, so there is no leader to follow.
+        let follow_leader = false;
+        let targets = Mutex::new(Targets::new(endpoints, follow_leader));
         Self {
             shared: Arc::new(Shared {
                 options,
@@ -264,7 +269,7 @@ impl OperationLog {
     fn start(&self, mut selection: Selection, mode: Mode) -> Watch {
         let shared = Arc::clone(&self.shared);
         let endpoints = shared.targets().count();
-        let attempts = Attempts::new(shared.options.backoff, endpoints, false, true);
+        let attempts = Attempts::new(shared.options.backoff, endpoints, CallKind::READ);
         let source = None;
         let failing_since = None;
         let not_held = None;
@@ -511,6 +516,13 @@ impl Opened {
     }
 }
 
+/// The treatment of batches without operations, which only report that a filter has passed over operations.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EmptyBatches {
+    Skip,
+    Return,
+}
+
 type Message = (Batch, Option<u64>);
 
 impl Watch {
@@ -553,16 +565,22 @@ impl Watch {
     /// After a connection failure it continues at the next operation, if necessary at another replicator. It fails if there is no
     /// progress until the timeout in [`Options`]. Time in which nothing is committed does not count.
     pub async fn next(&mut self) -> Result<Option<Batch>, Error> {
-        self.receive(false).await
+        self.receive(EmptyBatches::Skip).await
     }
 
     /// Like [`Watch::next`], but also returns a batch without operations when a filter has passed over operations. Store its resume token,
     /// so that the position of a rare subject does not fall out of retention.
     pub async fn next_or_progress(&mut self) -> Result<Option<Batch>, Error> {
-        self.receive(self.selection.has_filter()).await
+        let empty_batches = if self.selection.has_filter() {
+            EmptyBatches::Return
+        } else {
+            EmptyBatches::Skip
+        };
+        self.receive(empty_batches).await
     }
 
-    async fn receive(&mut self, wants_progress: bool) -> Result<Option<Batch>, Error> {
+    async fn receive(&mut self, empty_batches: EmptyBatches) -> Result<Option<Batch>, Error> {
+        let wants_progress = empty_batches == EmptyBatches::Return;
         if matches!(self.mode, Mode::Watch { .. }) && self.selection.has_end() {
             return Err(Error::Invalid(
                 "to_index, limit and last apply only to reads that start at an index".to_owned(),
@@ -703,7 +721,7 @@ impl Watch {
 
     /// Whether a call that began at this time may have ended only because it had nothing to send.
     fn may_be_idle(&self, began: Instant, status: &Status) -> bool {
-        let idle_min = IDLE_MIN.min(self.shared.options.timeout / 2);
+        let idle_min = IDLE_MIN.min(self.shared.options.timeout / IDLE_TIMEOUT_DIVISOR);
         !self.is_finite() && reason_of(status).is_empty() && began.elapsed() >= idle_min
     }
 

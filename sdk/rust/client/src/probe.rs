@@ -17,6 +17,9 @@ use crate::{
     error::{is_denied, reason_of},
 };
 
+/// A node gets less time than its caller waits. This part of the timeout is left for its answer to arrive.
+const ANSWER_TIMEOUT_DIVISOR: u32 = 4;
+
 /// A call that changes nothing, and that a follower of any version completes only with its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderCall {
@@ -127,7 +130,8 @@ impl LeaderCall {
             Self::Query => {
                 let mut request = Request::new(QueryRequest::default());
                 // The node has to say in time whether it waits for the leader or for its executor.
-                request.set_timeout(timeout * 3 / 4);
+                let for_the_answer = timeout / ANSWER_TIMEOUT_DIVISOR;
+                request.set_timeout(timeout.saturating_sub(for_the_answer));
                 operations(channel).query(request).await.map(drop)
             }
         }

@@ -7,11 +7,13 @@ use raftlog_proto::v1::WatchResponse;
 
 const VERSION: &str = "1.";
 const DIGITS: usize = 16;
+/// The numbers in a token: the cluster, the index and the running hash.
+const NUMBERS: usize = 3;
 
 /// Gives a token to each operation that has none. With an unknown format, only the last can have one: that of the message.
 pub(crate) fn complete(message: &mut WatchResponse) {
     let token = &message.resume_token;
-    let is_known = token.starts_with(VERSION) && token.len() == VERSION.len() + 3 * DIGITS;
+    let is_known = token.starts_with(VERSION) && token.len() == VERSION.len() + NUMBERS * DIGITS;
     let cluster = token.get(..VERSION.len() + DIGITS).filter(|_| is_known);
     let last = message.operations.last().map(|last| last.index);
     let lacking = message

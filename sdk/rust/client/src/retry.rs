@@ -65,13 +65,32 @@ pub(crate) enum Verdict {
     Unknown,
 }
 
+/// The properties of a call that decide how its failed attempts are treated.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CallKind {
+    /// The call changes the cluster, so the caller has to learn whether a failed attempt may have taken effect.
+    pub(crate) appends: bool,
+    /// An attempt with an unknown outcome may be retried, because it has a session or appends nothing.
+    pub(crate) repeatable: bool,
+}
+
+impl CallKind {
+    pub(crate) const READ: Self = Self {
+        appends: false,
+        repeatable: true,
+    };
+    pub(crate) const APPEND_IN_SESSION: Self = Self {
+        appends: true,
+        repeatable: true,
+    };
+}
+
 /// The state of the attempts of a call.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempts {
     backoff: Backoff,
     endpoints: u32,
-    appends: bool,
-    repeatable: bool,
+    kind: CallKind,
     maybe_appended: bool,
     /// Attempts that did not reach a node.
     unreached: u32,
@@ -81,15 +100,13 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Starts a call that can use any of `endpoints`. `appends` means that the outcome of a failed attempt matters to the caller.
-    /// `repeatable` means that an attempt with an unknown outcome may be retried, because it has a session or appends nothing.
-    pub(crate) fn new(backoff: Backoff, endpoints: usize, appends: bool, repeatable: bool) -> Self {
+    /// Starts a call that can use any of `endpoints`.
+    pub(crate) fn new(backoff: Backoff, endpoints: usize, kind: CallKind) -> Self {
         let endpoints = u32::try_from(endpoints).unwrap_or(u32::MAX).max(1);
         Self {
             backoff,
             endpoints,
-            appends,
-            repeatable,
+            kind,
             maybe_appended: false,
             unreached: 0,
             not_nodes: 0,
@@ -114,11 +131,11 @@ impl Attempts {
             Failure::Answered(Class::Refused) => (false, Verdict::Refused),
             Failure::Answered(Class::Invalid) => (false, Verdict::Invalid),
             Failure::Answered(Class::Unknown { repeat }) => {
-                self.maybe_appended = self.appends;
-                (repeat && self.repeatable, Verdict::Unknown)
+                self.maybe_appended = self.kind.appends;
+                (repeat && self.kind.repeatable, Verdict::Unknown)
             }
             Failure::Unanswered => {
-                self.maybe_appended = self.appends;
+                self.maybe_appended = self.kind.appends;
                 (false, Verdict::TimedOut)
             }
         };
@@ -237,7 +254,14 @@ mod tests {
             (true, vec![LOST, INVALID], Some(Verdict::Unknown)),
             (true, vec![RETRY, Failure::Unanswered], Some(Verdict::Unknown)),
         ] {
-            let mut attempts = Attempts::new(Backoff::default(), 5, true, repeatable);
+            let mut attempts = Attempts::new(
+                Backoff::default(),
+                5,
+                CallKind {
+                    appends: true,
+                    repeatable,
+                },
+            );
             let verdict = verdict_after(&mut attempts, &failures);
             assert_eq!(verdict, expected, "repeatable {repeatable} {failures:?}");
         }
@@ -253,7 +277,7 @@ mod tests {
             (vec![not_a_node, Failure::NotConnected, not_a_node], None),
             (vec![LOST, not_a_node, not_a_node], Some(Verdict::Unknown)),
         ] {
-            let mut attempts = Attempts::new(Backoff::default(), 2, true, true);
+            let mut attempts = Attempts::new(Backoff::default(), 2, CallKind::APPEND_IN_SESSION);
             let verdict = verdict_after(&mut attempts, &failures);
             assert_eq!(verdict, expected, "{failures:?}");
         }
@@ -266,14 +290,14 @@ mod tests {
             (Failure::NotConnected, Verdict::TimedOut),
             (LOST, Verdict::Unknown),
         ] {
-            let mut attempts = Attempts::new(Backoff::default(), 1, true, true);
+            let mut attempts = Attempts::new(Backoff::default(), 1, CallKind::APPEND_IN_SESSION);
             assert_eq!(
                 attempts.failed(failure, Duration::ZERO, 0.5),
                 Step::Stop(expected),
                 "{failure:?}"
             );
         }
-        let mut attempts = Attempts::new(Backoff::default(), 1, true, true);
+        let mut attempts = Attempts::new(Backoff::default(), 1, CallKind::APPEND_IN_SESSION);
         assert_eq!(attempts.timed_out(), Verdict::TimedOut);
         attempts.failed(LOST, LONG, 0.5);
         assert_eq!(attempts.timed_out(), Verdict::Unknown);
@@ -283,7 +307,14 @@ mod tests {
 
     #[test]
     fn unreachable_endpoints_are_skipped_without_delay() {
-        let mut attempts = Attempts::new(Backoff::default(), 3, true, false);
+        let mut attempts = Attempts::new(
+            Backoff::default(),
+            3,
+            CallKind {
+                appends: true,
+                repeatable: false,
+            },
+        );
         let delays: Vec<bool> = (0..6)
             .map(|_| attempts.failed(Failure::NotConnected, LONG, 1.0) == Step::Retry(Duration::ZERO))
             .collect();
@@ -292,7 +323,7 @@ mod tests {
 
     #[test]
     fn outcome_of_a_call_that_appends_nothing_is_never_unknown() {
-        let mut attempts = Attempts::new(Backoff::default(), 1, false, true);
+        let mut attempts = Attempts::new(Backoff::default(), 1, CallKind::READ);
         attempts.failed(LOST, LONG, 0.5);
         assert_eq!(attempts.timed_out(), Verdict::TimedOut);
         assert_eq!(

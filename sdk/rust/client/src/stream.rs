@@ -22,7 +22,7 @@ use crate::{
     endpoint::Endpoint,
     error::{Class, Error},
     in_flight::{Answered, InFlight, UnexpectedAnswer},
-    retry::{Attempts, Failure, Step},
+    retry::{Attempts, CallKind, Failure, Step},
     sequences::SEQUENCES_MAX,
 };
 
@@ -91,7 +91,11 @@ pub(crate) fn open(
         usize::try_from(SEQUENCES_MAX).unwrap_or(1),
         WINDOW_BYTES,
     );
-    let attempts = Attempts::new(client.options().backoff, client.endpoints().len(), true, true);
+    let attempts = Attempts::new(
+        client.options().backoff,
+        client.endpoints().len(),
+        CallKind::APPEND_IN_SESSION,
+    );
     let not_compared = Arc::default();
     let driver = Driver {
         client,

@@ -16,7 +16,7 @@ mod verify;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raftlog_archive::{BucketOptions, Error, Location, Store, open_bucket, open_directory};
+use raftlog_archive::{BucketOptions, Error, IfMissing, Location, Store, open_bucket, open_directory};
 
 pub(crate) use args::ArchiveArgs;
 use args::ArchiveCommand;
@@ -29,38 +29,49 @@ const WARNINGS_MAX: usize = 10;
 pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), Failure> {
     let url = arguments.url.clone();
     let options = arguments.bucket.clone().into();
-    let open = |location, create| open(location, create, &options);
+    let open = |location, if_missing| open(location, if_missing, &options);
     match arguments.command.clone() {
         None if arguments.http_listen.is_some() => {
-            service::run(common, || open(url.clone(), true), &arguments).await
+            service::run(common, || open(url.clone(), IfMissing::Create), &arguments).await
         }
-        None => run::run(common, &open(url, true)?, &arguments).await,
-        Some(ArchiveCommand::List { location }) => list::run(common, &open(location.or(url), false)?).await,
+        None => run::run(common, &open(url, IfMissing::Create)?, &arguments).await,
+        Some(ArchiveCommand::List { location }) => {
+            list::run(common, &open(location.or(url), IfMissing::Fail)?).await
+        }
         Some(ArchiveCommand::Verify { location }) => {
-            verify::run(common, &open(location.or(url), false)?).await
+            verify::run(common, &open(location.or(url), IfMissing::Fail)?).await
         }
         Some(ArchiveCommand::Read(mut read)) => {
             read::check_range(&read)?;
-            read::run(common, &open(read.location.take().or(url), false)?, &read).await
+            read::run(
+                common,
+                &open(read.location.take().or(url), IfMissing::Fail)?,
+                &read,
+            )
+            .await
         }
         Some(ArchiveCommand::Restore(restore)) if restore.first_start && !first_start::is_due(&restore)? => {
             Ok(())
         }
         Some(ArchiveCommand::Restore(mut restore)) => {
-            let store = open(restore.location.take().or(url), false)?;
+            let store = open(restore.location.take().or(url), IfMissing::Fail)?;
             restore::run(common, &store, &restore).await
         }
     }
 }
 
-fn open(location: Option<Location>, create: bool, options: &BucketOptions) -> Result<Store, Failure> {
+fn open(
+    location: Option<Location>,
+    if_missing: IfMissing,
+    options: &BucketOptions,
+) -> Result<Store, Failure> {
     let location = location.ok_or_else(|| {
         Failure::usage(
             "no archive is given: add its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/PREFIX",
         )
     })?;
     match location {
-        Location::Directory(path) => Ok(open_directory(&path, create)?),
+        Location::Directory(path) => Ok(open_directory(&path, if_missing)?),
         Location::Bucket(location) => Ok(open_bucket(
             &location,
             options,

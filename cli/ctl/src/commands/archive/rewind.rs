@@ -6,7 +6,7 @@
 use std::{env, ffi::OsString};
 
 use raftlog_archive::{
-    BucketOptions, Error, Location, Store,
+    BucketOptions, Error, IfMissing, Location, Store,
     descendants::{self, Descendants, Newer},
     open_bucket, open_directory,
     restore::{Restore, Target},
@@ -91,7 +91,7 @@ fn own_archive() -> Result<Option<Store>, Error> {
         ..BucketOptions::default()
     };
     let store = match location {
-        Location::Directory(path) => open_directory(&path, true),
+        Location::Directory(path) => open_directory(&path, IfMissing::Create),
         Location::Bucket(bucket) => open_bucket(&bucket, &options, own_variable, &mut print_warning),
     };
     store.map(Some)

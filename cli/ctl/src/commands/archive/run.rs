@@ -15,6 +15,10 @@ use crate::{
     text::{self, count},
 };
 
+/// The allocator reuses freed blocks up to this size. A segment is written only after it has reached its nominal size, so its buffer is
+/// larger than that.
+const REUSED_BLOCK_BYTES: usize = 2 * raftlog_archive::chain::SEGMENT_BYTES;
+
 /// An event for scripts.
 #[derive(Serialize)]
 struct EventView {
@@ -60,7 +64,7 @@ pub(super) async fn archive(
     signals: &mut Signals,
     note: &mut dyn FnMut(&Event),
 ) -> Result<(), Failure> {
-    raftlog_process::heap::reuse_blocks(2 * raftlog_archive::chain::SEGMENT_BYTES);
+    raftlog_process::heap::reuse_blocks(REUSED_BLOCK_BYTES);
     let source = source::open(common, arguments.snapshot_timeout).await?;
     let bar = if arguments.once
         && let Ok(committed) = source.committed().await

@@ -37,13 +37,20 @@ pub(super) enum Request {
     Kill,
 }
 
+/// The output of a child process that a line was written to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stream {
+    Stdout,
+    Stderr,
+}
+
 /// An event of a child process. `child` is its slot in the plan.
 #[derive(Debug)]
 pub(super) enum Event {
     Line {
         child: usize,
         line: String,
-        is_error: bool,
+        stream: Stream,
     },
     Ended {
         child: usize,
@@ -98,11 +105,11 @@ pub(super) async fn supervise(
     let stdout = child
         .stdout
         .take()
-        .map(|pipe| tokio::spawn(read_lines(slot, pipe, false, events.clone())));
+        .map(|pipe| tokio::spawn(read_lines(slot, pipe, Stream::Stdout, events.clone())));
     let stderr = child
         .stderr
         .take()
-        .map(|pipe| tokio::spawn(read_lines(slot, pipe, true, events.clone())));
+        .map(|pipe| tokio::spawn(read_lines(slot, pipe, Stream::Stderr, events.clone())));
     let status = loop {
         tokio::select! {
             status = child.wait() => break status,
@@ -139,18 +146,10 @@ fn carry_out(request: Request, stop_order: u8, child: &mut Child, group: Option<
     }
 }
 
-async fn read_lines(child: usize, pipe: impl AsyncRead + Unpin, is_error: bool, events: mpsc::Sender<Event>) {
+async fn read_lines(child: usize, pipe: impl AsyncRead + Unpin, stream: Stream, events: mpsc::Sender<Event>) {
     let mut reader = BufReader::with_capacity(LINE_BYTES_MAX, pipe);
     while let Ok(Some(line)) = read_line(&mut reader).await {
-        if events
-            .send(Event::Line {
-                child,
-                line,
-                is_error,
-            })
-            .await
-            .is_err()
-        {
+        if events.send(Event::Line { child, line, stream }).await.is_err() {
             return;
         }
     }

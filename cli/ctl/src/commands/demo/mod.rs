@@ -32,7 +32,7 @@ use tokio::{
 
 use self::{
     certificates::Certificates,
-    child::Event,
+    child::{Event, Stream},
     children::Children,
     paint::Kind,
     plan::{Process, Role},
@@ -291,13 +291,9 @@ impl Demo {
                 () = signals.next() => return End::Interrupted,
             };
             match event {
-                Some(Event::Line {
-                    child,
-                    line,
-                    is_error,
-                }) => {
+                Some(Event::Line { child, line, stream }) => {
                     tokio::select! {
-                        () = self.line(child, line, is_error) => {}
+                        () = self.line(child, line, stream) => {}
                         () = signals.next() => return End::Interrupted,
                     }
                 }
@@ -344,17 +340,17 @@ impl Demo {
         }
     }
 
-    async fn line(&mut self, child: usize, line: String, is_error: bool) {
-        // The demo has said it once for all.
+    async fn line(&mut self, child: usize, line: String, stream: Stream) {
+        // The demo has printed this notice once, for all its processes.
         if DEBUG_NOTICE == Some(&line) {
             return;
         }
         let process = &self.children.processes()[child];
-        if !is_error {
+        if stream == Stream::Stdout {
             self.progress.observe(process.role, &line);
         }
         self.printer.print(&process.name, process.number, &line).await;
-        if is_error {
+        if stream == Stream::Stderr {
             self.last_errors[child] = line;
         }
     }
@@ -406,11 +402,7 @@ impl Demo {
     /// Processes the next event during the shutdown.
     async fn next_event(&mut self) {
         match self.events.recv().await {
-            Some(Event::Line {
-                child,
-                line,
-                is_error,
-            }) => self.line(child, line, is_error).await,
+            Some(Event::Line { child, line, stream }) => self.line(child, line, stream).await,
             Some(Event::Ended { child, .. }) => {
                 self.children.ended(child);
                 self.children.stop_next();

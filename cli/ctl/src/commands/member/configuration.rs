@@ -21,25 +21,30 @@ pub(super) struct ConfigurationView {
 
 impl ConfigurationView {
     pub(super) fn new(configuration: &Configuration) -> Self {
-        let numbers = |voter| {
-            let leaves = |id| {
-                let mut old = configuration.old_voters.iter();
-                old.any(|old| old.member_id == id && old.leaves)
-            };
-            let members = configuration.members.iter();
-            let mut numbers: Vec<u32> = members
-                .filter(|member| member.voter == voter && !leaves(member.member_id))
-                .map(|member| member.node)
-                .collect();
-            numbers.sort_unstable();
-            numbers
+        let leaves = |id| {
+            let mut old = configuration.old_voters.iter();
+            old.any(|old| old.member_id == id && old.leaves)
         };
-        let voters = numbers(true);
+        let mut voters = Vec::new();
+        let mut learners = Vec::new();
+        for member in configuration
+            .members
+            .iter()
+            .filter(|member| !leaves(member.member_id))
+        {
+            if member.voter {
+                voters.push(member.node);
+            } else {
+                learners.push(member.node);
+            }
+        }
+        voters.sort_unstable();
+        learners.sort_unstable();
         Self {
             version: configuration.version,
             quorum: voters.len() / 2 + 1,
             voters,
-            learners: numbers(false),
+            learners,
         }
     }
 

@@ -270,28 +270,22 @@ impl<'a> MembershipUpdate<'a> {
     /// Makes the changes in one step, and prints the configuration before and after.
     async fn apply(self, changes: Vec<Change>) -> Result<(), Failure> {
         let before = configuration_of(&self.status);
-        let MemberChange { force, dry_run, .. } = self.arguments;
-        let after = self.request(before.version, changes, force, dry_run).await?;
+        let request = self.request(before.version, changes);
+        let after = self.client.change_membership(request).await?;
         self.print(&before, &after)
     }
 
-    async fn request(
-        &self,
-        expected_version: u64,
-        changes: Vec<Change>,
-        force: bool,
-        dry_run: bool,
-    ) -> Result<v1::Configuration, Failure> {
+    /// The request for these changes, with `--force` and `--dry-run` as the user gave them.
+    fn request(&self, expected_version: u64, changes: Vec<Change>) -> v1::ChangeMembershipRequest {
         let wrapped = changes
             .into_iter()
             .map(|change| MembershipChange { change: Some(change) });
-        let request = v1::ChangeMembershipRequest {
+        v1::ChangeMembershipRequest {
             expected_version,
             changes: wrapped.collect(),
-            force,
-            dry_run,
-        };
-        Ok(self.client.change_membership(request).await?)
+            force: self.arguments.force,
+            dry_run: self.arguments.dry_run,
+        }
     }
 
     fn print(&self, before: &v1::Configuration, after: &v1::Configuration) -> Result<(), Failure> {
@@ -332,21 +326,27 @@ impl<'a> MembershipUpdate<'a> {
         let old_id = old.member_id;
         let add = Change::AddLearner(new);
         let exchange = vec![Change::Promote(new_id), Change::Remove(old_id)];
-        // The leader checks all steps before it makes the first. Forced, as the new member cannot have caught up yet.
+        // The leader checks all steps before it makes the first. That check is forced, because the new member cannot have caught up yet.
         let all = std::iter::once(add.clone()).chain(exchange.clone()).collect();
-        let after = self.request(before.version, all, true, true).await?;
+        let check = v1::ChangeMembershipRequest {
+            force: true,
+            dry_run: true,
+            ..self.request(before.version, all)
+        };
+        let after = self.client.change_membership(check).await?;
         if self.arguments.dry_run {
             return self.print(&before, &after);
         }
-        let force = self.arguments.force;
-        let added = self.request(before.version, vec![add], force, false).await?;
-        if !force && self.wait_until_caught_up(new_id).await?.is_none() {
+        let request = self.request(before.version, vec![add]);
+        let added = self.client.change_membership(request).await?;
+        if !self.arguments.force && self.wait_until_caught_up(new_id).await?.is_none() {
             return Err(Failure::failed(format!(
                 "member {new_id:016x} was added as a learner but did not catch up in time: see `raftctl member list`, then run this \
                  command again, or undo it with `raftctl member remove {new_id:016x}`"
             )));
         }
-        let after = self.request(added.version, exchange, force, false).await?;
+        let request = self.request(added.version, exchange);
+        let after = self.client.change_membership(request).await?;
         self.print(&before, &after)
     }
 

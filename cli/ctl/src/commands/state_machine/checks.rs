@@ -105,10 +105,14 @@ async fn basics<'a>(
         report.skip(Rule::Outputs, "it has emitted none");
     }
     report.doing("applying them to other instances");
-    let is_text = !arguments.opaque_snapshots && reference.has_text_snapshots();
+    let snapshots = if !arguments.opaque_snapshots && reference.has_text_snapshots() {
+        Snapshots::Compared
+    } else {
+        Snapshots::Ignored
+    };
     let is_repeatable = report.record(
         Rule::Determinism,
-        determinism(instances, &reference, is_text).await,
+        determinism(instances, &reference, snapshots).await,
     )?;
     reference.compares_snapshots =
         report.record(Rule::Batches, batches(instances, &reference, is_repeatable).await)?;
@@ -117,16 +121,25 @@ async fn basics<'a>(
     Some(reference)
 }
 
-/// Applies the log as to the first instance, later and on another member. Returns whether the snapshots are alike, if they are text.
+/// Whether the check of determinism compares snapshots too. Only snapshots that are text can be compared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Snapshots {
+    Compared,
+    Ignored,
+}
+
+/// Applies the same log as the first instance got, but later and on another member. Returns whether the snapshots were compared and are
+/// alike.
 async fn determinism(
     instances: &Instances,
     reference: &Reference<'_>,
-    is_text: bool,
+    snapshots: Snapshots,
 ) -> Result<bool, Broken> {
+    let compares_snapshots = snapshots == Snapshots::Compared;
     let mut second = instances.start().await?;
     tokio::time::sleep_until((reference.finished + LATER).into()).await;
     let compare = async {
-        for checkpoint in reference.checkpoints.iter().filter(|_| is_text) {
+        for checkpoint in reference.checkpoints.iter().filter(|_| compares_snapshots) {
             reference.follow(&mut second, checkpoint.index, 1).await?;
             let snapshot = second.snapshot().await?;
             if is_alike(&snapshot, &checkpoint.snapshot) {
@@ -147,7 +160,7 @@ async fn determinism(
             return Ok(None);
         }
         reference.follow(&mut second, reference.last(), 1).await?;
-        anyhow::Ok(Some(is_text))
+        anyhow::Ok(Some(compares_snapshots))
     };
     match compare
         .await
@@ -155,7 +168,7 @@ async fn determinism(
     {
         Some(is_alike) => Ok(is_alike),
         // The restore has ended the comparison of results.
-        None => Box::pin(determinism(instances, reference, false)).await,
+        None => Box::pin(determinism(instances, reference, Snapshots::Ignored)).await,
     }
 }
 

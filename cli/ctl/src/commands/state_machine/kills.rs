@@ -18,7 +18,12 @@ use super::{
 const CHANGES_MAX: u16 = 6;
 /// Added to the time for which a kill waits for such a change.
 const CHANGE_WAIT: Duration = Duration::from_millis(20);
+/// A kill waits for such a change this many times as long as the previous operation took, because the next one may be slower.
+const CHANGE_WAIT_FACTOR: u32 = 2;
+/// One in this many kills interrupts a batch of [`BATCH_MAX`] operations. The others interrupt a single operation.
+const KILLS_PER_BATCH: u16 = 5;
 const BATCH_MAX: u64 = 3;
+/// Before the first kill, at most this many operations are applied one by one.
 const SINGLE_MAX: u64 = 256;
 
 /// Where a state machine keeps its state.
@@ -36,7 +41,7 @@ pub(super) async fn check(
     let after_kill = |done: anyhow::Result<()>| done.blame_when(Rule::Position, "after a kill,");
     let last = reference.last();
     let mut instance = instances.start().await?;
-    // One by one, because it may store its state only after a number of batches.
+    // The operations are sent one by one, because the instance may store its state only after a number of batches.
     let applied = reference.follow(&mut instance, last.min(SINGLE_MAX), 1).await;
     applied.blame(Rule::Determinism)?;
     reference.finish(&mut instance).await.blame(Rule::Determinism)?;
@@ -60,12 +65,22 @@ pub(super) async fn check(
         let usual = began.elapsed();
         after_kill(reference.follow(&mut instance, acknowledged, 1).await)?;
 
-        let size = if kill % 5 == 4 { BATCH_MAX } else { 1 };
+        let size = if (kill + 1).is_multiple_of(KILLS_PER_BATCH) {
+            BATCH_MAX
+        } else {
+            1
+        };
+        // Kills take turns: an even one follows a change of files, and an odd one follows a growing part of the usual time.
         let changes = watch(instance.data()).filter(|_| kill % 2 == 0);
+        let changes_awaited = kill / 2 % CHANGES_MAX + 1;
         instance.send(reference.batch(acknowledged, acknowledged + size));
         // This blocks, because the timers of the runtime are too coarse. Other threads serve the connection.
         match changes {
-            Some(changes) => wait_for(&changes, kill / 2 % CHANGES_MAX + 1, usual * 2 + CHANGE_WAIT),
+            Some(changes) => wait_for(
+                &changes,
+                changes_awaited,
+                usual * CHANGE_WAIT_FACTOR + CHANGE_WAIT,
+            ),
             None => std::thread::sleep(usual * u32::from(kill) / u32::from(kills)),
         }
         instance = instance.restart().await.blame(Rule::Position)?;

@@ -25,7 +25,13 @@ const STEP_MICROS: u64 = 100_000;
 const OFFSET_MICROS: u64 = 300 * 1_000_000;
 /// The last three digits of the times of operations. A deadline that ends with them was computed from such a time.
 const SUFFIX_MICROS: u64 = 457;
-/// Later deadlines stand for "never".
+/// The remainder of a time by this number is its last three digits.
+const SUFFIX_MODULUS: u64 = 1_000;
+/// After the first pass through the file, one in this many lines gets the time of the next deadline, and so has to fire a timer.
+const LINES_PER_DEADLINE: usize = 5;
+/// The first checkpoint is in the middle of the first pass, but after this many lines at the latest.
+const FIRST_CHECKPOINT_MAX: usize = 8;
+/// A deadline that is further away than this stands for "never".
 const HORIZON_MICROS: u64 = 100 * 365 * 86_400 * 1_000_000;
 /// A timer may set itself again for ever.
 const TICKS_MAX: usize = 16;
@@ -81,6 +87,9 @@ impl<'a> Reference<'a> {
         };
         let lines = input.operations.len();
         let total = lines * LINES_MIN.div_ceil(lines).max(2);
+        let early = lines.div_ceil(2).min(FIRST_CHECKPOINT_MAX);
+        let three_quarters = total * 3 / 4;
+        let checkpoints_after = [early, lines, three_quarters];
         for (line, count) in input.operations.iter().cycle().zip(1..=total) {
             let mut next = this.time + STEP_MICROS;
             if count == total / 2 + 1 {
@@ -88,16 +97,18 @@ impl<'a> Reference<'a> {
             }
             match this.deadline() {
                 // After the first pass, ordinary operations have to fire timers too.
-                Some(due) if count > lines && count % 5 == 0 => this.apply(line, next.max(due)).await?,
+                Some(due) if count > lines && count % LINES_PER_DEADLINE == 0 => {
+                    this.apply(line, next.max(due)).await?
+                }
                 Some(due) if count <= lines && due < next => {
                     this.tick(1).await?;
                     this.apply(line, next).await?;
                 }
                 _ => this.apply(line, next).await?,
             }
-            // One stays in the queue, so that snapshots, restarts and new streams have to keep it.
+            // One output stays in the queue, so that snapshots, restarts and new streams have to keep it.
             this.append_outputs(1).await?;
-            if [lines.div_ceil(2).min(8), lines, total * 3 / 4].contains(&count) {
+            if checkpoints_after.contains(&count) {
                 this.checkpoint().await?;
             }
             if count == lines || count == total {
@@ -125,7 +136,7 @@ impl<'a> Reference<'a> {
         Ok(())
     }
 
-    /// Appends a tick at each of the next deadlines. At every second, an output that waits has to fire the timers instead.
+    /// Appends a tick at each of the next deadlines. At every other deadline, a waiting output takes the place of the tick.
     async fn tick(&mut self, count: usize) -> Result<(), Broken> {
         let tick = AppliedOperation {
             data: "tick".into(),
@@ -169,7 +180,7 @@ impl<'a> Reference<'a> {
         if due == Some(wake_at)
             && (line.subject == "$tick"
                 || is_output(line)
-                || wake_at < time && wake_at % 1_000 == SUFFIX_MICROS)
+                || wake_at < time && wake_at % SUFFIX_MODULUS == SUFFIX_MICROS)
         {
             let time = deadline(time);
             let deadline = deadline(wake_at);

@@ -106,9 +106,10 @@ async fn incomplete(
 ) -> anyhow::Result<()> {
     restore(&mut instance, first.index, &first.snapshot).await?;
     let size = later.snapshot.len();
+    let half = size / 2;
     // An error is the right answer, and the process may end.
     let _ = instance
-        .restore(later.index, size, &later.snapshot.slice(..size / 2))
+        .restore(later.index, size, &later.snapshot.slice(..half))
         .await;
     let compare = async {
         if instance.attach().await.is_err() {
@@ -121,7 +122,7 @@ async fn incomplete(
     };
     compare
         .await
-        .map_err(|error| anyhow!("after {} of {size} bytes, {error}", size / 2))
+        .map_err(|error| anyhow!("after {half} of {size} bytes, {error}"))
 }
 
 async fn durable(

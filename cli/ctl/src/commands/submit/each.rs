@@ -23,6 +23,8 @@ use crate::{
 /// A leader still refuses submissions for up to this long after space was freed: members try a full disk once a second, and report the
 /// result with the next heartbeat.
 const FREE_SPACE_NOTICE_MAX: Duration = Duration::from_secs(3);
+/// Retries after `DISK_FULL` take at most this part of the timeout, so that a disk that stays full is reported early.
+const FULL_DISK_TIMEOUT_DIVISOR: u32 = 4;
 /// Time between two attempts while disks are full.
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -123,7 +125,7 @@ async fn commit(
     options: &AppendArgs,
     timeout: Duration,
 ) -> Result<Vec<CommittedOperation>, Error> {
-    let retries_end = Instant::now() + FREE_SPACE_NOTICE_MAX.min(timeout / 4);
+    let retries_end = Instant::now() + FREE_SPACE_NOTICE_MAX.min(timeout / FULL_DISK_TIMEOUT_DIVISOR);
     loop {
         let answers = match operations {
             [operation] if options.is_plain() => submit(session, operation, wait_for)

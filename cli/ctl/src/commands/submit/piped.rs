@@ -379,16 +379,14 @@ fn read_stdin(is_raw: bool, has_cr_ends: Arc<AtomicBool>) -> Result<mpsc::Receiv
     let read = move || {
         let mut lines = Lines::new(BufReader::with_capacity(256 << 10, stdin()), is_raw);
         loop {
-            let (input, has_more) = match lines.next() {
-                Ok(Some(line)) => (Input::Line(line), true),
-                Ok(None) => (
-                    Input::End {
-                        empty_lines: lines.empty(),
-                    },
-                    false,
-                ),
-                Err(error) => (Input::Failed(format!("{error:#}")), false),
+            let input = match lines.next() {
+                Ok(Some(line)) => Input::Line(line),
+                Ok(None) => Input::End {
+                    empty_lines: lines.empty(),
+                },
+                Err(error) => Input::Failed(format!("{error:#}")),
             };
+            let has_more = matches!(input, Input::Line(_));
             has_cr_ends.store(lines.has_cr_ends(), Ordering::Relaxed);
             if sender.blocking_send(input).is_err() || !has_more {
                 return;

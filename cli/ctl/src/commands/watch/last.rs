@@ -39,7 +39,8 @@ pub(super) async fn committed_index(
     let statuses = requests.join_all().await;
     let known = statuses.iter().flatten().map(|status| status.commit_index).max();
     // The replicators may lag behind the leader.
-    let mut later = log.watch(known.unwrap_or(0) + 1, true, arguments.stale);
+    let until_current = true;
+    let mut later = log.watch(known.unwrap_or(0) + 1, until_current, arguments.stale);
     while later.next().await?.is_some() {}
     Ok(later.next_index().map_or(0, |next| next.saturating_sub(1)))
 }

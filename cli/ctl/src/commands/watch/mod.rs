@@ -243,16 +243,16 @@ impl<'a> Printer<'a> {
     fn deliver(&mut self, batch: &Batch) -> Result<(), Failure> {
         let before = match &self.file {
             Some(file) if batch.operations.len() > 1 && Output::file()?.is_none() => file.token()?,
-            _ => return self.print_batch(batch, false),
+            _ => return self.print_batch(batch, Advance::AfterBatch),
         };
-        let printed = self.print_batch(batch, true);
+        let printed = self.print_batch(batch, Advance::AfterEachOperation);
         if let (Err(_), Some(file)) = (&printed, &mut self.file) {
             file.advance(&before.unwrap_or_default())?;
         }
         printed
     }
 
-    fn print_batch(&mut self, batch: &Batch, stores_each: bool) -> Result<(), Failure> {
+    fn print_batch(&mut self, batch: &Batch, advance: Advance) -> Result<(), Failure> {
         let columns = if self.arguments.has_filter() {
             Columns::WithSubjects
         } else {
@@ -279,7 +279,10 @@ impl<'a> Printer<'a> {
                 &mut self.output,
                 &mut self.records,
             )?;
-            if let (true, Some(file), Some(token)) = (stores_each, &mut self.file, token) {
+            if advance == Advance::AfterEachOperation
+                && let Some(file) = &mut self.file
+                && let Some(token) = token
+            {
                 self.output.flush()?;
                 file.advance(token)?;
             }
@@ -308,6 +311,13 @@ impl<'a> Printer<'a> {
     }
 }
 
+/// The moments at which the position in the resume file moves on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Advance {
+    AfterBatch,
+    AfterEachOperation,
+}
+
 /// The position in the log where a watch starts.
 enum Start {
     /// After the operations that were read with this token.
@@ -324,14 +334,14 @@ async fn begin(
     arguments: &WatchArgs,
     start: Start,
 ) -> Result<(Watch, Option<Batch>), Failure> {
-    let (mut from, is_exact) = match start {
+    let is_exact = matches!(start, Start::Exactly(_));
+    let mut from = match start {
         Start::After(token) => {
             let mut watch = log.watch_selected(arguments.selection().resume(token), !arguments.follow);
             let first = watch.next_or_progress().await?;
             return Ok((watch, first));
         }
-        Start::Exactly(from) => (from, true),
-        Start::Held(from) => (from, false),
+        Start::Exactly(from) | Start::Held(from) => from,
     };
     let to = arguments.to.unwrap_or(u64::MAX);
     loop {

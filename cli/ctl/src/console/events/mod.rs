@@ -57,7 +57,8 @@ impl Reader {
         Ok(groups.page())
     }
 
-    async fn read(&self, query: &HistoryQuery, from: u64, is_stale: bool) -> Result<History, Error> {
+    async fn read(&self, query: &HistoryQuery, from: u64, freshness: Freshness) -> Result<History, Error> {
+        let is_stale = freshness == Freshness::Stale;
         let mut history = History {
             is_stale,
             ..History::default()
@@ -94,6 +95,14 @@ impl Reader {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Freshness {
+    /// The read includes every acknowledged operation, and so needs a leader.
+    Linearizable,
+    /// A replicator answers with the operations that it has.
+    Stale,
+}
+
 impl Events for Reader {
     async fn subjects(&self, query: &SubjectsQuery) -> Result<Subjects, Unreadable> {
         admit(&[&query.prefix, &query.after])?;
@@ -110,10 +119,10 @@ impl Events for Reader {
             Filter::All => admit(&[])?,
             Filter::Prefix(text) | Filter::Subject(text) => admit(&[text])?,
         }
-        let read = |is_stale| of_kept(query.from, move |from| self.read(query, from, is_stale));
-        let answer = match read(false).await {
+        let read = |freshness| of_kept(query.from, move |from| self.read(query, from, freshness));
+        let answer = match read(Freshness::Linearizable).await {
             // Events stay readable without a leader.
-            Err(Error::Failed(_)) => read(true).await,
+            Err(Error::Failed(_)) => read(Freshness::Stale).await,
             answer => answer,
         };
         let (history, kept_from) = answer.map_err(unreadable)?;
@@ -122,11 +131,11 @@ impl Events for Reader {
 
     async fn data(&self, index: u64) -> Result<Bytes, Unreadable> {
         admit(&[])?;
-        let read = |is_stale| self.0.read(index, index, is_stale).collect();
+        let read = |freshness| self.0.read(index, index, freshness == Freshness::Stale).collect();
         // An event never changes, so the leader is needed only if this replicator lags behind.
-        let read = match read(true).await {
-            Ok(history) if history.operations.is_empty() => read(false).await,
-            Err(Error::Failed(_)) => read(false).await,
+        let read = match read(Freshness::Stale).await {
+            Ok(history) if history.operations.is_empty() => read(Freshness::Linearizable).await,
+            Err(Error::Failed(_)) => read(Freshness::Linearizable).await,
             answer => answer,
         };
         let operation = read.map_err(unreadable)?.operations.pop();

@@ -8,7 +8,7 @@ use kube::ResourceExt as _;
 use raftlog_client::ResultComparison;
 
 use super::Context;
-use super::lost::replacement;
+use super::lost::{Deletion, replacement};
 use crate::controller::plan::dropped;
 use crate::controller::report::condition::{ConditionState, STATE_DIVERGED};
 use crate::resources::names;
@@ -93,7 +93,11 @@ impl Context<'_> {
         format!(
             "{0} is in the minority; {SAME_VERSION}; if you can lose its state and any history that only it has, {1}",
             names::pod(&cluster, node),
-            replacement(&names::claim(&cluster, node), &names::pod(&cluster, node), false)
+            replacement(
+                &names::claim(&cluster, node),
+                &names::pod(&cluster, node),
+                Deletion::Graceful
+            )
         )
     }
 

@@ -25,7 +25,7 @@ impl Context<'_> {
                 _ if claim.lost => format!("the volume of PVC {} is lost", claim.name),
                 _ => return None,
             };
-            let message = format!("{cause}: {}", self.replace(node, pod?, false));
+            let message = format!("{cause}: {}", self.replace(node, pod?, Deletion::Graceful));
             Some(degraded_by("VolumeLost", message))
         })
     }
@@ -34,7 +34,7 @@ impl Context<'_> {
     pub(super) fn if_lost(&self, node: u32, pod: &PodView, machine: &str) -> String {
         let claim = self.observed.claims.get(&node);
         if claim.is_some_and(|claim| claim.machine.is_some()) {
-            return self.replace(node, pod, true);
+            return self.replace(node, pod, Deletion::Forced);
         }
         if claim.is_some_and(|claim| claim.movable) {
             return format!(
@@ -66,13 +66,13 @@ impl Context<'_> {
         }
         Some(format!(
             "if the Kubernetes node of its volume is permanently lost, {}",
-            self.replace(node, pod, false)
+            self.replace(node, pod, Deletion::Graceful)
         ))
     }
 
     /// The commands that replace the member of a node, and whether the operator will do the same. There are none while the volume may hold
     /// the last copy of an operation.
-    fn replace(&self, node: u32, pod: &PodView, is_silent: bool) -> String {
+    fn replace(&self, node: u32, pod: &PodView, deletion: Deletion) -> String {
         let voter = self.raft.voter_of(node);
         let others_hold_log = self.raft.leader.is_some()
             && voter.is_none_or(|voter| self.raft.keeps_log_without(voter.member_id));
@@ -86,9 +86,7 @@ impl Context<'_> {
             );
         }
         let claim = self.observed.claims.get(&node);
-        let commands = claim.map_or_else(String::new, |claim| {
-            replacement(&claim.name, &pod.name, is_silent)
-        });
+        let commands = claim.map_or_else(String::new, |claim| replacement(&claim.name, &pod.name, deletion));
         let after = self.desired.cluster.spec.storage.replace_lost_after.as_ref();
         let by_operator = match (after, &self.observed.machines_error) {
             (None, _) => String::new(),
@@ -110,8 +108,19 @@ impl Context<'_> {
     }
 }
 
+/// The way in which the user has to delete a pod.
+#[derive(Clone, Copy)]
+pub(super) enum Deletion {
+    Graceful,
+    /// The kubelet is silent, and would never confirm that the pod has stopped.
+    Forced,
+}
+
 /// The commands after which a new member with an empty volume replaces a member.
-pub(super) fn replacement(claim: &str, pod: &str, is_silent: bool) -> String {
-    let force = if is_silent { " --force" } else { "" };
+pub(super) fn replacement(claim: &str, pod: &str, deletion: Deletion) -> String {
+    let force = match deletion {
+        Deletion::Graceful => "",
+        Deletion::Forced => " --force",
+    };
     format!("run kubectl delete pvc {claim} --wait=false and kubectl delete pod {pod}{force}")
 }

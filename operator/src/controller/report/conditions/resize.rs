@@ -3,7 +3,7 @@
 use raftlog_proto::v1::Member;
 
 use super::Context;
-use super::lost::replacement;
+use super::lost::{Deletion, replacement};
 use crate::controller::apply::failures::Failure;
 use crate::controller::plan::claim_template;
 use crate::controller::plan::step::Step;
@@ -119,7 +119,7 @@ impl Context<'_> {
             Some((_, pod, claim)) => format!(
                 "{ONE_BY_ONE}, which loses only each member's own dead letters and parked operations: {}, and wait until this message \
                  names the next",
-                replacement(&claim.name, &pod.name, false)
+                replacement(&claim.name, &pod.name, Deletion::Graceful)
             ),
             None if self.desired.replicas() == 1 => {
                 format!("set spec.replicas to 3, so that other members have the data, and {ONE_BY_ONE}")

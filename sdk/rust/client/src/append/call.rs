@@ -45,8 +45,7 @@ impl Client {
             Ok(SharedOutcome::Final(outcome)) => return outcome,
             Ok(SharedOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
             Ok(SharedOutcome::Unsent) => (None, Earlier::NotAppended),
-            Err(true) => return Err(self.append_timed_out(Verdict::Unknown)),
-            Err(false) => return Err(self.append_timed_out(Verdict::TimedOut)),
+            Err(verdict) => return Err(self.append_timed_out(verdict)),
         };
         if append.has_key {
             return Box::pin(self.append_alone(append, Stamp::default(), deadline, earlier)).await;
@@ -95,26 +94,20 @@ impl Client {
         if let Earlier::Committed(first_index) = earlier {
             committed_at.store(first_index, Relaxed);
         }
-        let answer = self.call_until(
-            deadline,
-            earlier != Earlier::NotAppended,
-            self.append_call(),
-            |channel, remaining| {
-                let mut request = Request::new(message.clone());
-                request.set_timeout(remaining);
-                async move {
-                    let _upload = channel.upload(append.submission.bytes());
-                    let mut response = outcome::request(channel, request).await?.into_inner();
-                    let only = response.outcomes.pop();
-                    let only =
-                        only.ok_or_else(|| Status::internal("the node answered without an outcome"))?;
-                    committed_at.fetch_max(only.first_index, Relaxed);
-                    history_from.store(outcome::number(&only, "first_index"), Relaxed);
-                    let outcome = outcome::read(only, &response)?;
-                    Ok(Response::new((outcome, response.leader_address)))
-                }
-            },
-        );
+        let answer = self.call_until(deadline, earlier, self.append_call(), |channel, remaining| {
+            let mut request = Request::new(message.clone());
+            request.set_timeout(remaining);
+            async move {
+                let _upload = channel.upload(append.submission.bytes());
+                let mut response = outcome::request(channel, request).await?.into_inner();
+                let only = response.outcomes.pop();
+                let only = only.ok_or_else(|| Status::internal("the node answered without an outcome"))?;
+                committed_at.fetch_max(only.first_index, Relaxed);
+                history_from.store(outcome::number(&only, "first_index"), Relaxed);
+                let outcome = outcome::read(only, &response)?;
+                Ok(Response::new((outcome, response.leader_address)))
+            }
+        });
         match (answer.await, committed_at.load(Relaxed)) {
             (Ok(((outcome, leader), target)), _) => {
                 self.consider_leader(&target, &leader);

@@ -29,7 +29,7 @@ use crate::{
     error::{Class, Error, classify_status, describe, is_denied, reason_of, reason_of_denial},
     operation_log::OperationLog,
     options::Options,
-    retry::{Attempts, Failure, Step, Verdict},
+    retry::{Attempts, CallKind, Failure, Step, Verdict},
     security::{Identity, Security},
     sequences::Stamp,
     targets::Targets,
@@ -276,75 +276,69 @@ impl Client {
     pub async fn submit_with_receipt(&self, submission: Submission) -> Result<Receipt, Error> {
         submission.check()?;
         let deadline = Instant::now() + self.options().timeout;
-        traced::submit(self.receipt(submission, deadline, false), |receipt| {
-            (receipt.committed.term, receipt.committed.index)
-        })
+        traced::submit(
+            self.receipt(submission, deadline, Earlier::NotAppended),
+            |receipt| (receipt.committed.term, receipt.committed.index),
+        )
         .await
     }
 
     async fn submit_until(&self, submission: Submission, deadline: Instant) -> Result<Committed, Error> {
         if !submission.can_share() {
-            return self.submit_alone(submission, deadline, false).await;
+            return self
+                .submit_alone(submission, deadline, Earlier::NotAppended)
+                .await;
         }
         let (_in_progress, shared) = self.batches().begin(self, &submission.operation);
         let answer = match shared {
             Some(shared) => shared.wait(deadline).await,
             None => Ok(SharedOutcome::Unsent),
         };
-        let (sequence, maybe_appended) = match answer {
+        let (sequence, earlier) = match answer {
             Ok(SharedOutcome::Final(committed)) => return Ok(committed),
-            Ok(SharedOutcome::Repeat { sequence, earlier }) => {
-                (Some(sequence), earlier != Earlier::NotAppended)
-            }
-            Ok(SharedOutcome::Unsent) => (self.batches().sequence(), false),
-            Err(was_sent) => {
-                let verdict = if was_sent {
-                    Verdict::Unknown
-                } else {
-                    Verdict::TimedOut
-                };
-                let call = submit_call(self.options().timeout, false);
+            Ok(SharedOutcome::Repeat { sequence, earlier }) => (Some(sequence), earlier),
+            Ok(SharedOutcome::Unsent) => (self.batches().sequence(), Earlier::NotAppended),
+            Err(verdict) => {
+                let call = submit_call(self.options().timeout, &submission);
                 return Err(call.error_for(verdict, &self.target(), FailedAttempt::timed_out()));
             }
         };
         let Some(sequence) = sequence else {
-            return self.submit_alone(submission, deadline, maybe_appended).await;
+            return self.submit_alone(submission, deadline, earlier).await;
         };
         let in_session = sequence
             .stamp()
             .submission(submission.operation.clone(), WaitFor::Committed);
-        match self.submit_alone(in_session, deadline, maybe_appended).await {
+        match self.submit_alone(in_session, deadline, earlier).await {
             // The session has ended, or belongs to an identity that this client had before. Nothing was appended.
             Err(Error::Refused { reason, .. })
                 if [reason::SESSION_EXPIRED, reason::FORBIDDEN].contains(&reason.as_str()) =>
             {
                 self.batches().forget_session();
-                self.submit_alone(submission, deadline, false).await
+                self.submit_alone(submission, deadline, Earlier::NotAppended)
+                    .await
             }
             submitted => submitted,
         }
     }
 
-    /// Submits an operation by a message of its own. `maybe_appended` is set if an earlier message may have appended it.
+    /// Submits an operation by a message of its own. `earlier` says whether an earlier message may have appended it.
     async fn submit_alone(
         &self,
         submission: Submission,
         deadline: Instant,
-        maybe_appended: bool,
+        earlier: Earlier,
     ) -> Result<Committed, Error> {
-        Ok(self
-            .receipt(submission, deadline, maybe_appended)
-            .await?
-            .committed)
+        Ok(self.receipt(submission, deadline, earlier).await?.committed)
     }
 
     async fn receipt(
         &self,
         submission: Submission,
         deadline: Instant,
-        maybe_appended: bool,
+        earlier: Earlier,
     ) -> Result<Receipt, Error> {
-        let repeatable = !submission.client_id.is_empty();
+        let call = submit_call(self.options().timeout, &submission);
         let message = SubmitClientRequestRequest {
             operation: submission.operation,
             client_id: submission.client_id,
@@ -352,20 +346,16 @@ impl Client {
             wait_for: wire_wait_for(submission.wait_for).into(),
             acknowledged_through: submission.acknowledged_through,
         };
-        let call = submit_call(self.options().timeout, repeatable);
         // Boxed, because this future is many times larger than a submission in a shared message needs.
-        let (response, target) =
-            Box::pin(
-                self.call_until(deadline, maybe_appended, call, |channel, remaining| {
-                    let mut request = Request::new(message.clone());
-                    request.set_timeout(remaining);
-                    async move {
-                        let _upload = channel.upload(request.get_ref().operation.len());
-                        operations(channel).submit_client_request(request).await
-                    }
-                }),
-            )
-            .await?;
+        let (response, target) = Box::pin(self.call_until(deadline, earlier, call, |channel, remaining| {
+            let mut request = Request::new(message.clone());
+            request.set_timeout(remaining);
+            async move {
+                let _upload = channel.upload(request.get_ref().operation.len());
+                operations(channel).submit_client_request(request).await
+            }
+        }))
+        .await?;
         self.consider_leader(&target, &response.leader_address);
         let committed = Committed {
             index: response.index,
@@ -604,14 +594,15 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let deadline = Instant::now() + call.timeout;
-        self.call_until(deadline, false, call, attempt).await
+        self.call_until(deadline, Earlier::NotAppended, call, attempt)
+            .await
     }
 
-    /// Like [`Client::call`], for a call that began earlier. `maybe_appended` is set if an attempt may have appended the operation.
+    /// Like [`Client::call`], for a call that began earlier. `earlier` says whether an attempt may have appended the operation.
     pub(crate) async fn call_until<T, F, A>(
         &self,
         deadline: Instant,
-        maybe_appended: bool,
+        earlier: Earlier,
         call: Call,
         attempt: A,
     ) -> Result<(T, Endpoint), Error>
@@ -622,10 +613,12 @@ impl Client {
         let mut attempts = Attempts::new(
             self.options().backoff,
             self.targets().count(),
-            call.writes != Writes::Nothing,
-            call.repeatable,
+            CallKind {
+                appends: call.writes != Writes::Nothing,
+                repeatable: call.repeatable,
+            },
         );
-        if maybe_appended {
+        if earlier != Earlier::NotAppended {
             attempts.began_earlier();
         }
         // An earlier failure that tells more than the last: that a submitted operation is committed, or what a read waits for. The last
@@ -982,12 +975,13 @@ fn remedy(reason: &str) -> &'static str {
     }
 }
 
-fn submit_call(timeout: Duration, repeatable: bool) -> Call {
+/// The call that sends this submission. It may be repeated only if the submission belongs to a session.
+fn submit_call(timeout: Duration, submission: &Submission) -> Call {
     Call {
         action: "submit the operation",
         timeout,
         writes: Writes::Log,
-        repeatable,
+        repeatable: !submission.client_id.is_empty(),
     }
 }
 

@@ -10,7 +10,7 @@ use super::milliseconds;
 use crate::client::{Call, Client, FailedAttempt, QUERY_ATTEMPT_MIN, QUERY_ATTEMPTS, Writes};
 use crate::connection::{Connection, status_through};
 use crate::error::{Class, Error, reason_of};
-use crate::retry::{Attempts, Failure, Step, Verdict};
+use crate::retry::{Attempts, CallKind, Failure, Step, Verdict};
 
 /// How long a pull waits by default, and at most.
 const WAIT_DEFAULT: Duration = Duration::from_secs(20);
@@ -207,7 +207,11 @@ impl Client {
         let remaining = || call.timeout.saturating_sub(began.elapsed());
         let backoff = self.options().backoff;
         let endpoints = self.targets().count();
-        let mut attempts = Attempts::new(backoff, endpoints, call.writes != Writes::Nothing, true);
+        let kind = CallKind {
+            appends: call.writes != Writes::Nothing,
+            repeatable: true,
+        };
+        let mut attempts = Attempts::new(backoff, endpoints, kind);
         loop {
             let target = self.target();
             let failed = match self.connect(&target, remaining()).await {

@@ -14,6 +14,12 @@ use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::lease::{Lease, Outcome, Progress};
 
+/// A running handler's lease is extended this many times within its timeout, so that one lost extension does not end it.
+const EXTENSIONS_PER_TIMEOUT: u32 = 3;
+/// A handler is cancelled once this part of the timeout has passed without an extension. The rest is its time to stop, before the cluster
+/// may give its operations to another worker.
+const CANCEL_AT_PART_OF_TIMEOUT: f64 = 0.9;
+
 #[derive(Debug)]
 struct Running {
     token: String,
@@ -129,7 +135,7 @@ impl Slots {
         let mut acks = std::mem::take(&mut self.ended);
         self.extending.clear();
         for (id, running) in &self.running {
-            if running.has_run_for(self.lease_timeout / 3, now) {
+            if running.has_run_for(self.lease_timeout / EXTENSIONS_PER_TIMEOUT, now) {
                 self.extending.push((*id, now));
                 acks.push(running.complete(Acknowledgement {
                     action: LeaseAction::Extend.into(),
@@ -153,7 +159,7 @@ impl Slots {
 
     /// Cancels the handlers whose leases are about to expire, since another worker may get their operations then.
     pub(super) fn expire(&mut self, now: Instant) {
-        let limit = self.lease_timeout.mul_f64(0.9);
+        let limit = self.lease_timeout.mul_f64(CANCEL_AT_PART_OF_TIMEOUT);
         let expiring = self.running.values_mut().filter(|it| it.has_run_for(limit, now));
         expiring.for_each(Running::cancel);
     }

@@ -27,6 +27,7 @@ use crate::{
     client::{Client, WaitFor},
     connection::Connection,
     error::Error,
+    retry::Verdict,
     sequences::{Sequences, Stamp},
 };
 pub use queue::{Content, Queue, Taken, Ticket};
@@ -160,17 +161,23 @@ pub(crate) struct Shared<'a, T: Shareable> {
 }
 
 impl<T: Shareable> Shared<'_, T> {
-    /// Waits until the deadline. `Err` tells whether the operation was sent, and its outcome is unknown.
-    pub(crate) async fn wait(mut self, deadline: Instant) -> Result<SharedOutcome<T>, bool> {
+    /// Waits for the outcome until the deadline. Without an outcome, the verdict says whether the operation may have been appended.
+    pub(crate) async fn wait(mut self, deadline: Instant) -> Result<SharedOutcome<T>, Verdict> {
         match tokio::time::timeout_at(deadline.into(), &mut self.answer).await {
             Ok(Ok(answer)) => Ok(answer),
             // The task that sends messages has ended with its runtime.
-            Ok(Err(_)) if self.is_sent() => Err(true),
+            Ok(Err(_)) if self.is_sent() => Err(Verdict::Unknown),
             Ok(Err(_)) => Ok(SharedOutcome::Unsent),
             Err(_) => {
                 // From now on, no message takes the operation.
                 self.answer.close();
-                self.answer.try_recv().map_err(|_| self.is_sent())
+                self.answer.try_recv().map_err(|_| {
+                    if self.is_sent() {
+                        Verdict::Unknown
+                    } else {
+                        Verdict::TimedOut
+                    }
+                })
             }
         }
     }

@@ -69,6 +69,7 @@ impl<C, T: Content> Queue<C, T> {
     pub fn push(&mut self, operation: T, caller: C, has_given_up: impl Fn(&C) -> bool) -> Ticket {
         if self.waiting.len() >= self.clean_at.max(WAITING_MIN) {
             self.waiting.retain(|(_, _, caller)| !has_given_up(caller));
+            // The queue has to double before the next cleaning, so that a push takes constant time on average.
             self.clean_at = self.waiting.len() * 2;
             self.bytes = self
                 .waiting
