@@ -59,7 +59,7 @@ pub(crate) struct Election {
 }
 
 impl Election {
-    /// For the Lease in that namespace, or in that of the pod.
+    /// Creates a candidate for the Lease in that namespace, or else in the namespace of this pod.
     pub(crate) fn new(client: Client, namespace: Option<&str>) -> anyhow::Result<Self> {
         let namespace = match namespace {
             Some(namespace) => namespace.to_owned(),
@@ -131,7 +131,8 @@ impl Election {
         match tokio::time::timeout_at(until, self.try_once()).await {
             Ok(Ok(held)) => {
                 if held {
-                    // Other candidates count from when they read it, which is later.
+                    // The Lease counts as renewed from the start of the attempt. Other candidates count from when they read it, which is
+                    // later.
                     self.renewed_at = start;
                 }
                 held

@@ -62,7 +62,7 @@ pub fn command() -> clap::Command {
 }
 
 fn run(flags: Flags) -> anyhow::Result<()> {
-    // Only the text, because it already has its source.
+    // Only the text of the error is kept, because that already includes its source.
     let logging = logging::init(flags.log_format, None).map_err(anyhow::Error::msg)?;
     own_namespace::init(flags.pod_namespace.as_deref());
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -66,7 +66,7 @@ func (a *appends) run(ctx context.Context, call *appendCall) (*raftlogv1.Submiss
 		return nil, tries.error(ended)
 	}
 	// Most calls end with their first reply, and need no context of their own.
-	r := a.attempt(ctx, call, true)
+	r := a.attempt(ctx, call, endOnSuccess)
 	if r.isSuccess() {
 		return r.outcome, nil
 	}
@@ -76,7 +76,7 @@ func (a *appends) run(ctx context.Context, call *appendCall) (*raftlogv1.Submiss
 	tries.addresses = c.nodes.count()
 	// committed is the latest reply that shows the submission in the log.
 	var committed reply
-	for mayReopen := true; ; r = a.attempt(ctx, call, false) {
+	for mayReopen := true; ; r = a.attempt(ctx, call, keepOnSuccess) {
 		if r.outcome.GetFirstIndex() != 0 {
 			committed = r
 		}

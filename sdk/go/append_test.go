@@ -69,7 +69,7 @@ func TestConcurrentAppendsShareRequestsAndSurviveLostResponses(t *testing.T) {
 			for at, index := range indexes {
 				equal(t, log[index-1], fmt.Sprint(at))
 			}
-			// Those of the lost response are repeated one by one.
+			// The submissions of the lost response are repeated one by one.
 			if node.requests > callers/4 {
 				t.Errorf("%d requests for %d appends", node.requests, callers)
 			}

@@ -82,7 +82,7 @@ func (c *Client) deadline(ctx context.Context) time.Time {
 // attempt runs call with a connection to the current node, and selects another node if it fails.
 func (c *Client) attempt(ctx context.Context, call func(link) *failure) *failure {
 	address := c.nodes.current()
-	l, f := c.connections.link(ctx, address, false)
+	l, f := c.connections.link(ctx, address, forCall)
 	if f == nil {
 		defer l.release()
 		f = call(l)
@@ -127,7 +127,7 @@ func (c *Client) considerLeader(address, leader string) {
 
 // status returns the status of a node, or nil. It sends no token, as the server may belong to another cluster.
 func (c *Client) status(ctx context.Context, address string) *raftlogv1.NodeStatus {
-	l, f := c.connections.link(ctx, address, false)
+	l, f := c.connections.link(ctx, address, forCall)
 	if f != nil {
 		return nil
 	}

@@ -71,12 +71,20 @@ type link struct {
 	isStream bool
 }
 
+// A linkUse says what a link is for. A connection counts its calls and its streams separately.
+type linkUse int
+
+const (
+	forCall linkUse = iota
+	forStream
+)
+
 // link returns a working connection to the address, with the present certificates.
-func (p *connections) link(ctx context.Context, address string, isStream bool) (link, *failure) {
+func (p *connections) link(ctx context.Context, address string, use linkUse) (link, *failure) {
 	id := p.identities.get(fileCheckInterval)
 	p.mu.Lock()
 	c := p.connection(address, id)
-	l := link{c, p, id, isStream}
+	l := link{c, p, id, use == forStream}
 	l.count(1)
 	p.mu.Unlock()
 

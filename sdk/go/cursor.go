@@ -116,7 +116,7 @@ func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 	if message.resumeToken != "" {
 		s.ResumeToken = message.resumeToken
 	}
-	// What follows the last operation of a limit was not returned.
+	// Matches after the last operation of a limit were not returned, so that part of the log does not count as searched.
 	if through := message.searchedThrough; through != nil && !(hasLimit && c.isComplete) {
 		c.searchedThrough = max(c.searchedThrough, *through)
 		// A new stream need not search the same operations again. But the last operations of a range can precede what was searched.

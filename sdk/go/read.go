@@ -88,7 +88,8 @@ func (c *Client) Read(ctx context.Context, selection Selection) (History, error)
 
 // ReadBatches is like [Client.Read] for more operations than should be in memory at once. The iteration ends after an error.
 func (c *Client) ReadBatches(ctx context.Context, selection Selection) iter.Seq2[Batch, error] {
-	return c.batches(ctx, selection, false)
+	const isWatch = false
+	return c.batches(ctx, selection, isWatch)
 }
 
 // Watch yields the selected operations in order, and then new operations as they are committed. After a failure it continues at any
@@ -115,7 +116,8 @@ func (c *Client) Watch(ctx context.Context, selection Selection) iter.Seq2[Opera
 // WatchBatches is like [Client.Watch], and also reports progress. Store the resume tokens of batches without operations too, so that
 // the position of a rare subject does not fall out of retention.
 func (c *Client) WatchBatches(ctx context.Context, selection Selection) iter.Seq2[Batch, error] {
-	return c.batches(ctx, selection, true)
+	const isWatch = true
+	return c.batches(ctx, selection, isWatch)
 }
 
 func (s Selection) check(isWatch bool) error {

@@ -145,6 +145,12 @@ func (l *lane) replyToAll(r reply) {
 	}
 }
 
+// The values of the argument endsOnSuccess of attempt.
+const (
+	endOnSuccess  = true
+	keepOnSuccess = false
+)
+
 // attempt makes the next attempt of a call. If endsOnSuccess is set, a success also does the work of end.
 func (a *appends) attempt(ctx context.Context, call *appendCall, endsOnSuccess bool) (r reply) {
 	l := a.lane(call.kind)
@@ -272,7 +278,7 @@ func (a *appends) dispatch(k kind) {
 func (a *appends) request(k kind, l *lane) {
 	c := a.client
 	address := c.nodes.current()
-	conn, f := c.connections.link(c.open, address, false)
+	conn, f := c.connections.link(c.open, address, forCall)
 	if f == nil {
 		defer conn.release()
 		a.gather(l)

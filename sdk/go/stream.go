@@ -18,6 +18,8 @@ const (
 	watchTransferMax = 2 * time.Minute
 	// A watch that breaks after this time, without a reason, may only have been idle for too long for a proxy.
 	watchIdleMin = time.Second
+	// A member may be silent for this part of the timeout, so that the rest is left for another member.
+	silenceDivisor = 2
 )
 
 // A reader runs the streams of one read or watch.
@@ -114,7 +116,7 @@ func (r *reader) judge(f *failure) *failure {
 
 // stream yields the batches of one stream. It returns nil if no further stream is needed.
 func (r *reader) stream(ctx context.Context, address string) *failure {
-	l, f := r.client.connections.link(ctx, address, true)
+	l, f := r.client.connections.link(ctx, address, forStream)
 	if f != nil {
 		return f
 	}
@@ -180,7 +182,7 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 // limitWait calls cancel if a message takes too long, unless stop is called before. A silent member leaves time for another, but a long
 // message on a slow link gets all the time.
 func (r *reader) limitWait(ctx context.Context, s *socket, cancel func()) (stop func()) {
-	silenceMax := r.client.options.timeout / 2
+	silenceMax := r.client.options.timeout / silenceDivisor
 	waitMax := time.Until(r.client.deadline(ctx))
 	if r.isWatch {
 		silenceMax = max(silenceMax, watchSilenceMin)

@@ -62,7 +62,7 @@ func (c *Client) Subjects(ctx context.Context, query SubjectQuery) (SubjectPage,
 	r := reader{client: c, tries: attempts{action: action, addresses: len(c.readers.addresses)}}
 	var response *raftlogv1.ListSubjectsResponse
 	if err := r.run(ctx, func(ctx context.Context, address string) *failure {
-		l, f := c.connections.link(ctx, address, true)
+		l, f := c.connections.link(ctx, address, forStream)
 		if f != nil {
 			return f
 		}

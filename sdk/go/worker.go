@@ -25,6 +25,10 @@ const (
 	lastAcksWait = 5 * time.Second
 	// Handlers that end within this time are worth waiting for, because a request takes longer.
 	quickLease = 200 * time.Microsecond
+	// A lease is extended this many times within its timeout, so that one lost extension does not end it.
+	extensionsPerTimeout = 3
+	// A handler is cancelled after this many tenths of the timeout without an extension. The rest is its time to stop.
+	cancelAtTenths = 9
 )
 
 // A worker is one call of Consume. It has at most one pull and one request with acknowledgements in flight, and each takes all that is
@@ -208,7 +212,7 @@ func (w *worker) held(yield func(*lease) bool) {
 func (w *worker) checkTimes() {
 	w.isExtensionDue = true
 	for l := range w.held {
-		if time.Since(l.renewed) >= w.leaseTimeout/10*9 {
+		if time.Since(l.renewed) >= w.leaseTimeout/10*cancelAtTenths {
 			l.lose()
 		}
 	}
@@ -226,7 +230,7 @@ func (w *worker) acknowledge(ctx context.Context) {
 		w.isExtensionDue = false
 		w.extendingSince = time.Now()
 		for l := range w.held {
-			if w.extendingSince.Sub(l.renewed) >= w.leaseTimeout/3 {
+			if w.extendingSince.Sub(l.renewed) >= w.leaseTimeout/extensionsPerTimeout {
 				w.extending = append(w.extending, l)
 				request.Acks = append(request.Acks, &raftlogv1.Acknowledgement{
 					Token: l.leased.GetToken(), Action: raftlogv1.LeaseAction_LEASE_ACTION_EXTEND, DoneThrough: l.doneThrough.Load(),

@@ -146,7 +146,7 @@ impl Chain {
             });
         }
         self.compare(position, operation.position_after(last))?;
-        // No submission is as long as a segment.
+        // A full segment without the end of a submission cannot be right, because no submission is as long as a segment.
         if self.is_full() && self.writable().is_empty() {
             return Err(Mismatch::Attributes {
                 index: position.index,

@@ -63,7 +63,7 @@ pub(crate) fn table(consumers: &StoredConsumers) -> Table {
     table
 }
 
-/// An error may quote the data of an operation, or a secret of a worker.
+/// Removes the errors of workers, because an error may quote the data of an operation or a secret of a worker.
 pub(crate) fn clear_errors(consumers: &mut StoredConsumers) {
     for row in consumers
         .values_mut()
@@ -143,7 +143,8 @@ pub(crate) async fn first_intact(
     Ok(None)
 }
 
-/// The tables that are known to be from before the operation `index`, or from before both the next operation and `time`; and the others.
+/// Splits the tables into earlier and later ones. A table is earlier if it is known to be from before the operation `index`, or from before
+/// both the next operation and `time`.
 pub(crate) fn split(contents: &Contents, index: u64, time: Option<i64>) -> (&[TableName], &[TableName]) {
     let is_earlier = |name: &TableName| {
         let is_in_time = contents
@@ -156,7 +157,8 @@ pub(crate) fn split(contents: &Contents, index: u64, time: Option<i64>) -> (&[Ta
     contents.tables.split_at(last.map_or(0, |last| last + 1))
 }
 
-/// The first operation that a consumer needs, around the operation `base` and `time` or now, and that the archive still has.
+/// The first operation that a consumer needs and that the archive still has. Three tables count: the last before the operation `base` and
+/// `time`, the first after them, and the newest.
 pub(crate) async fn first_needed(
     store: &Store,
     contents: &Contents,

@@ -38,7 +38,7 @@ impl Listed {
         }
     }
 
-    /// Only a gap has no body.
+    /// Whether the object is a gap, which is the only kind of object without a body.
     pub fn is_gap(&self) -> bool {
         self.bytes == self.name.format.head_bytes() as u64
     }
@@ -70,7 +70,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Its log has only the plain objects.
+    /// Sorts the names by their kind. The log has only the plain objects until [`merge`] adds the others.
     pub(crate) fn unmerged(cluster: u64, names: &[(String, u64)]) -> Self {
         let mut contents = Self {
             cluster,
@@ -136,7 +136,8 @@ fn covering<'a>(log: &'a [Listed], indexes: &RangeInclusive<u64>) -> &'a [Listed
     log.get(range).unwrap_or_default()
 }
 
-/// Takes each list with its last operation. Plain objects count before the objects with attributes, in their gaps, and after them.
+/// Merges the `plain` objects, which end with the operation `plain_end`, and the `others`, which have attributes and end with `end` if that
+/// is known. Plain objects count before the objects with attributes, in their gaps, and after them.
 pub(crate) fn merge(plain: &[Listed], plain_end: u64, others: &[Listed], end: Option<u64>) -> Vec<Listed> {
     let plain_part = |first: u64, through: u64| {
         covering(plain, &(first..=through))

@@ -1,8 +1,8 @@
-//! How far the executor `http` or `exec` had delivered the operations. Restored operations count as executed, so a restore has to say which
-//! of them may never have reached their destination.
+//! The records of how far the executor `http` or `exec` had delivered the operations. Restored operations count as executed, so a restore
+//! has to say which of them may never have reached their destination.
 //!
-//! A record is only a name. What was delivered stays delivered, so the newest record counts for every target, and an outdated record only
-//! causes repeats.
+//! A record is only a name. A delivered operation stays delivered, so the newest record counts for every target, and an outdated record
+//! only causes repeats.
 
 use raftlog_proto::v1::NodeStatus;
 
@@ -19,7 +19,7 @@ pub enum Executor {
 }
 
 impl Executor {
-    /// `None` for the other executors.
+    /// The executor with this name in `--executor`; `None` for the other executors.
     pub fn of(kind: &str) -> Option<Self> {
         [Self::Http, Self::Exec]
             .into_iter()
@@ -71,7 +71,7 @@ impl Progress {
         }
     }
 
-    /// No earlier operation still had to be delivered.
+    /// The first operation that may still have to be delivered.
     pub fn first_undelivered(&self) -> u64 {
         match self.first_parked {
             0 => self.executed.saturating_add(1),
@@ -79,7 +79,7 @@ impl Progress {
         }
     }
 
-    /// It is higher for a later progress.
+    /// A key for sorting, which is higher for a later progress.
     pub(crate) fn order(&self) -> (u64, u64) {
         (self.executed, self.first_undelivered())
     }
@@ -90,7 +90,7 @@ impl Progress {
 pub enum Delivery {
     /// None of them still had to be delivered.
     Complete,
-    /// Those from this index on may not have been delivered.
+    /// The operations from this index on may not have been delivered.
     Before(u64),
     /// The archive has no record, as after an archiver of an earlier version.
     Unknown,

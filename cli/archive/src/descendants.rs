@@ -165,7 +165,8 @@ pub async fn note_target(store: &Store, cluster: ClusterId, target: Target) -> R
         .map(drop)
 }
 
-/// The name is outside the cluster's prefix, which would make a cluster that never starts look archived.
+/// The name of the object that records a target. It is outside the cluster's prefix, because a name inside would make a cluster that never
+/// starts look archived.
 fn note_name(cluster: u64, target: Target) -> String {
     let target = match target {
         Target::Last => "end".to_owned(),

@@ -11,7 +11,7 @@ pub(crate) const TEXT: &str =
 /// Levels up to this one need no record.
 pub(crate) const IMPLIED_MAX: FeatureLevel = FeatureLevel::CONSUMERS;
 
-/// A cluster had a feature level when an operation was its last.
+/// The feature level that a cluster had when a certain operation was its last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reached {
     /// That operation.

@@ -61,8 +61,8 @@ async fn base(
     let cluster = contents.cluster;
     let mut old = Vec::new();
     let mut unavailable = None;
-    // Earlier runs have deleted most that is older, so few have to be read. After the first young snapshot, an old time is that of a clock
-    // that was set back.
+    // Earlier runs have deleted most older snapshots, so few manifests have to be read. The search ends at the first snapshot that is too
+    // young, because an old time after it can only come from a clock that was set back.
     for name in contents.snapshots.iter().take_while(|name| name.index < needed) {
         match intact(
             snapshot::read_manifest(store, cluster, *name).await,
@@ -183,7 +183,7 @@ mod tests {
         let named = |name| (name, 500);
         let log = [21, 1, 11, 31].map(|first| named(names::log(CLUSTER, first)));
         let manifests = [5, 25, 28, 35].map(|index| named(names::manifest(CLUSTER, snapshot(index))));
-        // Those at 8 and 26 have no manifest.
+        // The snapshots at 8 and 26 have no manifest.
         let data = [5, 8, 25, 26, 28, 35].map(|index| named(names::data(CLUSTER, snapshot(index), 0)));
         let all = [&log[..], &manifests, &data].concat();
         let contents = Contents::unmerged(CLUSTER, &all);

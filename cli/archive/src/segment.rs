@@ -260,11 +260,11 @@ pub fn decode(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, DecodeErro
     Ok(operations)
 }
 
-/// What is wrong with an operation.
+/// The reason why an operation cannot be decoded.
 type Flaw = &'static str;
 const CUT_SHORT: Flaw = "is cut short";
 
-/// Leaves its position and hashes at 0.
+/// Decodes the next operation, and leaves its position and hashes at 0.
 fn get_operation(from: &mut Bytes, format: Format, previous: Option<&Operation>) -> Result<Operation, Flaw> {
     let (term, received) = previous.map_or((0, 0), |previous| (previous.term, previous.received));
     let term = term.wrapping_add(get_number(from)?);

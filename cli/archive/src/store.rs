@@ -213,7 +213,7 @@ impl Store {
             contents.log.extend(&contents.with_attributes);
             return Ok(contents);
         };
-        // Whoever needs an object that cannot be read reports it.
+        // An object that cannot be read is no error here. The code that needs it reports it.
         let end_of = async |listed| {
             let head = unless_temporary(self.read_head(cluster, listed).await)?;
             Ok::<_, Error>(head.ok().map(|head| head.after.index))

@@ -106,7 +106,7 @@ async fn check_snapshot(
 struct Walk<'a> {
     store: &'a Store,
     cluster: u64,
-    /// Those after the last object.
+    /// The snapshots after the last object, which have yet to be compared.
     snapshots: Vec<(SnapshotName, ArchivePosition)>,
     /// The end of the last object, unless it is corrupt.
     last: Option<ArchivePosition>,

@@ -64,7 +64,7 @@ fn router<S: Source>(source: S, events: impl Events, names: Arc<[String]>) -> Ro
         },
     );
     let mut router = Router::new()
-        // Browsers would resolve a segment that is only `.` or `..`.
+        // The segment begins with `prefix=`, because browsers would resolve a segment that is only `.` or `..`.
         .route("/subjects/prefix={prefix}", search)
         .route("/cluster", data)
         .route("/operations/{index}", lookup)

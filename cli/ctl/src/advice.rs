@@ -24,7 +24,7 @@ pub(crate) fn demo(endpoints: &[&str]) -> &'static str {
     }
 }
 
-/// What to do about a node that is no member, if it is a pod of the operator. Nobody else should change the members of such a cluster.
+/// The advice for a node that is no member, if it is a pod of the operator. Nobody else should change the members of such a cluster.
 pub(crate) fn of_the_operator(address: &str) -> Option<String> {
     let name = raft_cluster(address)?;
     Some(format!(

@@ -110,7 +110,7 @@ pub(crate) async fn offer_all_features(client: &Client, timeout: Duration) -> bo
     if all(|view| view.feature_level >= view.feature_level_max) {
         return true;
     }
-    // A refusal ends when all members answer, and the caller asks again.
+    // The leader refuses until all members answer. The error is ignored, because the caller asks again.
     let _ = client.raise_feature_level().await;
     false
 }

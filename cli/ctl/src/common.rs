@@ -1,4 +1,4 @@
-//! What every command that uses a cluster gets: its addresses, the credentials, and the format of the output.
+//! The settings of every command that uses a cluster: its addresses, the credentials, and the format of the output.
 
 use std::{net::SocketAddr, ops::Deref, time::Duration};
 

@@ -10,7 +10,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The command itself may fill the queue of a slow link.
+/// The time limit for a connection. It is long, because the command itself may fill the queue of a slow link.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A command that ends sooner reports nothing but its result.

@@ -192,7 +192,8 @@ pub(crate) fn fitting_table(
     }
 }
 
-/// One line, also for Python's `splitlines`, and nothing but text for a terminal. Such characters can only be within strings here.
+/// The value as JSON in one line. Characters that Python's `splitlines` or a terminal would act on are escaped, which is valid because they
+/// can only be within strings.
 fn json(value: &impl Serialize) -> Result<String, Failure> {
     let line = serde_json::to_string(value).map_err(|error| {
         Failure::failed(format!("cannot write the result as JSON: {error}; use -o table"))

@@ -61,12 +61,12 @@ pub(crate) struct Parked {
     error_term: u64,
 }
 
-/// What replicators have answered.
+/// The answers of replicators to a request for parked operations.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     /// By index.
     pub(crate) parked: Vec<Parked>,
-    /// What became of the operations that were selected by index: each index, the node that knows, and the outcome.
+    /// The outcomes of the operations that were selected by index: each index, the node that knows, and the outcome.
     pub(crate) outcomes: Vec<(u64, u32, ExecutionOutcome)>,
     /// Only the leader's replicator executes, so one answer holds for the whole cluster.
     pub(crate) on_leader: bool,
@@ -189,7 +189,7 @@ impl Targets {
         }
     }
 
-    /// Asks a replicator, for want of a status that tells.
+    /// Asks a replicator whether only the leader executes, for the case that no status says so.
     async fn executes_on_leader(&self) -> bool {
         let request = ListParkedRequest {
             limit: 1,
@@ -344,7 +344,7 @@ struct Effect {
     on_leader: bool,
 }
 
-/// What the replicators that answer in time know about these operations, beyond their status.
+/// Asks the replicators about these operations, for more than their status shows. Only answers that arrive in time count.
 pub(crate) async fn find(
     common: &Common,
     situation: &Situation<'_>,

@@ -22,7 +22,7 @@ const DIRECTORIES: [&str; 5] = [
     "sdk/rust",
     "charts/raft-operator/files/alerts",
 ];
-/// What begins a command.
+/// The words with which a command begins.
 const BINARIES: [&str; 4] = ["raftctl ", "kubectl raft ", "raft-node ", "raft-replicator "];
 /// After the name of a binary or a command without quotes, a sentence continues with these words.
 const ENDS: [&str; 10] = [

@@ -133,7 +133,7 @@ async fn run(common: &Common, command: Command) -> Result<(), Failure> {
     }
 }
 
-/// What a command waits for; `None` if it uses no cluster, or fails soon without one.
+/// The endpoints that a command waits for, and for how long; `None` if it uses no cluster, or fails soon without one.
 fn wait(common: &Common, command: &Command) -> Option<Wait> {
     let nodes = &common.endpoints;
     let replicators = common.replicators.as_ref().unwrap_or(nodes);

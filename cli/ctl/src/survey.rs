@@ -36,7 +36,7 @@ pub(crate) struct Survey {
     calls: [(LeaderCall, AtomicBool); 2],
 }
 
-/// What is known so far.
+/// The statuses and errors that are known so far.
 struct Gathered {
     nodes: Vec<Observation>,
     /// No member answers at the address that it advertises, so the errors at those addresses say nothing about members.
@@ -150,7 +150,7 @@ impl Gathered {
         let asked = situation
             .leading()
             .or_else(|| current.find(|view| !member::is_removed(view)))?;
-        // Where the advertised addresses are in use, one that leads to another node is a mistake to report.
+        // If members can be reached at their advertised addresses, an address that leads to another node is a mistake to report.
         let is_misplaced =
             |node: &Observation| !self.is_outside && node.silence() == Some(Silence::OtherNode);
         let is_silent = |member: &&Member| {

@@ -107,7 +107,7 @@ pub(crate) fn report(error: &clap::Error) -> ExitCode {
 fn missing_help(error: &clap::Error) -> Option<StyledStr> {
     match error.kind() {
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Some(error.render()),
-        // With a flag, or its environment variable.
+        // clap reports this kind instead if a flag or its environment variable is given.
         ErrorKind::MissingSubcommand => {
             let mut all = Arguments::command();
             all.build();
@@ -137,7 +137,7 @@ fn describe(error: &clap::Error) -> String {
 fn message(error: &clap::Error) -> String {
     let is_drastic =
         text(error, ContextKind::SuggestedArg).is_some_and(|flag| DRASTIC_FLAGS.contains(&&*flag));
-    // It looks for secret flags only among those of all commands.
+    // `without_secrets` looks for secret flags only among the top-level flags, so the HTTP flags are added there.
     let text = exit::without_secrets(&HttpFlags::augment_args(Arguments::command()), error);
     let lines: Vec<String> = text
         .lines()
@@ -198,7 +198,7 @@ fn synonym(group: Option<&str>, word: &str) -> Option<String> {
     }
     let all = Arguments::command();
     let mut groups = all.get_subcommands();
-    // Those who type `delete` or `reset` are unlikely to mean a consumer.
+    // Users who type `delete` or `reset` are unlikely to mean a consumer.
     let is_meant = |group: &str| group != "consumer" || HARMLESS.contains(&word);
     let found = groups.find(|group| group.find_subcommand(word).is_some() && is_meant(group.get_name()))?;
     Some(format!("{} {word}", found.get_name()))

@@ -17,7 +17,7 @@ use crate::failure::Failure;
 /// Kills a process group when its standard input is closed, so also when raftctl is killed.
 const GUARD: &str = r#"read -r _; kill -s KILL -- "-$1""#;
 
-/// How to start an instance of a state machine.
+/// The command and the settings that start an instance of a state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Launch {
     /// The binary and its arguments.

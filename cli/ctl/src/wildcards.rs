@@ -2,14 +2,14 @@
 
 use crate::text;
 
-/// For a command whose subjects and prefixes have matched nothing.
+/// Prints the hint for a command whose subjects and prefixes have matched nothing.
 pub(crate) fn warn<'a>(filters: impl IntoIterator<Item = &'a String>) {
     if let Some(hint) = filters.into_iter().find_map(|filter| hint(filter)) {
         eprintln!("raftctl: nothing matches {hint}");
     }
 }
 
-/// For the filter of a consumer, which would wait for ever without a word.
+/// Prints the hint for the filter of a consumer, which would otherwise wait for ever without a word.
 pub(crate) fn warn_in_advance<'a>(filters: impl IntoIterator<Item = &'a String>) {
     if let Some(hint) = filters.into_iter().find_map(|filter| hint(filter)) {
         eprintln!("raftctl: probably nothing will match {hint}");

@@ -99,7 +99,7 @@ impl Server {
                 .enable_all()
                 .build()?;
             runtime.block_on(async {
-                // The first that this host has.
+                // The server listens at the first of these addresses that this host has.
                 let local = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
                 let local = local.map(|address: IpAddr| SocketAddr::new(address, 0));
                 let listener = TcpListener::bind(&local[..]).await?;

@@ -26,7 +26,7 @@ pub(crate) struct Leases<E> {
 struct Endpoints<E> {
     /// It makes the others, and no attempt.
     first: E,
-    /// Each keeps its connection. There are no more than attempts have run at a time.
+    /// The endpoints that no attempt uses now. Each keeps its connection. There are never more than the attempts that have run at one time.
     idle: Vec<E>,
 }
 
@@ -44,7 +44,8 @@ impl Next {
         match (blame, kind) {
             (Blame::Endpoint, _) => Self::Release,
             (Blame::Queue, Kind::Never) if operations == 1 => Self::Park,
-            // The next leases have one operation each, so the right one is parked. Waiting would not change an answer.
+            // It is unknown which operation of the batch was refused. The next leases have one operation each, so the right one is parked
+            // then. They come at once, because waiting would not change the answer.
             (Blame::Queue, Kind::Never) => Self::Retry(Some(Duration::ZERO)),
             (Blame::Queue, _) => Self::Retry(Some(kind.retry_after()).filter(|wait| !wait.is_zero())),
         }
@@ -71,7 +72,8 @@ impl<E: Endpoint> Leases<E> {
         }
     }
 
-    /// If this is dropped, so is the endpoint of its attempt, which closes the connection or kills the command.
+    /// Delivers the operations of a lease in order. If the future is dropped, so is the endpoint of its attempt, which closes the
+    /// connection or kills the command.
     pub(crate) async fn deliver(self: Arc<Self>, lease: Lease) -> Outcome {
         let began = Instant::now();
         let mut rest = lease.operations.as_slice();
@@ -133,7 +135,7 @@ impl<E: Endpoint> Leases<E> {
     }
 }
 
-/// How many of these operations fit into one request: at least one. A lease that fits into a pull can be too large in base64.
+/// The number of these operations that fit into one request: at least one. A lease that fits into a pull can be too large in base64.
 fn batch_length(operations: &[LoggedOperation]) -> usize {
     let mut bytes = 0;
     let fitting = operations.iter().take_while(|operation| {

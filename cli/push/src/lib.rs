@@ -74,7 +74,8 @@ pub async fn run(
     }
 }
 
-/// The SDK's worker declares too, but tells nobody about an outage, and ends if no endpoint is a node yet, as behind a proxy.
+/// Declares the consumer, and tries again for as long as the cluster is unreachable. The SDK's worker would declare it too, but that tells
+/// nobody about an outage, and ends if no endpoint is a node yet, as behind a proxy.
 async fn declare(client: &Client, settings: &Settings, monitor: &Monitor) -> Result<Consumer, Error> {
     loop {
         match client.declare_consumer(settings.declaration.clone()).await {

@@ -191,7 +191,7 @@ impl Probe for Monitor {
     }
 }
 
-/// `Unreachable` stands for every failure that passes by itself.
+/// The reason that the status gives for an error. `Unreachable` stands for every failure that passes by itself.
 pub(crate) fn reason_of(error: &Error) -> DeliverReason {
     match error {
         Error::Invalid(_) => DeliverReason::InvalidSettings,

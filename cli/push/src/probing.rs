@@ -25,12 +25,12 @@ pub(crate) enum Turn {
     Probe,
 }
 
-/// Whom a failure counts against.
+/// The party that a failure counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Blame {
-    /// It is a failed attempt of the operation.
+    /// The failure counts as a failed attempt of the operation.
     Queue,
-    /// The lease is released.
+    /// The failure counts against the endpoint, and the lease is released.
     Endpoint,
 }
 
@@ -48,7 +48,8 @@ pub(crate) struct Probing {
     parallel: usize,
     backoff: Backoff,
     state: State,
-    /// The queues whose latest request has failed in a way that speaks of the endpoint, and whether a probe has passed them in this outage.
+    /// The queues whose latest request has failed in a way that points to the endpoint, each with whether a probe has skipped it in this
+    /// outage.
     failing: BTreeMap<String, bool>,
 }
 
@@ -72,7 +73,7 @@ impl Probing {
         }
     }
 
-    /// Whether a request may begin. The [limit](Self::limit) keeps probes apart, so one that is cancelled needs no report.
+    /// Whether a request may begin, and as what. The [limit](Self::limit) keeps probes apart, so a probe that is cancelled needs no report.
     pub(crate) fn turn(&self, now: Instant) -> Option<Turn> {
         match self.state {
             State::Unknown | State::Open(_) => Some(Turn::Usual),
@@ -80,7 +81,7 @@ impl Probing {
         }
     }
 
-    /// Like [`Self::turn`], for a lease of this queue. Probes pass a failing queue once in each outage: many subjects that always get 404
+    /// Like [`Self::turn`], for a lease of this queue. In each outage, probes skip a failing queue once. Many subjects that always get 404
     /// look like an outage too, and the healthy queues behind them would wait for a probe of each.
     pub(crate) fn take_turn(&mut self, now: Instant, queue: &str) -> Option<Turn> {
         let turn = self.turn(now)?;
@@ -94,7 +95,7 @@ impl Probing {
         Some(turn)
     }
 
-    /// When the limit rises by itself.
+    /// The time of the next probe, at which the limit rises by itself.
     pub(crate) fn next_probe(&self, now: Instant) -> Option<Instant> {
         match self.state {
             State::Down(until) if now < until => Some(until),
@@ -111,14 +112,14 @@ impl Probing {
         }
     }
 
-    /// A request has succeeded, or has failed in a way that speaks of its operation.
+    /// Notes that a request has succeeded, or has failed in a way that points to its operation.
     pub(crate) fn answered(&mut self, queue: &str) {
         self.failing.remove(queue);
         self.state = State::Open(BTreeSet::new());
         self.backoff.reset();
     }
 
-    /// A request has failed in a way that speaks of the endpoint, which has asked for a wait of `retry_after`.
+    /// Notes that a request has failed in a way that points to the endpoint, which has asked for a wait of `retry_after`.
     pub(crate) fn failed(&mut self, now: Instant, turn: Turn, queue: &str, retry_after: Duration) -> Blame {
         self.failing.entry(queue.to_owned()).or_default();
         if self.failing.len() > FAILING_MAX {
@@ -128,7 +129,8 @@ impl Probing {
             State::Unknown => BTreeSet::new(),
             State::Open(failed) => failed,
             State::Down(until) => {
-                // The requests that were under way fail together, and would drive the backoff to its limit.
+                // Only a failed probe lengthens the wait. The requests that were under way fail together, and would drive the backoff to
+                // its limit.
                 let wait = match turn {
                     Turn::Probe => self.backoff.fail(),
                     Turn::Usual => Duration::ZERO,

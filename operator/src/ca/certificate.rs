@@ -38,7 +38,7 @@ impl fmt::Debug for Certified {
 }
 
 impl Certified {
-    /// The error says what is corrupt.
+    /// Parses a certificate and its key. The error says what is corrupt.
     pub fn new(pair: Pair) -> anyhow::Result<Self> {
         let certificate = der(&pair.certificate)?;
         let (_, parsed) = X509Certificate::from_der(&certificate).map_err(anyhow::Error::msg)?;

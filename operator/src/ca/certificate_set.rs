@@ -7,7 +7,7 @@ use raftlog_tls::ca::Purpose;
 
 use super::certificate::{Certified, Seconds, YEAR};
 
-/// Trusted CAs at a time: those of lost keys remain until a rotation is complete.
+/// At most this many CAs are trusted at a time. CAs whose keys were lost stay trusted until a rotation is complete.
 const TRUSTED_MAX: usize = 8;
 
 /// A CA, and the certificate that it signs for nodes.
@@ -88,7 +88,8 @@ impl CertificateSet {
     }
 
     fn advance_certificate(&mut self, facts: &Facts<'_>) -> anyhow::Result<()> {
-        // Without a certificate that any node can verify, a certificate that only some nodes trust is better than none.
+        // If no node can verify the present certificate, the next CA signs early: a certificate that only some nodes trust is better than
+        // none.
         let substitute = self.next.as_ref().filter(|_| !self.is_verifiable(facts.now));
         let Some(signer) = self.current.as_ref().or(substitute) else {
             return Ok(());

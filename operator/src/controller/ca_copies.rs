@@ -24,7 +24,7 @@ const CA_OF: &str = "raftlog.io/ca-of";
 const CA_NAMESPACE: &str = "raftlog.io/ca-namespace";
 /// Pause between two comparisons, which need no call of the API server.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The same after a failure.
+/// The pause after a comparison that has failed.
 const AFTER_FAILURE: Duration = Duration::from_secs(30);
 /// The label in metrics.
 const STEP: &str = "copy";
@@ -80,7 +80,7 @@ fn missing(copy: &ConfigMap, caches: &[Arc<Cache>]) -> Option<String> {
     (present != Some(&wanted)).then_some(wanted)
 }
 
-/// Returns whether it succeeded.
+/// Writes the CAs into the ConfigMap, and returns whether that succeeded.
 async fn write(client: &Client, copy: &ConfigMap, cas: &str, metrics: &Metrics) -> bool {
     let namespace = copy.namespace().unwrap_or_default();
     let name = copy.name_any();

@@ -16,7 +16,7 @@ pub struct RolloutLock {
 }
 
 impl RolloutLock {
-    /// No cluster holds the lock. `now` is the operator's start.
+    /// Creates a lock that no cluster holds. `now` is the operator's start.
     pub fn new(now: Instant) -> Self {
         Self {
             holder: Arc::default(),
@@ -39,7 +39,7 @@ impl RolloutLock {
         }
     }
 
-    /// Takes the lock if it is free; returns whether this cluster holds it. `has_begun`: some of its pods are new already.
+    /// Takes the lock if it is free; returns whether this cluster holds it. `has_begun` says that some of its pods are new already.
     pub fn acquire(&self, key: &Key, has_begun: bool, now: Instant) -> bool {
         let mut holder = self.holder();
         let may_begin = has_begun || now.saturating_duration_since(self.start) >= OTHERS_WAIT;

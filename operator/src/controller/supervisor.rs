@@ -41,7 +41,7 @@ struct State<W> {
 }
 
 impl<W: Work> Supervisor<W> {
-    /// `count` is the number of running tasks.
+    /// Creates a supervisor without tasks. It keeps the number of running tasks in the gauge `count`.
     pub fn new(count: Gauge) -> Self {
         Self {
             state: Arc::new(Mutex::new(State {

@@ -36,8 +36,8 @@ struct Tokens {
     audience: String,
 }
 
-/// The content of the file at this feature level, with the present mode between nodes. The file of replicators has none: only nodes have
-/// a peer certificate.
+/// The content of the access file at this feature level. `peers` is the present TLS mode between nodes. It is `None` for the file of
+/// replicators, because only nodes have a peer certificate.
 pub fn file(cluster: &RaftCluster, peers: Option<Mode>, level: u32) -> String {
     let file = AccessFile {
         peers,
@@ -58,7 +58,7 @@ pub fn is_incomplete(cluster: &RaftCluster, level: u32) -> bool {
 }
 
 impl Restrictions {
-    /// Without the permissions and rules that a pod at this feature level may not know.
+    /// Removes the permissions and rules that a pod at this feature level may not know.
     fn at(mut self, level: u32) -> Self {
         self.rules
             .retain(|rule| rule.prefixes.is_none() || level >= CONSUME_LEVEL);

@@ -37,7 +37,7 @@ pub fn all(cluster: &RaftCluster, images: &Images) -> [Resource; 3] {
     ]
 }
 
-/// It publishes the archiver also while that fails: the operator asks it for the reason.
+/// The Service of the archiver. It publishes the archiver also while that fails, because the operator asks it for the reason.
 fn service(cluster: &RaftCluster, name: &str) -> Resource {
     let body = json!({
         "apiVersion": "v1",

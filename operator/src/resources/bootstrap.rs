@@ -26,7 +26,7 @@ const ORIGIN_PREFIX: &str = "RAFTCTL_ORIGIN_STORE_";
 
 const REQUESTS: [(&str, &str); 2] = [("cpu", "10m"), ("memory", "64Mi")];
 
-/// The part of a pod template in a restore.
+/// The stage of a restore, which decides whether the pod template has its container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// The restore is due: pods have the container, and the ServiceAccount of the archiver, whose cloud identity reaches the archive.
@@ -55,7 +55,8 @@ pub(super) fn account(cluster: &RaftCluster, stage: Stage) -> String {
     }
 }
 
-/// The limits of the node satisfy a quota and take no more of it, as the node runs only afterwards.
+/// The resources of the container. By default they are those of the node, if it has limits. These satisfy a quota and take no more of it,
+/// because the node runs only afterwards.
 fn resources(cluster: &RaftCluster) -> Value {
     let all = &cluster.spec.resources;
     let of_node = Some(&all.node).filter(|node| !node.limits.is_empty());
@@ -108,7 +109,8 @@ fn environment(cluster: &RaftCluster, origin: &BootstrapArchiveSpec, stage: Stag
     if stage != Stage::Due {
         return environment;
     }
-    // By this, a later pod tells the data of this restore from older data, and from those of a restore that erased something else.
+    // With this value, a later pod tells the data of this restore from older data, and from the data of a restore that erased something
+    // else.
     let owner: String = cluster.uid().into_iter().chain(erasure(cluster)).collect();
     environment.set("RAFTCTL_RESTORE_FOR", &owner);
     environment.variables = extras::with_variables(
@@ -127,7 +129,8 @@ fn environment(cluster: &RaftCluster, origin: &BootstrapArchiveSpec, stage: Stag
     environment
 }
 
-/// All pods have it, as they share a template. It does nothing but in the first pod, while that has no data and the cluster is not formed.
+/// The init container that restores the archive. All pods have it, because they share a template. It acts only in the first pod, and only
+/// while that has no data and the cluster is not formed.
 pub(super) fn container(
     cluster: &RaftCluster,
     images: &Images,

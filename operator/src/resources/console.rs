@@ -50,7 +50,7 @@ fn service(cluster: &RaftCluster, name: &str) -> Resource {
 }
 
 fn deployment(cluster: &RaftCluster, images: &Images, name: String) -> Resource {
-    // A request for another host is refused, so that web pages of other sites cannot read this page.
+    // The probe names localhost, because the console refuses requests for other hosts so that web pages of other sites cannot read it.
     let probe = json!({
         "httpGet": {"path": "/", "port": CONSOLE_PORT, "httpHeaders": [{"name": "Host", "value": "localhost"}]},
         "timeoutSeconds": 5,

@@ -20,15 +20,15 @@ use crate::crd::consumer::{Order, Start};
 const URL: &str = "url";
 /// The variable of `--http-url`.
 const URL_VARIABLE: &str = "REPLICATOR_HTTP_URL";
-/// How long a pod stays on a failed Kubernetes node. By default, nothing would be delivered for five minutes.
+/// The time for which a pod stays on a failed Kubernetes node. With the default of Kubernetes, nothing would be delivered for five minutes.
 const TOLERATION_SECONDS: u32 = 5;
 
-/// How workers connect to their cluster.
+/// The way in which workers connect to their cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Connection {
-    /// Anonymously: a token needs TLS.
+    /// Workers connect anonymously, because a token needs TLS.
     Plaintext,
-    /// With a token, and trusting these CAs.
+    /// Workers connect with a token, and trust these CAs.
     Tls(String),
 }
 
@@ -178,7 +178,8 @@ fn url(consumer: &RaftConsumer) -> Value {
     }
 }
 
-/// They have every setting of the consumer that the spec can have: the cluster would keep the earlier value of an omitted one.
+/// The arguments of `raftctl deliver`. They give every setting of the consumer that the spec can have, because the cluster would keep the
+/// earlier value of an omitted one.
 fn arguments(consumer: &RaftConsumer) -> Vec<String> {
     let spec = &consumer.spec;
     let http = &consumer.spec.http;

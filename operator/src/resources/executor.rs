@@ -13,7 +13,7 @@ use crate::crd::replicator::{ExecuteOn, HistorySpec, ReplicatorSpec};
 /// The volume with the files of the executor http, and its mount path.
 const HTTP_VOLUME: &str = "http-executor";
 const HTTP_DIRECTORY: &str = "/etc/raftlog/http-executor";
-/// The longest outage of an archive without missing operations.
+/// With an archive, replicators keep operations for at least this time, so that the archive misses none after an outage of a day.
 const DAY: Duration = Duration::from_hours(24);
 /// Keys of Secrets and ConfigMaps, and names of their files.
 const HEADERS: &str = "headers";

@@ -47,7 +47,7 @@ struct ImageLevel {
     level: u32,
 }
 
-/// What is known about feature levels.
+/// The operator's knowledge of the feature levels of a cluster and of its images.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FeatureLevels {

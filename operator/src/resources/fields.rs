@@ -1,4 +1,4 @@
-//! What the operator remembers of a spec's fields, because the API server silently removes those that its CRD lacks.
+//! The operator's record of the fields that a spec has had. It is needed because the API server silently removes fields that its CRD lacks.
 //!
 //! It has a ConfigMap of its own: an older operator, which comes back together with an older CRD, rewrites all objects that it knows.
 

@@ -1,5 +1,5 @@
-//! The home that manifests name. A backup tool copies them into another namespace unchanged, and their pods may start before any operator
-//! sees them.
+//! Reads and adjusts the home in manifests: the namespace and the name of the RaftCluster or RaftConsumer that they were made for. A backup
+//! tool copies manifests into another namespace unchanged, and their pods may start before any operator sees them.
 
 use kube::ResourceExt as _;
 use raftlog_net::home::Home;

@@ -7,7 +7,8 @@ use super::container::variable;
 use super::names;
 use crate::crd::RaftCluster;
 
-/// Nodes accept the other names of Services by themselves: those have no dot, or end in `.svc` or `.local`.
+/// The variables of a node. The allowed hosts list only the names `SERVICE.NAMESPACE` and the hosts of the spec. Nodes accept the other
+/// names of Services by themselves, because those have no dot, or end in `.svc` or `.local`.
 pub(super) fn variables(cluster: &RaftCluster) -> Vec<Value> {
     let spec = cluster.spec.http_api.clone().unwrap_or_default();
     if spec.enabled == Some(false) {

@@ -29,7 +29,7 @@ pub const RETAIN_ALL_VARIABLES: [&str; 2] = [NODE_RETAIN_ALL, REPLICATOR_RETAIN_
 const NODE_RETAIN_ALL: &str = "RAFT_RETAIN_ALL";
 const REPLICATOR_RETAIN_ALL: &str = "REPLICATOR_RETAIN_ALL";
 
-/// Properties of a template that a cluster keeps, as others would restart its pods.
+/// The settings of a template that a cluster keeps as they are, because a change would restart its pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PinnedSettings {
     /// The defaults that the cluster was created with.
@@ -241,8 +241,9 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Pinned
     container
 }
 
-/// Nodes and replicators remember `--retain-all` until it is false. That takes the variable, as the flag of version 0.2.0 has no value.
-/// `spec.env` may have the variable, and then decides.
+/// The variable that ends `--retain-all`, if the spec drops operations. Nodes and replicators remember that setting until they are told
+/// that it is false. Only the variable can say so, because the flag of version 0.2.0 has no value. If `spec.env` has the variable, that
+/// decides.
 fn end_of_retain_all(cluster: &RaftCluster, kept: PinnedSettings, name: &str) -> Option<Value> {
     let spec = &cluster.spec;
     let is_given = spec.env.iter().any(|given| given.name == name);
@@ -255,7 +256,8 @@ fn set_arguments(container: &mut Value, cluster: &RaftCluster, mut flags: Vec<St
         flags.push("--retain-all".into());
     }
     if !flags.is_empty() {
-        // The operator then reports the error. Other pods stay as earlier versions created them.
+        // With this policy, the operator can report why a container refuses its flags. Pods without flags stay as earlier versions created
+        // them.
         container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
     }
     flags.insert(0, "--id-from-hostname".into());

@@ -41,7 +41,7 @@ pub struct Record {
     /// The default images at the cluster's creation. They stay when the operator's defaults change.
     #[serde(default)]
     pub default_images: Images,
-    /// How the cluster is formed; none before that is decided.
+    /// The ID and the members with which the cluster is formed; none before that is decided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub formation: Option<Formation>,
     /// The last template with which all pods became ready; none if it is too large, and then a failed rollout cannot be undone.
@@ -63,7 +63,7 @@ pub struct Record {
     /// Whether `spec.storage.storageClassName` has ever changed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_class_changed: bool,
-    /// What became of `spec.bootstrap`; none without it, or if that was not recorded.
+    /// The state of the restore of `spec.bootstrap`; none without it, or if that was not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
     /// The TLS mode between nodes; none for a cluster without certificates.
@@ -77,7 +77,7 @@ pub struct Record {
     pub feature_levels: FeatureLevels,
 }
 
-/// What became of the archive that a cluster was to begin with.
+/// The state of the restore of the archive that a cluster was to begin with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "camelCase")]
 pub enum Restore {

@@ -10,11 +10,11 @@ use crate::quantity::cores;
 /// Resources with their amounts.
 pub(super) type Requests = &'static [(&'static str, &'static str)];
 
-/// Those of a node: enough for an idle cluster, so that a small Kubernetes node has capacity for all pods.
+/// The requests of a node. They are enough for an idle cluster, so that a small Kubernetes node has capacity for all pods.
 pub(super) const NODE: Requests = &[("cpu", "20m"), ("memory", "32Mi")];
-/// Those of a replicator, and of a state machine.
+/// The requests of a replicator, and of a state machine.
 pub(super) const OTHERS: Requests = &[("cpu", "10m"), ("memory", "32Mi")];
-/// Those of all containers in clusters that the first release created.
+/// The requests of all containers in clusters that the first release created.
 pub(super) const NONE: Requests = &[];
 
 /// The default resources of a workload next to the cluster.
@@ -26,8 +26,8 @@ pub(super) struct Defaults {
 }
 
 impl Defaults {
-    /// The resources of the spec, or else these. A quota of limits needs a CPU limit of every container, so there is one if nodes have one.
-    /// It is not above theirs, which a `LimitRange` is known to accept.
+    /// The resources that the spec gives, or else these defaults. If nodes have a CPU limit, the defaults have one too, because a quota of
+    /// limits needs one in every container. It is never above the limit of nodes, which a `LimitRange` is known to accept.
     pub(super) fn unless(self, given: Option<&ComputeResources>, cluster: &RaftCluster) -> ComputeResources {
         let requests = [("cpu", "10m"), ("memory", self.memory_request)];
         if let Some(given) = given {

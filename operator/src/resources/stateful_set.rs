@@ -22,7 +22,7 @@ pub struct ClaimTemplate {
 }
 
 impl ClaimTemplate {
-    /// That of the spec.
+    /// The template that the spec asks for.
     pub fn of(cluster: &RaftCluster) -> Self {
         let storage = &cluster.spec.storage;
         Self {
@@ -31,7 +31,7 @@ impl ClaimTemplate {
         }
     }
 
-    /// That of a StatefulSet, if it has one.
+    /// The template of a StatefulSet, if it has one.
     pub fn of_stateful_set(body: &Value) -> Option<Self> {
         let spec = body.pointer("/spec/volumeClaimTemplates/0/spec")?;
         let text = |pointer| spec.pointer(pointer).and_then(Value::as_str).map(str::to_owned);

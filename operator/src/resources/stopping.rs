@@ -1,4 +1,4 @@
-//! How long the containers of a pod may take to stop.
+//! Computes the times that the containers of a pod get to stop.
 
 use std::time::Duration;
 
@@ -15,15 +15,15 @@ const LETS_GO_SECONDS: u64 = 1;
 /// The shortest grace period: disks may be slow.
 const GRACE_MIN_SECONDS: u64 = 30;
 
-/// How long the replicator continues to serve its node. A leader transfers leadership within electionTimeout.min, and forwards requests
-/// meanwhile.
+/// The time for which the replicator continues to serve its node. A leader transfers leadership within electionTimeout.min, and forwards
+/// requests meanwhile.
 pub fn replicator_lingers_seconds(raft: &RaftSpec) -> u64 {
     // A node refuses to start with an invalid duration, and then has no leadership to transfer.
     let transfer = raft.election_timeout.min.parse().unwrap_or_default();
     whole_seconds(transfer.max(FORWARDS).saturating_add(DRAINS))
 }
 
-/// How long a state machine continues to serve its replicator, so that pending operations are applied. An application may exit
+/// The time for which a state machine continues to serve its replicator, so that pending operations are applied. An application may exit
 /// immediately on SIGTERM, so the signal has to be delayed.
 pub fn machine_lingers_seconds(raft: &RaftSpec) -> u64 {
     replicator_lingers_seconds(raft).saturating_add(LETS_GO_SECONDS)

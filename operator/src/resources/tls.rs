@@ -63,7 +63,7 @@ fn projects(template: &Value, kind: &str, path: &str) -> bool {
     })
 }
 
-/// Names of the volumes. Those of the spec could be the same.
+/// The names of the volumes. They are chosen to differ from the names of the volumes in the spec.
 struct Volumes {
     peer: String,
     files: String,
@@ -166,7 +166,8 @@ pub(super) fn node_variables(cluster: &RaftCluster) -> Vec<Value> {
 
 pub(super) fn replicator_variables(cluster: &RaftCluster) -> Vec<Value> {
     let mut variables = variables_of("REPLICATOR", REPLICATOR_ACCESS, cluster);
-    // Nodes connect by a socket. By default, a CA would make TLS a requirement, and the files may not exist yet.
+    // A node connects to its replicator by a unix socket, which needs no TLS. By default, a CA would make TLS a requirement, and the files
+    // may not exist yet.
     variables.push(variable("REPLICATOR_TLS_PEERS", "off"));
     variables
 }
@@ -229,7 +230,7 @@ pub fn serving_names(cluster: &RaftCluster) -> Vec<String> {
         ]
     };
     let mut names: Vec<String> = hosts.iter().flat_map(forms).collect();
-    // A wildcard before a single label stands for nothing, so the short names of pods are listed.
+    // A wildcard before a single label matches no name, so it is removed, and the short names of all pods are listed instead.
     names.retain(|name| !name.starts_with('*') || name.matches('.').count() > 1);
     names.extend((1..=names::PODS_MAX).map(|node| format!("{}.{peers}", names::pod(&name, node))));
     names.extend(local());

@@ -26,7 +26,7 @@ func checkState(t reflect.Type, initial reflect.Value) error {
 	if _, err := json.Marshal(initial.Interface()); err != nil {
 		return fmt.Errorf("cannot convert the state to JSON: %w", err)
 	}
-	if err := checkValue(initial, t.String(), true); err != nil {
+	if err := checkValue(initial, t.String(), initialState); err != nil {
 		return fmt.Errorf("a snapshot would not restore the state: %w", err)
 	}
 	return nil
@@ -37,11 +37,19 @@ func checkStrings(state reflect.Value, encoded []byte) error {
 	if !bytes.Contains(encoded, []byte(`\ufffd`)) && !bytes.Contains(encoded, []byte("\ufffd")) {
 		return nil
 	}
-	return checkValue(state, state.Type().String(), false)
+	return checkValue(state, state.Type().String(), laterState)
 }
 
+// A stateKind tells the initial state from later ones. Only in the initial state do the fields that are not saved have to be zero.
+type stateKind int
+
+const (
+	initialState stateKind = iota
+	laterState
+)
+
 // checkValue checks a value that the state has at path. Errors show no data.
-func checkValue(v reflect.Value, path string, isInitial bool) error {
+func checkValue(v reflect.Value, path string, kind stateKind) error {
 	t := v.Type()
 	if convertsItself(t) {
 		return nil
@@ -54,23 +62,23 @@ func checkValue(v reflect.Value, path string, isInitial bool) error {
 		}
 	case reflect.Pointer:
 		if !v.IsNil() {
-			err = checkValue(v.Elem(), path, isInitial)
+			err = checkValue(v.Elem(), path, kind)
 		}
 	case reflect.Slice, reflect.Array:
 		for at := 0; err == nil && at < v.Len() && t.Elem().Kind() != reflect.Uint8; at++ {
-			err = checkValue(v.Index(at), path, isInitial)
+			err = checkValue(v.Index(at), path, kind)
 		}
 	case reflect.Map:
 		for entry := v.MapRange(); err == nil && entry.Next(); {
-			if err = checkValue(entry.Key(), path, isInitial); err == nil {
-				err = checkValue(entry.Value(), path, isInitial)
+			if err = checkValue(entry.Key(), path, kind); err == nil {
+				err = checkValue(entry.Value(), path, kind)
 			}
 		}
 	case reflect.Struct:
 		for at := 0; err == nil && at < t.NumField(); at++ {
 			if field := t.Field(at); field.Tag.Get("json") != "-" {
-				err = checkValue(v.Field(at), path+"."+field.Name, isInitial)
-			} else if isInitial && !v.Field(at).IsZero() {
+				err = checkValue(v.Field(at), path+"."+field.Name, kind)
+			} else if kind == initialState && !v.Field(at).IsZero() {
 				err = fmt.Errorf("%s.%s is not saved, so a restore makes it zero: let it begin as zero, or remove `json:\"-\"`", path, field.Name)
 			}
 		}

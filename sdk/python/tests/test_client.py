@@ -1,4 +1,4 @@
-"""What is particular to this client, with a stand-in for a node. The scenarios of all SDKs cover the protocol."""
+"""Tests this client's own behaviour, with a stand-in for a node. The scenarios of all SDKs cover the protocol."""
 
 import asyncio
 import pickle

@@ -1,4 +1,4 @@
-"""What the server checks in a state machine that keeps its state itself."""
+"""Tests the server's checks of a state machine that keeps its state itself."""
 
 import threading
 import unittest

@@ -35,7 +35,7 @@ export interface Request {
   query?: Record<string, string | number | boolean | readonly string[] | undefined>;
   headers?: Record<string, string>;
   body?: string;
-  /** How long the node may hold the request on purpose, in milliseconds. */
+  /** The time for which the node may hold the request on purpose, in milliseconds. */
   wait?: number;
 }
 
@@ -44,6 +44,8 @@ const ADDRESSES_MAX = 256;
 const FIRST_ATTEMPT_LIMIT = 3_000;
 /** With less time left, a further attempt would likely only turn "not appended" into "unknown". */
 const ATTEMPT_MIN = 250;
+/** With a short timeout, this part of it takes the place of `ATTEMPT_MIN`, so that there is still time for further attempts. */
+const ATTEMPT_MIN_DIVISOR = 4;
 const FIRST_DELAY = 20;
 export const DELAY_MAX = 400;
 /** A timer with a longer delay fires at once. */
@@ -167,7 +169,7 @@ export class Cluster {
   ): Promise<Answer> {
     const wait = request.wait ?? 0;
     const deadline = now() + timeout + wait;
-    const lastStart = deadline - Math.min(ATTEMPT_MIN, timeout / 4);
+    const lastStart = deadline - Math.min(ATTEMPT_MIN, timeout / ATTEMPT_MIN_DIVISOR);
     let delay = attempts.heldFor();
     let attemptLimit = FIRST_ATTEMPT_LIMIT;
     while (now() + delay < lastStart) {

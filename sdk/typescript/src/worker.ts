@@ -70,7 +70,11 @@ interface Lease extends Leased {
 
 const COUNT_MAX = 1_024;
 const PULL_WAIT = 20_000;
-/** How often a worker with leases looks at the time. */
+/** A lease is extended this many times within its timeout, so that one lost extension does not end it. */
+const EXTENSIONS_PER_TIMEOUT = 3;
+/** A handler is cancelled after this part of the timeout without an extension. The rest is its time to stop. */
+const CANCEL_AT_PART_OF_TIMEOUT = 0.9;
+/** The interval at which a worker with leases checks their timeouts. */
 const TICK = 100;
 /** After this time, a worker gives the rest of a lease back. So other queues get a slot, and a crash repeats little. */
 const LEASE_USE_MAX = 1_000;
@@ -164,8 +168,8 @@ export class Worker {
     for (const lease of this.#leases) {
       const age = now - (lease.renewed ?? now);
       // Another worker may get its operations soon.
-      if (age >= 0.9 * this.#leaseTimeout) lose(lease);
-      else if (age >= this.#leaseTimeout / 3) extending.push(lease);
+      if (age >= CANCEL_AT_PART_OF_TIMEOUT * this.#leaseTimeout) lose(lease);
+      else if (age >= this.#leaseTimeout / EXTENSIONS_PER_TIMEOUT) extending.push(lease);
     }
     if (!this.#isAcknowledging && this.#ended.length + extending.length > 0) {
       this.#isAcknowledging = true;

@@ -5,7 +5,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 
-/** What a node does with a request. */
+/** The way in which a node treats a request. */
 export interface Trick {
   /** It answers with this problem. Without a reason, a proxy answers. */
   status?: number;

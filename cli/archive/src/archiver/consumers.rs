@@ -31,7 +31,7 @@ impl<S: Source> Session<'_, S> {
         let _ = timeout(LAST_TABLE_MAX, self.archive_consumers()).await;
     }
 
-    /// A failure does not stop the operations from being archived.
+    /// Archives the table of consumers. A failure does not stop the operations from being archived.
     ///
     /// A cluster can be archived from its replicators alone. So it is no error that no node answers, unless it is known to have consumers.
     pub(super) async fn archive_consumers(&self) -> Result<(), Error> {
@@ -80,7 +80,7 @@ impl<S: Source> Session<'_, S> {
         Ok(())
     }
 
-    /// While no node reports the progress, the previous record stays, which is safe.
+    /// Archives the progress of the executor. While no node reports it, the previous record stays, which is safe.
     async fn archive_progress(&self) -> Result<(), Error> {
         let is_new = |now: &delivery::Progress| now.executed > 0 && Some(*now) != self.progress.get();
         if let Some(now) = self.source.progress(self.cluster).await.filter(is_new) {

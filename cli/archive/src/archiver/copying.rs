@@ -31,7 +31,7 @@ const LOOK_BACK_MAX: Duration = Duration::from_secs(2);
 /// The result of a step: how the session ends, if it does.
 type Step = Result<Option<Ended>, Error>;
 
-/// The operations of a session. Every call may be interrupted: an interrupted write is like a lost response.
+/// The part of a session that copies operations. Every call may be interrupted, because an interrupted write is like a lost response.
 pub(super) struct Copying<'a, S> {
     session: &'a Session<'a, S>,
     chain: Chain,
@@ -87,7 +87,7 @@ impl<'a, S: Source> Copying<'a, S> {
                         ended
                     }
                     Err(error) => {
-                        // If the cluster is lost, these are the only copies.
+                        // The operations that were read are written first. If the cluster is lost, they are the only copies.
                         self.flush().await?;
                         return Err(error);
                     }
@@ -240,7 +240,8 @@ impl<'a, S: Source> Copying<'a, S> {
         if (head.format, head.kind, head.before.attributes_hash) == (Format::Attributes, Kind::Segment, 0) {
             self.session.note_level_3(head.first());
         }
-        // A write also succeeds in a directory whose mount has gone or come back. The next session finds out what is missing.
+        // A write also succeeds in a directory whose mount has gone or come back, so the previous object has to be still there. If it is
+        // not, the next session finds out what is missing.
         let is_detached = match previous {
             Some(previous) => !self.ends_at(previous, head.before).await,
             None => false,
@@ -261,7 +262,7 @@ impl<'a, S: Source> Copying<'a, S> {
         });
     }
 
-    /// False only if the store shows that it has no such object of the log.
+    /// Whether the object with this name ends at `end`. If the store fails or is slow, the answer is yes.
     async fn ends_at(&self, name: LogName, end: ArchivePosition) -> bool {
         let head = self
             .session

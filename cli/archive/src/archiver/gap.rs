@@ -12,7 +12,8 @@ use crate::{
     source::Source,
 };
 
-/// How long a gap waits for a replicator that may hold its operations. Nothing is archived meanwhile.
+/// The time for which the archiver waits, before it writes a gap, for a replicator that may hold the missing operations. Nothing is
+/// archived meanwhile.
 const GRACE: Duration = Duration::from_mins(5);
 
 /// The cluster and the operation that the archiver waits for, and since when. It outlasts sessions.

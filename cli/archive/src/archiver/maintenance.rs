@@ -23,7 +23,7 @@ const STANDSTILL_MAX: Duration = Duration::from_mins(1);
 const RETENTION_RETRY_DELAY: Duration = Duration::from_hours(1);
 
 impl<S: Source> Session<'_, S> {
-    /// `contents` are those at the start of the session.
+    /// Archives snapshots and deletes old objects whenever that is due. `contents` are those at the start of the session.
     pub(super) async fn maintain_regularly(&self, contents: &Contents) -> Infallible {
         if contents.log.is_empty() {
             self.arrived.notified().await;
@@ -37,7 +37,7 @@ impl<S: Source> Session<'_, S> {
                     .await;
                 self.needs_snapshot.send_replace(false);
                 self.snapshot_tried.notify_one();
-                // Also after a failed snapshot, because the store may be full.
+                // Old objects are deleted also after a failed snapshot, because the store may be full.
                 let is_tidy = self.tidy().await;
                 let Err(error) = taken else { break is_tidy };
                 (self.report)(Event::NoSnapshot(error));
@@ -149,7 +149,7 @@ impl<S: Source> Session<'_, S> {
             is_tidy = deleted.is_ok();
             (self.report)(deleted.map_or_else(Event::NotDeleted, Event::Deleted));
         }
-        // Its failure will show soon, at the next write.
+        // An error is ignored here, because a failure of the store shows at the next write.
         if let Ok(contents) = self.store.contents(self.cluster).await {
             self.set_size(contents.bytes);
         }
@@ -176,8 +176,9 @@ impl<S: Source> Session<'_, S> {
         now.min((self.wall)()).saturating_sub(milliseconds(keep))
     }
 
-    /// A snapshot is due at once if the newest cannot be read, if the log after it is gone, or if the clock was set back. So is the
-    /// first of feature level 3: its manifest tells earlier binaries that the archive continues where they do not look.
+    /// The time until the next snapshot. It is due at once if the newest cannot be read, if the log after it is gone, or if the clock was
+    /// set back. So is the first snapshot of feature level 3: its manifest tells earlier binaries that the archive continues where they do
+    /// not look.
     async fn until_next_snapshot(&self, contents: &Contents) -> Duration {
         let has_log = |newest: &&SnapshotName| contents.containing(newest.index.saturating_add(1)).is_some();
         let Some(newest) = contents.snapshots.last().filter(has_log) else {

@@ -45,20 +45,21 @@ const RETRIES: Backoff = Backoff::new(RETRY_DELAYS.0, RETRY_DELAYS.1);
 /// Time limit for the last write of an archiver that is stopped. Kubernetes kills it after 30 s.
 const LAST_WRITE_MAX: Duration = Duration::from_secs(20);
 
-/// When the archiver writes.
+/// The settings that decide when the archiver writes and deletes objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// The longest time that an operation waits for its segment.
     pub flush_interval: Duration,
     /// The interval between snapshots.
     pub snapshot_every: Duration,
-    /// How far back a cluster can be restored at least. Older objects are deleted after a snapshot. `None` keeps everything.
+    /// The retention period: a cluster can be restored at least this far back. Older objects are deleted after a snapshot. `None` keeps
+    /// everything.
     pub keep: Option<Duration>,
     /// End after the operations that are committed at the start, and at the first failure.
     pub once: bool,
 }
 
-/// What the archiver reports to its user.
+/// An event that the archiver reports to its user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A session began, and continues after this operation of the cluster.
@@ -138,7 +139,7 @@ struct Session<'a, S> {
     progress: Cell<Option<Progress>>,
     /// The highest feature level that needs no further record.
     level: Cell<FeatureLevel>,
-    /// The last attempt to archive one of these three has failed.
+    /// The last attempt to archive the table, the progress or the feature level has failed.
     table_fails: Cell<bool>,
     /// Notified when operations arrive. A cluster without any has no snapshot.
     arrived: Notify,
@@ -240,7 +241,8 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
         }
     }
 
-    /// A script must not take an interrupted run for a complete archive.
+    /// The result of an archiver that was stopped. With `once` that is an error, because a script must not take an interrupted run for a
+    /// complete archive.
     fn stopped(&self) -> Result<(), Error> {
         if self.settings.once {
             return Err(self.incomplete());
@@ -316,7 +318,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             if !contents.retains_all && committed.index > 0 {
                 session.note_retain_all().await?;
             }
-            // Before the operations, so that the archive has all that the table refers to.
+            // The consumers are archived before the operations, so that the archive ends up with all operations that the table refers to.
             let consumers = if self.settings.once {
                 session.archive_consumers().await
             } else {

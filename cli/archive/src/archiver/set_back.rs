@@ -9,7 +9,8 @@ use crate::{
     store::Store,
 };
 
-/// Fails if the cluster does not have the `end` of its archive. If it has `committed` more, the next operation shows another history.
+/// Fails if the cluster does not have the `end` of its archive. If the cluster has `committed` more than that, nothing is checked here: the
+/// hash of the next operation would show another history.
 pub(super) async fn check(
     source: &impl Source,
     store: &Store,

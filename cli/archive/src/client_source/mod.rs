@@ -44,7 +44,7 @@ const INTERRUPTIONS_MAX: u32 = 20;
 pub struct ClusterSource {
     client: Client,
     finder: Arc<dyn Finder>,
-    /// Those that were found last.
+    /// The replicators that were found last.
     replicators: Mutex<Replicators>,
 }
 
@@ -173,7 +173,8 @@ impl Source for ClusterSource {
                     consumers: consumers::StoredConsumers::new(),
                 }));
             }
-            // With the lowest revision, the next table has whatever has changed between the pages.
+            // The table gets the lowest revision of its pages, so that anything that has changed between the pages is archived with the
+            // next table.
             table.index = table.index.max(page.commit_index);
             table.revision = table.revision.min(page.revision);
             let invalid = |why| {
@@ -212,7 +213,7 @@ impl Source for ClusterSource {
             let Some(status) = answer.ok().filter(|status| status.cluster_id == cluster) else {
                 continue;
             };
-            // With another executor, a node that does not answer is not waited for.
+            // Other executors have no progress to archive, so there is no need to wait for the remaining nodes.
             let executor = status.replicator.as_ref().and_then(|it| it.executor.as_ref());
             if executor.is_some_and(|executor| Executor::of(&executor.kind).is_none()) {
                 return None;

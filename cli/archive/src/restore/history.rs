@@ -1,5 +1,5 @@
-//! The executors `log`, `none`, `http` and `exec` need no restored operation. The latest operations are restored nevertheless, for
-//! clients that read them.
+//! Chooses how many of the latest operations are restored for the executors `log`, `none`, `http` and `exec`. These need no restored
+//! operation themselves, but clients may want to read them.
 
 use crate::contents::Listed;
 

@@ -60,6 +60,11 @@ use tables::Search;
 use target::Choice;
 pub use target::Target;
 
+/// The size of the volume is known only when the directory is written. The restored log begins latest on a volume of this size.
+const SMALLEST_VOLUME: u64 = 0;
+/// The restored log begins earliest on a volume of this size.
+const LARGEST_VOLUME: u64 = u64::MAX;
+
 /// A restore that was prepared, and has changed nothing yet.
 #[derive(Debug)]
 pub struct Restore<'a> {
@@ -272,18 +277,18 @@ impl<'a> Restore<'a> {
 
     /// The operation after which the restored log begins at the latest.
     pub fn history_after(&self) -> u64 {
-        self.log_begins_after(0)
+        self.log_begins_after(SMALLEST_VOLUME)
     }
 
     /// For a cluster that retains all operations, the operation after which its restored history begins: 0 if it is complete.
     pub fn whole_history_after(&self) -> Option<u64> {
-        self.retains_all.then(|| self.log_begins_after(u64::MAX))
+        self.retains_all.then(|| self.log_begins_after(LARGEST_VOLUME))
     }
 
     /// The operations that are restored without their attributes.
     pub fn without_attributes(&self) -> Option<WithoutAttributes> {
         // An executor without state gets a snapshot that is made of the operation before the log.
-        let start = self.log_begins_after(u64::MAX) + u64::from(self.is_replayed());
+        let start = self.log_begins_after(LARGEST_VOLUME) + u64::from(self.is_replayed());
         let ranges = self
             .plain
             .iter()
@@ -417,8 +422,13 @@ impl<'a> Restore<'a> {
             return self.start().index;
         }
         let log = self.contents.covering(&(self.first..=self.target.index));
-        let volume_bytes =
-            Some(if self.has_history { volume_bytes } else { 0 }).filter(|_| !self.retains_all);
+        let volume_bytes = if self.retains_all {
+            None
+        } else if self.has_history {
+            Some(volume_bytes)
+        } else {
+            Some(SMALLEST_VOLUME)
+        };
         let latest = history::begins_after(log, self.target.index, volume_bytes);
         let needed = match self.delivery {
             Some((_, Delivery::Before(first))) if self.has_history => first.min(self.needed),
@@ -582,7 +592,7 @@ impl<'a> Restore<'a> {
 
     /// Length of the objects that [`Restore::write`] reads at most.
     pub fn bytes(&self) -> u64 {
-        let after = self.start().index.min(self.log_begins_after(u64::MAX));
+        let after = self.start().index.min(self.log_begins_after(LARGEST_VOLUME));
         let log = self.contents.covering(&(after + 1..=self.target.index));
         let base = self.base().filter(|_| self.is_replayed());
         let snapshots = base.into_iter().chain(self.within_log());

@@ -96,7 +96,7 @@ impl Search<'_> {
                 unchanged_until = previous.time;
             }
             let is_later = match self.target {
-                // After the loss of a cluster, its newest consumers are welcome.
+                // A restore to the last operation follows the loss of a cluster, and wants its newest consumers.
                 Target::Last => false,
                 Target::Index(_) => name.index > self.index,
                 Target::Time(_) => {

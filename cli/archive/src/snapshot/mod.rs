@@ -30,7 +30,7 @@ pub(crate) const REMEDY: &str = "put back a copy of it, or, if you can lose the 
 /// The body of a manifest, in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Last entry of the node's log that the snapshot covers, and its term.
+    /// The last entry of the node's log that the snapshot covers.
     pub last_log_index: u64,
     /// The term of that entry.
     pub last_log_term: u64,

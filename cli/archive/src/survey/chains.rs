@@ -46,7 +46,7 @@ impl Chain {
     /// The first operation that a cluster can be restored to.
     pub(crate) fn restorable_from(&self, snapshots: &[SnapshotName]) -> Option<u64> {
         match self.first {
-            // Any snapshot records the members and the executor.
+            // A chain from operation 1 on needs a snapshot only for the members and the executor, and any snapshot records these.
             1 if !snapshots.is_empty() => Some(1),
             _ => self.snapshots(snapshots).next().map(|name| name.index),
         }
@@ -77,7 +77,7 @@ fn chains(heads: &[Head]) -> Vec<Chain> {
 }
 
 impl Survey {
-    /// The chains of the archive. A snapshot between or after the chains of the log is a chain of its own. Those before the log are
+    /// The chains of the archive. A snapshot between or after the chains of the log is a chain of its own. A snapshot before the log is
     /// not, because retention deletes them next.
     pub(crate) fn chains(&self) -> Vec<Chain> {
         let mut chains = chains(&self.heads);

@@ -173,7 +173,8 @@ impl Survey {
                 async move {
                     let reading = async {
                         let found = snapshot::read_manifest(&store, cluster, name).await?;
-                        // S3 moves only large objects to cold storage by default, so the data may be there without the manifest.
+                        // By default S3 moves only large objects to cold storage. So the data may be in cold storage while the manifest is
+                        // not, and this request fails then.
                         store.has(&names::data(cluster, name, 0)).await?;
                         Ok(found)
                     };
@@ -200,7 +201,7 @@ impl Survey {
         Ok(())
     }
 
-    /// A snapshot may show that the log was longer.
+    /// Adds a flaw if a snapshot shows that the log was longer than it is now.
     fn check_end(&mut self, store: &Store) {
         let end = self.end();
         let mut snapshots = self.snapshots.iter();
@@ -267,7 +268,8 @@ impl Survey {
         last == self.heads.last().map(Head::first) && self.end() < index
     }
 
-    /// The holes, in order. What is missing before the first object counts only from the newest snapshot on: retention deletes the rest.
+    /// The holes, in order. Operations that are missing before the first object count only from the newest snapshot on, because retention
+    /// deletes the earlier ones.
     pub(crate) fn holes(&self) -> Vec<Hole> {
         let log = &self.contents.log;
         let hole = |before: ArchivePosition, at: usize| {

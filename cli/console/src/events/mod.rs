@@ -101,7 +101,7 @@ pub struct Event {
     pub start_base64: String,
 }
 
-/// How data can be shown. Headers have no part in this, because they may be wrong.
+/// The way in which data can be shown. Headers have no part in this, because they may be wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {

@@ -42,7 +42,8 @@ impl Data {
         }
     }
 
-    /// Keeps a log in another place than the subdirectory `node` from being overlooked, as after a restore into the directory itself.
+    /// Fails or warns if there is a log in another place than the subdirectory `node`, as after a restore into the directory itself. The
+    /// command would otherwise overlook that log.
     pub(super) fn check_layout(&self, node: &str) -> Result<(), Failure> {
         let root = self.path();
         let own = root.join(node);

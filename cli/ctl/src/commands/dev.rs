@@ -36,7 +36,7 @@ use crate::{
     user_process::{self, Group, Launch},
 };
 
-/// Tests start a member each, so it matters how soon it is found ready.
+/// The interval between checks of whether the member is ready. It is short, because each test of an application starts a member.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Time limit for each answer of the node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -142,7 +142,7 @@ impl Member<'_> {
         logging: &Logging,
         mut stop: oneshot::Receiver<()>,
     ) -> Result<(), Failure> {
-        // Each part would warn about another that is not there yet, and try again only after a while.
+        // Each part starts only once the part that it uses is there. Otherwise it would print a warning, and try again only after a while.
         if let Some(launch) = &self.state_machine {
             tokio::select! {
                 () = wait_for_state_machine(launch) => {}
@@ -222,7 +222,7 @@ fn lock(directory: &Path) -> Result<File, Failure> {
     }
 }
 
-/// For the ports that nobody needs, as the node serves reads too.
+/// An address with a free port, for the listeners that nobody needs because the node serves reads too.
 fn any_port() -> SocketAddr {
     SocketAddr::new(address::loopback(), 0)
 }

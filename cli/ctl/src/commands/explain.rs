@@ -44,7 +44,7 @@ struct Explanation {
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<Location>,
     findings: Vec<Finding>,
-    /// What holds the feature level back, and where history begins.
+    /// Lines that say what holds the feature level back, and where the history begins.
     notes: Vec<String>,
     #[serde(serialize_with = "consumers::serialize")]
     consumers: ConsumersView,

@@ -59,13 +59,13 @@ struct Health {
     term: u64,
     ready: usize,
     asked: usize,
-    /// Those of `asked` that are out of sight, so that it is unknown whether they are ready.
+    /// The number of asked nodes that cannot be reached from here, so that it is unknown whether they are ready.
     unchecked: usize,
     /// One line each.
     problems: Vec<String>,
     /// Findings that do not make the result unhealthy; one line each.
     remarks: Vec<String>,
-    /// What holds the feature level back, and where history begins; one line each.
+    /// Lines that say what holds the feature level back, and where the history begins.
     notes: Vec<String>,
     /// Members that ready nodes fail to reach, one line each. Nodes that are not ready list them in their reason. A member may be
     /// none of the endpoints, so this does not affect the health.
@@ -77,7 +77,7 @@ struct Health {
 }
 
 impl Health {
-    /// Consumers belong to the teams that run their workers, so they never change the verdict.
+    /// Adds the consumers. They belong to the teams that run their workers, so they never change the verdict.
     fn add_consumers(&mut self, consumers: ConsumersView) {
         let findings = consumers.findings();
         self.remarks
@@ -204,7 +204,7 @@ fn evaluate_locally(nodes: &[Observation]) -> Health {
     let own: Vec<u32> = given.filter_map(Observation::number).collect();
     judge(nodes, |finding| match finding.impact {
         Impact::Unavailable => true,
-        // After a restart, the node would use the certificate that it has refused.
+        // This must not get the node restarted, because it would then use the certificate that it has refused.
         _ if finding.problem == Problem::SecurityFiles => false,
         Impact::Degraded => finding.nodes.is_empty() || finding.nodes.iter().any(|node| own.contains(node)),
         Impact::Execution | Impact::Notice => false,

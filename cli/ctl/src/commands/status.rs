@@ -74,7 +74,7 @@ fn notes(nodes: &[Observation]) -> Vec<String> {
     sentences.map(|sentence| words::continued(&sentence)).collect()
 }
 
-/// The columns for a terminal. Those that may be left out follow in [`EXPENDABLE`].
+/// The columns for a terminal. The columns that may be left out are listed in [`EXPENDABLE`].
 const TERMINAL_TITLES: [&str; 17] = [
     "NODE",
     "ENDPOINT",

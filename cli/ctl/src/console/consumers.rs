@@ -15,7 +15,7 @@ use crate::{common::Common, consumers};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time until the next check.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The same after a denial, as each is a line in the audit log.
+/// The interval between checks after a denial. It is longer, because each denial is a line in the audit log.
 const INTERVAL_IF_DENIED: Duration = Duration::from_secs(30);
 
 /// The result of the latest check, and when the next is due.

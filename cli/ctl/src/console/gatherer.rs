@@ -39,7 +39,7 @@ impl Gatherer {
 
     async fn search(&self, prefix: &str) -> anyhow::Result<Vec<Operation>> {
         let nodes = self.nodes().await;
-        // Also tells whether the page may read operations.
+        // This fails if the page may not read operations.
         self.operations.replicators(&nodes).await?;
         let mut operations = self.operations.matching(prefix).await?;
         add_states(&self.common, &mut operations, &Situation::new(&nodes)).await;
@@ -159,7 +159,7 @@ async fn add_states(common: &Common, operations: &mut [Operation], situation: &S
     for (operation, mut location) in operations.iter_mut().zip(locations) {
         location.add_listing(&listing, situation);
         let state = match location.state {
-            // The replicator has answered later than the nodes.
+            // A replicator has returned the operation, so it is committed. The statuses of the nodes are only older than that answer.
             State::Unknown | State::NotAppended | State::Appended => State::Committed,
             state => state,
         };

@@ -16,7 +16,7 @@ use crate::{
     text,
 };
 
-/// How far an operation has come.
+/// The stage that an operation has reached.
 #[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum State {
@@ -72,7 +72,7 @@ impl State {
     }
 }
 
-/// Where an operation is.
+/// The state of an operation, and the nodes that have reached each stage with it.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) index: u64,
@@ -219,7 +219,7 @@ pub(crate) fn locate(
     let dropped_on = with(ExecutionOutcome::Dropped);
     let is_passed = members.iter().any(|view| outcome_of(view, index).is_some());
     let is_uncertain = executed_on.is_empty() && members.iter().any(|view| may_skip(view));
-    // Where only the leader's replicator executes, the word of one replicator settles it.
+    // If only the leader's replicator executes, the outcome that any one replicator reports holds for all.
     let is_settled = |view: &NodeStatus| {
         member::executor(view).is_some_and(|executor| executor.on_leader)
             && [&executed_on, &skipped_on, &parked_on, &dropped_on]
@@ -283,7 +283,7 @@ fn sees_all_commits(situation: &Situation<'_>) -> bool {
     situation.leader.is_some() || situation.voters_here().count() >= situation.majority()
 }
 
-/// What the replicator of a node has done with an operation; `None` until the executed index has reached it.
+/// The outcome of an operation at the replicator of a node; `None` until the executed index has reached it.
 fn outcome_of(view: &NodeStatus, index: u64) -> Option<ExecutionOutcome> {
     member::executed_index(view).filter(|executed| *executed >= index)?;
     let executor = member::executor(view);

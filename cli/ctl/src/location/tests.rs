@@ -1,3 +1,5 @@
+//! Tests how far an operation is found to have come, and the words for that.
+
 use raftlog_proto::v1::{ExecutionOutcomes, OutcomeRun};
 
 use super::*;

@@ -42,7 +42,7 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// For the resource with UID `owner`.
+    /// Creates the applier of the resource with the UID `owner`.
     pub fn new(client: Client, namespace: String, owner: String) -> Self {
         Self {
             client,
@@ -153,7 +153,7 @@ impl Applier {
                 let parameters = DeleteParams::default();
                 let deleted = self.delete::<PersistentVolumeClaim>(claim, claim_uid, target, parameters);
                 match deleted.await {
-                    // An earlier attempt deleted only the PVC.
+                    // An earlier attempt has deleted the PVC, but not the pod.
                     Err(error) if error.code() == Some(404) => {}
                     deleted => deleted.map_err(failed)?,
                 }

@@ -13,14 +13,14 @@ pub(super) const NOTICE: Seconds = 30 * DAY;
 /// Type, reason and message of an Event.
 pub type News = (EventType, &'static str, String);
 
-/// Who verifies a certificate.
+/// The side that verifies a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verifier {
     Peers,
     Clients,
 }
 
-/// The changes from one set to the next. The first certificates of a cluster are no news.
+/// The Events for the changes from one set to the next. The first certificates of a cluster get no Event.
 pub(super) fn of(
     verifier: Verifier,
     cluster: &str,

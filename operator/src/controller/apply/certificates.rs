@@ -25,9 +25,9 @@ use crate::crd::RaftCluster;
 use crate::resources::meta::{Component, MANAGER, metadata};
 use crate::resources::{names, tls};
 
-/// Between two looks at Secrets that others may have changed or deleted.
+/// The Secrets are read again at this interval, because others may have changed or deleted them.
 const READ_EVERY: Duration = Duration::from_mins(5);
-/// Between two checks under the same circumstances: signatures take time.
+/// While the [`Inputs`] stay the same, the certificates are checked only at this interval, because verifying signatures takes time.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
 /// After a revocation, the old CA of peers is withdrawn when their new certificate has this age, even if no node has confirmed it. The
 /// kubelet updates mounted Secrets in less time.
@@ -42,7 +42,7 @@ pub struct Circumstances<'a> {
     pub cluster: &'a RaftCluster,
     /// The time.
     pub now: Seconds,
-    /// The reports of others.
+    /// The facts that come from the spec, from published objects and from the nodes.
     pub facts: Inputs,
 }
 
@@ -52,9 +52,9 @@ pub struct Circumstances<'a> {
 pub struct Inputs {
     /// The generation of the spec.
     pub generation: Option<i64>,
-    /// Older certificates are renewed.
+    /// Certificates that are older than this time are renewed.
     pub renew_before: Option<Seconds>,
-    /// Older CAs for clients are replaced without notice.
+    /// CAs for clients that are older than this time are replaced without notice.
     pub revoke_before: Option<Seconds>,
     /// Whether the cluster continues the data of an earlier cluster, whose clients trust another CA.
     pub has_predecessor: bool,
@@ -69,7 +69,8 @@ pub struct Inputs {
 }
 
 impl Circumstances<'_> {
-    /// Without mTLS between nodes, none depends on the CA of another.
+    /// Whether enough nodes confirm a change that was made at the time `since`. Without mTLS between nodes, no confirmation is needed,
+    /// because no node depends on the CA of another.
     fn nodes_confirm(&self, confirms: impl Fn(&Reported) -> bool, since: Seconds) -> bool {
         let waited = self.now.saturating_sub(since);
         self.facts.mode == Some(Mode::Off) || suffices(&self.facts.members, confirms, waited)
@@ -82,8 +83,8 @@ impl Circumstances<'_> {
             let trusts = |fingerprint: &String| Some(fingerprint) == own.as_ref();
             self.nodes_confirm(|tls| tls.trusts.iter().any(trusts), next.issued())
         };
-        // Nodes report the first expiry of their certificates. That for clients is never older than that for peers, unless it is the
-        // user's.
+        // A node reports only the earliest expiry among its certificates. That is the expiry of the peer certificate, because the
+        // certificate for clients is never older, unless the user provides it.
         let use_it = |certificate: &Certified| {
             self.nodes_confirm(
                 |tls| tls.expires == Some(certificate.expires()),
@@ -176,7 +177,7 @@ pub struct CertificateKeeper {
 }
 
 impl CertificateKeeper {
-    /// For the RaftCluster with UID `owner`.
+    /// Creates the keeper for the RaftCluster with the UID `owner`.
     pub fn new(client: Client, namespace: String, owner: String) -> Self {
         Self {
             client,
@@ -202,12 +203,12 @@ impl CertificateKeeper {
         std::mem::take(&mut self.news)
     }
 
-    /// Connects to nodes as a member of the cluster.
+    /// The TLS client with which the operator connects to nodes, as a member of the cluster.
     pub fn client(&self) -> Option<&TlsClient> {
         self.to_nodes.as_ref()
     }
 
-    /// Connects to replicators as a member of the cluster.
+    /// The TLS client with which the operator connects to replicators, as a member of the cluster.
     pub fn client_of_replicators(&self) -> Option<&TlsClient> {
         self.to_replicators.as_ref()
     }
@@ -248,7 +249,7 @@ impl CertificateKeeper {
         }
         for secret in secrets_of(cluster).as_flattened() {
             if !self.read(&cluster.name_any(), secret).await? {
-                // Kubernetes deletes it with that RaftCluster.
+                // The Secret belongs to an earlier RaftCluster, and Kubernetes is about to delete it.
                 return Ok(false);
             }
         }
@@ -327,7 +328,7 @@ impl CertificateKeeper {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// Returns whether the name is free or the Secret belongs to this RaftCluster. That of another owner is an error.
+    /// Reads a Secret, and returns whether its name is free or it belongs to this RaftCluster. A Secret of another owner is an error.
     async fn read(&mut self, cluster: &str, name: &str) -> Result<bool, StepError> {
         let found = call(self.secrets().get_opt(name)).await;
         let Some(secret) = found.map_err(|source| failed("read", name, source))? else {
@@ -418,7 +419,7 @@ fn is_owned(secret: &Secret) -> bool {
         .any(|owner| owner.controller == Some(true))
 }
 
-/// The patch that gives a Secret this data and, if it has no owner, that of `metadata`.
+/// The patch that gives a Secret this data. If the Secret has no owner, the patch also gives it the owner in `metadata`.
 fn change(last: &Stored, data: &BTreeMap<String, String>, metadata: &Value) -> Value {
     let removed = last.data.keys().filter(|key| !data.contains_key(*key));
     let removed: BTreeMap<&String, Value> = removed.map(|key| (key, Value::Null)).collect();
@@ -440,7 +441,8 @@ fn texts(certified: &Certified, part: &str) -> [(String, String); 2] {
     ]
 }
 
-/// Nothing if a part is missing or corrupt: it is then replaced as if it was lost.
+/// Reads a certificate and its key from the data of a Secret. Returns `None` if either is missing or corrupt, so that both are replaced as
+/// if they were lost.
 fn parse(data: &BTreeMap<String, String>, part: &str) -> Option<Certified> {
     let text = |key: &str| data.get(&format!("{part}.{key}")).cloned();
     let pair = Pair {
@@ -450,7 +452,8 @@ fn parse(data: &BTreeMap<String, String>, part: &str) -> Option<Certified> {
     Certified::new(pair).ok()
 }
 
-/// The operator shows the nodes' own certificate. Pods are reached by their addresses, and share a name.
+/// A TLS client that presents the nodes' own certificate. The operator reaches pods by their IP addresses, so it expects a server name that
+/// the certificate of every pod covers.
 fn client(cluster: &RaftCluster, peers: &CertificateSet, trusted: &[String]) -> Option<TlsClient> {
     let cas = trusted.iter().filter_map(|ca| der(ca).ok());
     let cas: Vec<_> = cas.collect();

@@ -9,13 +9,13 @@ use crate::resources::meta::{APPLIED, digest, may_be_inherited};
 /// The action for an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing.
+    /// The object stays as it is.
     Keep,
-    /// Write it.
+    /// The object has to be written.
     Apply,
-    /// Delete it.
+    /// The object has to be deleted.
     Remove,
-    /// Nothing: it belongs to another owner.
+    /// The object belongs to another owner, and is left alone.
     Foreign,
 }
 
@@ -82,7 +82,8 @@ fn annotation<'a>(observed: &'a Value, name: &str) -> Option<&'a str> {
     observed.pointer("/metadata/annotations")?.get(name)?.as_str()
 }
 
-/// The digest of a manifest without inherited labels: others may change them, and they follow with the next change.
+/// The digest of a manifest without its inherited labels. Others may change those labels, so they are written only with the next change of
+/// the object.
 pub fn request_digest(body: &Value) -> String {
     let mut body = body.clone();
     remove_inherited_labels(&mut body);

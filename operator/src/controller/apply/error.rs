@@ -9,7 +9,7 @@ pub const CONTESTED: &str = "Contested";
 const FORBIDDEN: &str = "Forbidden";
 const REFUSED: &str = "Refused";
 const NAME_TAKEN: &str = "NameTaken";
-/// Reasons of failures that another attempt alone does not end.
+/// The reasons of failures that persist until somebody removes their cause.
 pub const LASTING: [&str; 4] = [FORBIDDEN, REFUSED, NAME_TAKEN, CONTESTED];
 
 /// A step failed. Its text is one line: what failed, why, and what to do.

@@ -69,7 +69,7 @@ impl Expectations {
             .insert(target, (Expected::Deleted(uid.to_owned()), now));
     }
 
-    /// Whether the cache, read by `seen`, shows all expected states. Those that it shows are forgotten.
+    /// Whether the cache, read by `seen`, shows all expected states. The states that it shows are forgotten.
     pub fn are_met(&mut self, now: Instant, seen: impl Fn(&Target) -> Option<Seen>) -> bool {
         self.by_target.retain(|target, (expected, since)| {
             let met = is_met(expected, seen(target).as_ref());

@@ -9,7 +9,7 @@ use tonic::transport::Channel;
 
 use crate::controller::observe::dialer::Dialer;
 
-/// How long a call may take. A change is complete, or a successor elected, within one or two election timeouts.
+/// The time limit of a call. A change is complete, or a successor elected, within one or two election timeouts.
 const CALL_MAX: Duration = Duration::from_secs(15);
 
 pub(super) async fn bootstrap(dialer: &Dialer, ip: &str, request: &BootstrapRequest) -> anyhow::Result<()> {

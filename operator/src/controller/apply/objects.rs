@@ -113,7 +113,7 @@ impl Applier {
             object: successor.to_string(),
             claims: claims.to_string(),
         };
-        // Otherwise another client could cause endless replacements.
+        // The StatefulSet is replaced only once for each PVC template. Otherwise another client could cause endless replacements.
         if self.replaced_for.as_ref() == Some(claims) {
             return Err(resized());
         }
@@ -178,7 +178,8 @@ impl Applier {
             body["metadata"]["resourceVersion"] = observed["metadata"]["resourceVersion"].clone();
             call(api.patch(&resource.name, &forced_apply(), &Patch::Apply(&body))).await
         } else {
-            // Inherited labels follow with the next change: server-side apply can remove only those that it has added.
+            // The record is created without inherited labels, and gets them with its next change. Server-side apply could not remove them
+            // later otherwise, because it removes only the labels that it has added.
             if let Some(labels) = body["metadata"]["labels"].as_object_mut() {
                 labels.retain(|key, _| !may_be_inherited(key));
             }
@@ -201,7 +202,8 @@ impl Applier {
         Ok(as_cached(&written))
     }
 
-    /// An own object that exists and is not in the cache has lost the labels that the watch selects by.
+    /// Restores the labels by which the watch selects an object. An object of the operator that exists but is not in the cache has lost
+    /// them.
     async fn restore_labels(
         &self,
         api: &Api<DynamicObject>,

@@ -7,7 +7,7 @@ use crate::resources::Kind;
 
 /// Repairs in a row before the operator pauses.
 const REPAIRS_MAX: u32 = 3;
-/// Repairs that are further apart do not count as a row.
+/// Two repairs count as consecutive only if they are at most this far apart.
 const REPAIRS_WITHIN: Duration = Duration::from_mins(1);
 
 /// Recent repairs by object.

@@ -1,4 +1,5 @@
-//! Keeps the copy of a RaftConsumer in another namespace away from the original's consumer and cluster. Pure.
+//! Keeps a copy of a RaftConsumer away from the original's consumer and cluster. A copy is a RaftConsumer that a tool, such as a backup
+//! tool, has brought into another namespace together with its objects. Pure.
 
 use raftlog_net::home::Home;
 use serde_json::{Value, json};
@@ -10,7 +11,7 @@ use crate::resources::home::{self, NAMESPACE};
 use crate::resources::meta::HOME;
 use crate::resources::{Kind, Resource};
 
-/// The argument of a Deployment with the name of the consumer in its cluster.
+/// The JSON pointer to the argument of a Deployment that has the name of the consumer in its cluster.
 const NAME: &str = "/spec/template/spec/containers/0/args/1";
 
 /// The original, if this RaftConsumer is a copy that names a cluster in another namespace. That may be the original's cluster.
@@ -29,7 +30,7 @@ fn made_for(object: &Value) -> Option<Home> {
     if let Some(annotation) = object["metadata"]["annotations"][HOME].as_str() {
         return Home::parse(annotation);
     }
-    // Version 0.3.0 wrote no annotation.
+    // Version 0.3.0 wrote no annotation, but the name of the consumer has the namespace and the name of its RaftConsumer.
     let (namespace, name) = object.pointer(NAME)?.as_str()?.split_once('.')?;
     Some(Home::new(namespace, name))
 }
@@ -46,7 +47,7 @@ pub(super) fn protect(mut resource: Resource, consumer: &RaftConsumer, observed:
         if resource.kind == Kind::Deployment {
             home::follow_pods(body);
         }
-        // Under the original's name, copied workers would take its operations away.
+        // Copied workers must not use the name of the original's consumer, because they would take its operations away.
         if let Some(name) = body.pointer_mut(NAME) {
             *name = json!(format!("$({NAMESPACE}).{}", here.name));
         }

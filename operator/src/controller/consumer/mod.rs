@@ -38,7 +38,7 @@ const WHILE_UNAVAILABLE: Duration = Duration::from_secs(10);
 /// The parts that the tasks of the RaftConsumers in one namespace, or in all, share.
 #[derive(Clone)]
 pub(super) struct ConsumerController {
-    /// Its cache has the objects of these RaftConsumers.
+    /// The cache in here has the objects of these RaftConsumers.
     shared: Shared,
     namespace: Option<String>,
     /// The caches of all managed namespaces, which have the clusters.
@@ -68,7 +68,7 @@ impl ConsumerController {
             .or_else(|| self.cache_of(cluster_namespace)?.failure())
     }
 
-    /// Whether the caches have been filled that such a RaftConsumer needs. No decision is made on a partial view.
+    /// Whether the caches are filled that a RaftConsumer with a cluster in that namespace needs. No decision is made on a partial view.
     fn is_complete(&self, cluster_namespace: &str) -> bool {
         self.shared.cache.is_complete() && self.cache_of(cluster_namespace).is_none_or(Cache::is_complete)
     }

@@ -127,7 +127,8 @@ impl Observer {
         }
     }
 
-    /// Asks two pods at most: a ready one knows the figures of the whole consumer, and an unready one knows why it is.
+    /// Asks at most two pods for their status. A ready pod knows the figures of the whole consumer, and an unready pod knows why it is
+    /// unready.
     async fn ask(&mut self, pods: &[PodView]) {
         let asked = [true, false].map(|ready| {
             let mut running = pods.iter().filter(|pod| pod.ready == ready && !pod.deleting);
@@ -158,7 +159,7 @@ impl Observer {
         earlier.retain(|_, (_, at)| now.saturating_duration_since(*at) < ANSWER_LASTS);
         for (uid, answer) in answers {
             let latest = match (answer, earlier.remove(&uid)) {
-                // A pod reaches no leader during a slow election.
+                // A pod reaches no leader during a slow election, so its earlier answer stays until that is outdated.
                 (Some(new), Some(old)) if is_cut_off(&new) && old.0.problem.is_none() => old,
                 (Some(new), _) => (new, now),
                 (None, Some(old)) => old,
@@ -197,7 +198,8 @@ fn cluster(all: &ConsumerController, consumer: &RaftConsumer) -> Cluster {
     })
 }
 
-/// None for a pod that has ended for good, as after an eviction: Kubernetes keeps it, and has replaced it.
+/// The view of a pod. Returns `None` for a pod that has ended for good, as after an eviction: Kubernetes keeps such a pod, but has replaced
+/// it.
 pub(super) fn view(pod: &Pod, now: Timestamp) -> Option<PodView> {
     let status = pod.status.as_ref();
     if status.is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"))) {

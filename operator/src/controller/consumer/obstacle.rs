@@ -69,7 +69,7 @@ impl<'a> Context<'a> {
         workers.filter(move |worker| !worker.pod.deleting && worker.pod.revision == self.plan.revision)
     }
 
-    /// The number of those that work for the consumer.
+    /// The number of pods with the present spec that work for the consumer.
     pub(super) fn ready(self) -> usize {
         self.current().filter(|worker| worker.works()).count()
     }
@@ -202,7 +202,8 @@ impl<'a> Context<'a> {
         let said = format!("pod {pod}: {}", excerpt(&problem.message));
         Some(match problem.reason {
             DeliverReason::Connecting => return None,
-            // The cluster has refused the declaration. The stall of a consumer that exists is in the figures.
+            // This means that the cluster has refused to create the consumer. If an existing consumer stalls, the pods report that in their
+            // figures instead.
             DeliverReason::OutOfRange => stalls(
                 "StartOutOfRange",
                 format!(

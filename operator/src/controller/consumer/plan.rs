@@ -23,7 +23,7 @@ pub(super) struct Plan {
     pub(super) revision: Option<String>,
 }
 
-/// `image` is the operator's default image of nodes.
+/// Plans the objects and steps of a RaftConsumer. `image` is the operator's default image of nodes.
 pub(super) fn plan(consumer: &RaftConsumer, observed: &Observed, image: &str) -> Plan {
     let stored = observed.config_map.as_ref().and_then(Connection::of_config_map);
     let connection = connection(&observed.cluster, stored.clone());
@@ -36,7 +36,7 @@ pub(super) fn plan(consumer: &RaftConsumer, observed: &Observed, image: &str) ->
         objects: objects
             .map(|object| copy::protect(object, consumer, observed))
             .into(),
-        // The stored CA, not the wanted one: a kubelet can only fetch that.
+        // This uses the stored CA and not the wanted one, because a kubelet can only fetch what is stored.
         chores: match stored {
             Some(Connection::Tls(cas)) => refresh(observed, &digest(&cas.into())),
             Some(Connection::Plaintext) | None => Vec::new(),

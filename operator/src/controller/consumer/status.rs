@@ -1,6 +1,6 @@
 //! The status of a RaftConsumer, and the Events for its changes. Pure.
 //!
-//! Ready, Reconciling and Stalled are about the spec. What becomes of the deliveries sets only Degraded, so that the outage of an endpoint
+//! Ready, Reconciling and Stalled are about the spec. Problems with the deliveries set only Degraded, so that the outage of an endpoint
 //! fails no deployment.
 
 use jiff::Timestamp;
@@ -23,8 +23,8 @@ const DEGRADED: &str = "Degraded";
 /// Failing queues are reported once an operation has been pending for this time: single failures are normal.
 const FAILING_SECONDS: u64 = 30;
 
-/// The present status. `has_lasted`: whether the obstacle has been there for a while. Most pass by themselves when objects are applied
-/// together, and `GitOps` tools give up at Stalled.
+/// The present status. `has_lasted` says whether the obstacle has been there for a while. Only such an obstacle sets Stalled or Degraded:
+/// most obstacles pass by themselves when objects are applied together, and `GitOps` tools give up at Stalled.
 pub(super) fn status(
     context: Context<'_>,
     obstacle: Option<&Obstacle>,
@@ -92,7 +92,7 @@ pub(super) fn status(
     }
 }
 
-/// Degraded, by what a pod says about the deliveries.
+/// The condition Degraded, according to a pod's report on the deliveries.
 fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigures)>) -> ConditionState {
     let consumer = context.consumer;
     let namespace = consumer.namespace().unwrap_or_default();

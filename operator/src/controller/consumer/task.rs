@@ -29,7 +29,7 @@ use crate::resources::consumer::cluster_of;
 
 /// Pause while an obstacle is new, or a CA is on its way to a pod.
 const WHILE_WAITING: Duration = Duration::from_secs(2);
-/// Pause otherwise. Neither the figures nor a change of the cluster wake the task.
+/// The pause at all other times. The task has to poll, because neither the figures nor a change of the cluster wake it.
 const WHILE_SETTLED: Duration = Duration::from_secs(10);
 
 pub(super) struct Task<'a> {
@@ -202,7 +202,7 @@ impl<'a> Task<'a> {
         }
         let about = object.object_ref(&resource);
         for (kind, reason, message) in status::events(last, &status) {
-            // Without a repeated Event, the last would contradict the status.
+            // The Event is published even if it repeats a recent one. Otherwise the latest Event would contradict the status.
             shared.events.forget(&about, reason, message);
             shared.events.report(&about, kind, reason, message).await;
         }

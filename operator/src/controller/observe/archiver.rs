@@ -38,11 +38,11 @@ pub struct ArchiverStatus {
 pub struct ArchiveView {
     /// The latest status; none before the first response.
     pub status: Option<ArchiverStatus>,
-    /// How long the archiver has not responded.
+    /// The time for which the archiver has not responded.
     pub silent: Duration,
-    /// How long the archiver has reported a problem without interruption, while the cluster had a leader.
+    /// The time for which the archiver has reported a problem without interruption, while the cluster had a leader.
     pub failing: Duration,
-    /// How long an operation has been committed that is not archived.
+    /// The time for which a committed operation has been waiting to be archived.
     pub late: Duration,
 }
 
@@ -76,7 +76,7 @@ impl ArchiverWatch {
             self.responded = None;
         }
         self.updated = Some(now);
-        // It starts before the nodes, and cannot read anything then.
+        // The archiver starts before the nodes and cannot read anything then, so its problems count only while the cluster has a leader.
         let has_problem = self
             .latest
             .as_ref()
@@ -107,7 +107,7 @@ impl ArchiverWatch {
 struct Awaited(Option<(u64, Instant)>);
 
 impl Awaited {
-    /// How long the operation has been awaited.
+    /// Takes the last archived and the last committed operation, and returns the time for which the awaited operation has been waiting.
     fn update(&mut self, archived: u64, committed: Option<u64>, now: Instant) -> Duration {
         if self.0.is_none_or(|(index, _)| index <= archived) {
             let later = committed.filter(|committed| *committed > archived);

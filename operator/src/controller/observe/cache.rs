@@ -25,7 +25,7 @@ use crate::resources::{Kind, names};
 
 /// Objects per page of a list: they are trimmed only after they have arrived.
 pub(in crate::controller) const PAGE: u32 = 50;
-/// Between two checks whether the first lists are complete.
+/// The interval between two checks of whether the first lists are complete.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The objects of one namespace, or of all.
@@ -201,7 +201,7 @@ fn has_label(object: &impl Resource, key: &str, value: &str) -> bool {
 fn trim_pod(pod: &mut Pod) {
     pod.spec = pod.spec.take().map(|spec| PodSpec {
         node_name: spec.node_name,
-        // Only their existence is read.
+        // The operator only reads whether a pod has init containers.
         init_containers: spec.init_containers.map(|_| Vec::new()),
         ..PodSpec::default()
     });

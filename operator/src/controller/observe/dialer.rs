@@ -16,7 +16,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Interval and timeout of keep-alive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How to connect.
+/// The protocols that the operator tries when it connects.
 #[derive(Debug, Clone, Default)]
 pub enum Dial {
     /// By plaintext.
@@ -28,7 +28,7 @@ pub enum Dial {
     Tls(Client),
 }
 
-/// Connects to the nodes of one cluster. Clones share the way.
+/// Connects to the nodes of one cluster. Clones share their [`Dial`].
 #[derive(Debug, Clone, Default)]
 pub struct Dialer(Arc<Mutex<Dial>>);
 

@@ -1,5 +1,6 @@
-//! Finds out whether the Kubernetes node of a volume still exists and responds. Some volumes are on a local disk and cannot move. The API
-//! server is asked rarely, and only about volumes of pods that do not run.
+//! Finds out whether the Kubernetes node of a volume still exists and responds. Types and fields call a Kubernetes node a machine, to tell
+//! it from a node of the cluster. Some volumes are on a local disk and cannot move. The API server is asked rarely, and only about volumes
+//! of pods that do not run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::text::excerpt;
 
 /// The label by which volumes select their Kubernetes node.
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// Between two equal questions.
+/// The same question is asked again only after this time.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Answers that are older are forgotten.
@@ -135,7 +136,7 @@ async fn ask(client: &Client, question: &Question) -> Placements {
         let failed = matches!(answer, VolumeBinding::Unknown(_));
         answers.by_volume.insert(volume.clone(), answer);
         if failed {
-            // The next question might only take another timeout.
+            // The API server does not answer, so asking about the other volumes might only take more timeouts.
             return answers;
         }
     }

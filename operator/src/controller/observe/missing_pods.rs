@@ -12,7 +12,7 @@ use crate::text::excerpt;
 
 /// Events are listed only after pods have been missing for this time.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Between two lists.
+/// The Events are listed again only after this time.
 const INTERVAL: Duration = Duration::from_mins(1);
 /// Events per page.
 const PAGE: u32 = 500;

@@ -1,4 +1,4 @@
-//! Which RaftCluster or RaftConsumer an object belongs to.
+//! Finds out which RaftCluster or RaftConsumer an object belongs to.
 
 use kube::Resource;
 use serde_json::Value;

@@ -26,7 +26,8 @@ pub struct SpecCheck {
 }
 
 impl SpecCheck {
-    /// `cached` with its stored spec and without its status; none if that could not be read, for up to [`PATIENCE`]. Only a new spec needs a call.
+    /// Returns `cached` with the spec that the API server stores, and without its status. Returns `None` while that spec cannot be read,
+    /// for up to [`PATIENCE`]. Only a new spec needs a call.
     pub async fn complete(
         &mut self,
         client: &Client,

@@ -134,7 +134,7 @@ impl Watches {
         }
     }
 
-    /// The first watch there that has failed for too long, and what to do.
+    /// Describes the first watch in that namespace that has failed for too long, and what to do.
     pub fn failure(&self, namespace: Option<&str>, now: Instant) -> Option<String> {
         self.lock()
             .iter()
@@ -142,7 +142,7 @@ impl Watches {
             .find_map(|(watched, health)| Some(advice(watched, health.failure.as_ref()?)))
     }
 
-    /// Whether every kind has been listed there.
+    /// Whether every kind has been listed in that namespace.
     pub fn are_complete(&self, namespace: Option<&str>) -> bool {
         self.lock()
             .iter()
@@ -150,7 +150,7 @@ impl Watches {
             .all(|(_, health)| health.listed)
     }
 
-    /// Whether every kind has been listed there, or has failed for too long.
+    /// Whether every kind has been listed in that namespace, or has failed for too long.
     pub fn are_settled(&self, namespace: Option<&str>, now: Instant) -> bool {
         self.lock()
             .iter()

@@ -1,5 +1,5 @@
-//! Stops a RaftCluster whose volumes are a copy of another's, as after a restore into another namespace. Its members have the IDs and
-//! keys of the original's members. Nodes refuse such data by themselves, but those of version 0.3.0 do not.
+//! Stops a RaftCluster whose volumes are a copy of another's, as after a restore into another namespace. Its members have the IDs and keys
+//! of the original's members. Newer nodes refuse such data by themselves, but those of version 0.3.0 do not.
 //!
 //! The PVCs remember whose data they hold, until `deploy/recover` has made a new cluster of them.
 
@@ -29,7 +29,7 @@ pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatus
     // Velero fills the volumes of a pod while an init container waits. Without the pod, they would stay incomplete.
     let initializing = observed.pods.values().find(|pod| pod.initializing);
     plan.objects.retain(|object| match object.kind {
-        // The StatefulSet and the record may be the only signs of a copy.
+        // The StatefulSet and the record may be the only signs that this is a copy, so they change only once the PVCs remember it.
         Kind::StatefulSet => is_remembered && initializing.is_none(),
         Kind::ConfigMap => is_remembered,
         _ => true,
@@ -61,7 +61,8 @@ pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatus
     })
 }
 
-/// Annotates the PVCs of members that are at home, so that a copy of them is known before any pod runs.
+/// Annotates each PVC with this RaftCluster as its [`Home`], if its node confirms that. A copy of the PVC can then be recognized before any
+/// pod runs.
 pub(super) fn annotate_claims(desired: &Desired<'_>, observed: &Observed) -> Vec<Step> {
     let here = home::of(desired.cluster);
     claims(observed)
@@ -106,7 +107,8 @@ fn reported(pod: &PodView, here: &Home) -> Option<Home> {
     let listed = members
         .iter()
         .find(|member| member.member_id == status.member_id)?;
-    // A recovered member is alone, and has its old address until it leads.
+    // A recovered member is the only member, and has its old address until it leads. So a foreign address counts only if there are other
+    // members.
     Home::of_address(&listed.client_address).filter(|home| home == here || members.len() > 1)
 }
 

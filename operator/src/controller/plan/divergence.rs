@@ -6,7 +6,8 @@ use super::template::Chosen;
 use crate::controller::view::Observed;
 use crate::resources::pod;
 
-/// Holds the rollout of the chosen template if it has to stop. Returns `diverged_at` for the record.
+/// Holds the rollout of the chosen template if it has to stop. Returns `diverged_at` for the record: `None` without a divergence, the
+/// revision of the template if the divergence began with it, and an empty text if it began with another template.
 pub(super) fn stop(chosen: &mut Chosen, observed: &Observed) -> Option<String> {
     let wanted = pod::revision(&chosen.template)
         .filter(|_| observed.has_diverged())?

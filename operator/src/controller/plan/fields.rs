@@ -27,12 +27,13 @@ pub const FIELDS_LOST: &str = "FieldsLost";
 pub const RETAIN_ALL: &str = "replicator.retention.all";
 const RETENTION: &str = "replicator.retention";
 const EXECUTOR_NONE: &str = "replicator.executor.none";
-/// It counts only until the restore is over. Afterwards it has no effect.
+/// The field that erases operations in a restore. It counts only until the restore is over, and has no effect afterwards.
 const ERASE: &str = "bootstrap.archive.erase";
 /// The annotation in which `kubectl apply` and Argo CD keep the manifest as it was sent.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The fields that the CRD of some release lacks. Add every new field. `bootstrap` could not be given again, and `console` has a default.
+/// The fields that the CRD of some release lacks. Add every new field here. Two are left out: `bootstrap` could not be given again, and
+/// `console` has a default.
 pub(super) const PRUNABLE: [&str; 32] = [
     "access",
     "access.prefixRules",
@@ -121,8 +122,9 @@ pub fn of_released(
     }
 }
 
-/// Gives an empty `executor` the `none` that it had last. Every CRD refuses an empty one, so it was pruned, and `none` has no settings that
-/// could be lost. Fails if it had another executor: to guess one could count operations as executed that were to be delivered.
+/// Repairs an `executor` that is empty. Every CRD refuses an empty one, so its content was pruned. If that was `none`, it is put back,
+/// because `none` has no settings that could be lost. For any other executor this fails: a guess could count operations as executed that
+/// were to be delivered.
 pub fn restore_executor(cluster: &mut RaftCluster, last: &FieldRecord) -> anyhow::Result<()> {
     let executor = cluster.spec.replicator.executor.as_mut();
     if let Some(executor) = executor.filter(|executor| **executor == Executor::default()) {
@@ -136,9 +138,9 @@ pub fn restore_executor(cluster: &mut RaftCluster, last: &FieldRecord) -> anyhow
     Ok(())
 }
 
-/// The fields that have left the spec since `last`, if a user has removed them provided that the CRD has them now. `is_witness`: whether
-/// this process has followed the spec since `last`. Otherwise an older CRD may have come and gone, and only a single edit that changed
-/// nothing else proves a removal.
+/// The fields that a user has removed from the spec since `last`, provided that the CRD has them now, which the caller checks. `is_witness`
+/// says whether this process has followed the spec since `last`. If it has not, an older CRD may have come and gone, and only a single edit
+/// that changed nothing else proves a removal.
 pub fn removed(last: &FieldRecord, cluster: &RaftCluster, is_witness: bool) -> BTreeSet<String> {
     let edits = generation(cluster).saturating_sub(last.generation);
     let spec = json!(cluster.spec);
@@ -164,7 +166,8 @@ pub fn next(
         .into_iter()
         .filter(|field| is_set(field, &spec) && counts(field));
     let known = last.present.keys().filter(|field| !removed.contains(*field));
-    // A restore is at the creation of a cluster, so the operator has never seen a field that was pruned then.
+    // A restore happens when the cluster is created. If its field was pruned then, the operator has never seen it, and only the manifest
+    // that was applied shows it.
     let sent = was_applied(ERASE, cluster).then(|| ERASE.to_owned());
     let lost = known.chain(&last.lost).chain(&sent);
     let lost = lost.filter(|field| is_missing(field, &spec) && counts(field));
@@ -195,7 +198,8 @@ fn whole_report(observed: &Observed) -> Option<&Restored> {
     }
 }
 
-/// Only `all: false` or a limit ends it. Nodes remember it as well, for example on the volumes of an earlier RaftCluster.
+/// Whether the cluster keeps every operation; `None` if it never did. Once it does, only `all: false` or a limit in the spec ends that.
+/// Without a `last` value the nodes are asked, which remember the setting too, for example on the volumes of an earlier RaftCluster.
 fn retains_all(last: Option<bool>, cluster: &RaftCluster, observed: &Observed) -> Option<bool> {
     let retention = &cluster.spec.replicator.retention;
     if retention.keeps_all() {
@@ -256,7 +260,7 @@ fn value<'a>(field: &str, spec: &'a Value) -> Option<&'a Value> {
     field.split('.').try_fold(spec, |parent, name| parent.get(name))
 }
 
-/// Nothing is lost with `all: false`.
+/// Whether the spec has the field. The value `false` does not count, because nothing is lost if it is pruned.
 fn is_set(field: &str, spec: &Value) -> bool {
     value(field, spec).is_some_and(|value| *value != false)
 }

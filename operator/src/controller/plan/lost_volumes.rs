@@ -13,7 +13,8 @@ use crate::controller::view::Observed;
 use crate::controller::view::claim::{ClaimView, LostMachine};
 use crate::controller::view::pod::PodView;
 
-/// The shortest time, also for objects that were stored under another schema: a Kubernetes node may restart.
+/// A volume is never replaced sooner than this, because its Kubernetes node may only be restarting. This also holds for objects that were
+/// stored under another schema.
 const REPLACE_AFTER_MIN: Duration = Duration::from_mins(5);
 /// After a longer pause between two observations, the operator does not know how long a volume has been lost.
 const OBSERVED_EVERY: Duration = Duration::from_mins(1);
@@ -27,7 +28,7 @@ pub struct LostVolume<'a> {
     pub pod: &'a PodView,
     /// The Kubernetes node that held it, if that is known.
     pub machine: Option<&'a LostMachine>,
-    /// How long it has been lost, as Kubernetes reports it.
+    /// The time for which the volume has been lost, as Kubernetes reports it.
     pub seconds: i64,
 }
 
@@ -54,8 +55,8 @@ pub fn lost(node: u32, observed: &Observed) -> Option<LostVolume<'_>> {
     })
 }
 
-/// Since when volumes have been lost without interruption, while a leader with a quorum could contradict. Times that Kubernetes reports
-/// continue while the whole cluster is off.
+/// The times since which volumes have been lost without interruption. Only time counts in which there was a leader with a quorum, which
+/// could have contradicted. The times that Kubernetes reports are not enough, because they go on while the whole cluster is off.
 #[derive(Debug, Clone, Default)]
 pub struct Losses {
     since: BTreeMap<u32, Instant>,
@@ -63,7 +64,7 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// Returns how many seconds each volume has been lost, by node number. `is_current`: whether the observed state is up to date.
+    /// Returns how many seconds each volume has been lost, by node number. `is_current` says whether the observed state is up to date.
     pub fn update(
         &mut self,
         observed: &Observed,

@@ -20,7 +20,8 @@ use kube::ResourceExt as _;
 const LEARNS_OF_REMOVAL: Duration = Duration::from_secs(15);
 /// The number of election timeouts that a removed node gets in addition to [`LEARNS_OF_REMOVAL`].
 const ELECTION_TIMEOUTS_TO_LEARN: u32 = 2;
-/// A learner that was unreachable when it was removed never learns of it, however often it restarts.
+/// The pod of a removed member is deleted at most this often. A learner that was unreachable when it was removed never learns of its
+/// removal, however often it restarts.
 const STRAYS_DELETED_MAX: u32 = 2;
 
 /// Reports a removed member that does not restart as a new member by itself.
@@ -278,7 +279,7 @@ impl Membership<'_> {
         }
     }
 
-    /// Pods whose member was removed from this cluster, and has learnt of it or had enough time to.
+    /// The strays: pods whose member was removed from this cluster, and has learnt of it or had enough time to.
     fn strays(&self) -> impl Iterator<Item = (u32, &PodView, &NodeStatus)> {
         let learns = (LEARNS_OF_REMOVAL + self.patience * ELECTION_TIMEOUTS_TO_LEARN).as_secs();
         self.responding().filter(move |(_, pod, status)| {
@@ -296,7 +297,7 @@ impl Membership<'_> {
             .is_some_and(|count| *count >= STRAYS_DELETED_MAX)
     }
 
-    /// A node that knows of its removal moves its data aside when it starts, and joins as a new member.
+    /// Restarts a [stray](Self::strays). A node that knows of its removal moves its data aside when it starts, and joins as a new member.
     fn restart_stray(&self) -> Verdict {
         let stray = self
             .strays()

@@ -112,7 +112,8 @@ impl Desired<'_> {
             .filter(|_| self.retains_all())
     }
 
-    /// Whether the spec with these properties gives the template of the StatefulSet, of its pods if it was deleted, or the last that worked.
+    /// Whether the spec with these pinned settings gives a template that is in use. That is the template of the StatefulSet, or of its pods
+    /// if the StatefulSet was deleted, or the last template that worked.
     fn is_in_use(&self, observed: &Observed, kept: pod::PinnedSettings) -> bool {
         let template = pod::template_with(self.cluster, &self.images(observed), kept);
         let set = match &observed.stateful_set {
@@ -315,7 +316,8 @@ fn converge(desired: &Desired<'_>, observed: &Observed, raft: RaftStatusView<'_>
     plan
 }
 
-/// The request to restart pods that is ignored: that of the record, or else the present request.
+/// The `kubectl rollout restart` that the operator ignores, because it dates from before the operator obeyed such requests. It is the one
+/// in the record, or else the present one.
 fn ignored_restart(observed: &Observed) -> String {
     let present = || observed.stateful_set.as_ref()?.restarted_at.clone();
     let recorded = observed.record.ignored_restart.clone();

@@ -116,7 +116,8 @@ pub(super) fn next(
         ));
     }
     let leads = |node: u32| raft.leader.is_some_and(|(leader, _)| leader == node);
-    // State machines that fail come first, and wait for no other: the new template may be their repair. Those that differ come next.
+    // State machines that fail come first, and wait for no other: the new template may be their repair. State machines whose state is known
+    // to be wrong come next.
     let first = outdated()
         .rev()
         .min_by_key(|(node, pod)| (!keeps_failing(pod), !differs(pod), leads(*node)));

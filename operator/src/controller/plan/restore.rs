@@ -1,4 +1,4 @@
-//! Finds out what became of `spec.bootstrap`, and which part pods still have in it.
+//! Finds out what became of `spec.bootstrap`, and whether pods still need the container that restores its archive.
 
 use super::Desired;
 use crate::controller::view::Observed;
@@ -20,7 +20,8 @@ pub(super) fn state(desired: &Desired<'_>, observed: &Observed) -> Option<Restor
     }
 }
 
-/// The restore is done once a node runs with its data. Before, another attempt is possible.
+/// The state of the restore, according to the first pod. The restore is done once a node runs with its data. Until then, another attempt is
+/// possible.
 fn of_first_pod(observed: &Observed) -> Restore {
     let first = observed.pods.get(&1);
     let node = first.and_then(|pod| pod.node.as_ref());

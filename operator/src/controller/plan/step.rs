@@ -74,7 +74,7 @@ pub enum Step {
         name: String,
         /// The StatefulSet's UID.
         uid: String,
-        /// What new PVCs request.
+        /// The size and the storage class that new PVCs request.
         claims: ClaimTemplate,
         /// The new StatefulSet, which has to be possible before the deletion.
         successor: Resource,

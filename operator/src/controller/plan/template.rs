@@ -59,7 +59,8 @@ pub(super) fn choose(
         spec_digest: Some(spec_digest(&desired.cluster.spec)),
         by_operator: last.by_operator,
     };
-    // Both have to differ: another version of the operator may write the same spec differently.
+    // The spec counts as changed only if both its generation and its digest differ. The digest alone is not enough, because another version
+    // of the operator may write the same spec differently.
     let by_spec =
         set.is_none() || (last.generation != origin.generation && last.spec_digest != origin.spec_digest);
     let mut chosen = Chosen {
@@ -83,7 +84,7 @@ pub(super) fn choose(
         return chosen;
     };
     if let Some(image) = levels.doubtful(&pod::images_of(good)) {
-        // The way back is closed, so the rollout continues whenever its pods recover.
+        // The last working template cannot be restored, so the rollout continues whenever its pods recover.
         chosen.trouble = stuck(&wanted, observed, raft).map(|(pod, why)| Trouble {
             reason: "RolloutStopped",
             message: format!(

@@ -31,7 +31,7 @@ pub fn is_needed(node: u32, desired: &Desired<'_>, observed: &Observed, raft: &R
         || desired.history_lost_with(observed, raft, is_gone).is_some()
 }
 
-/// Waits with the restart of these outdated pods whose volumes are needed.
+/// Postpones the restart of the `held` pods, which are outdated but have volumes that the cluster needs.
 pub(super) fn wait(held: &[u32], observed: &Observed) -> Verdict {
     let first = held.iter().find_map(|node| held_by_pod(*node, observed));
     first.map_or(Verdict::Pass, |(claim, pod)| {

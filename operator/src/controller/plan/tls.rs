@@ -1,4 +1,4 @@
-//! Which clusters have certificates, and the next TLS mode between their nodes.
+//! Decides which clusters have certificates, and chooses the next TLS mode between their nodes.
 
 use raftlog_health::RaftStatusView;
 use raftlog_tls::Mode;
@@ -12,8 +12,8 @@ use crate::resources::pod::{self, PinnedSettings, revision};
 use crate::resources::tls::has_certificates;
 use crate::resources::{Resource, tls};
 
-/// The properties that the cluster's template has to keep. It never loses certificates: a pod without them could not join the others. It
-/// gets them once they exist, as a node without its access file does not start.
+/// The settings that the cluster's template has to keep. A template never loses its certificates, because a pod without them could not join
+/// the others. It gets them only once they exist, because a node does not start without its access file.
 pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
     let kept = present(desired, observed);
     let may_change = observed.stateful_set.is_none() || is_ready(desired, observed);

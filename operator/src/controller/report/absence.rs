@@ -42,7 +42,7 @@ impl Absence {
         now: Instant,
     ) -> Option<u32> {
         let Some(set) = &observed.stateful_set else {
-            // It is about to be created again.
+            // The StatefulSet is about to be created again, so the report stays as it is.
             return self.reported();
         };
         let restores = !std::mem::replace(&mut self.restored, true) && reports_missing(last_status);

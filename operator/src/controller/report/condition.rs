@@ -77,7 +77,7 @@ pub struct ConditionState {
 }
 
 impl ConditionState {
-    /// A condition that is true or false.
+    /// A condition of the type `kind`, whose status in Kubernetes is `True` or `False` according to `is`.
     pub fn new(kind: &'static str, is: bool, reason: &str, message: impl Into<String>) -> Self {
         Self {
             kind,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long a state has to last.
+/// A state is reported once it has lasted for this time.
 const LASTS: Duration = Duration::from_secs(30);
 
 /// The start of each present state.

@@ -1,4 +1,4 @@
-//! How full volumes are. A volume is reported from 80 percent on, and again only after it has fallen below 75 percent.
+//! Reports volumes that are filling. A volume is reported from 80 percent on, and again only after it has fallen below 75 percent.
 
 use std::collections::BTreeMap;
 

@@ -86,7 +86,7 @@ fn advice(failing: &FailingExecutor, executor: &Executor) -> String {
     }
 }
 
-/// What becomes of an operation that the executor http or exec retries.
+/// The words for the fate of an operation that the executor http or exec retries.
 fn retrying(executor: &Executor) -> &'static str {
     let http = executor.http.as_ref().map(|http| &http.retry);
     let retry = http.or(executor.exec.as_ref().map(|exec| &exec.retry));

@@ -26,7 +26,8 @@ impl Lag {
     }
 }
 
-/// Replicators that leave execution to the leader's speak for it while it does not report.
+/// Whether the replicator of a pod lags. While the leader's replicator does not report, the other replicators are judged by the operations
+/// that wait at them, even if they leave execution to the leader's.
 fn is_behind(pod: &PodView, all: &BTreeMap<u32, PodView>) -> bool {
     let mut statuses = all.values().filter_map(|pod| pod.node.as_ref());
     let has_leaders_word =

@@ -10,7 +10,7 @@ use super::metrics::{ErrorLabel, Metrics, StepLabel};
 use crate::controller::apply::error::StepError;
 use crate::controller::apply::failures::{Attempt, Failures};
 
-/// Where the outcomes of the steps of one RaftCluster or RaftConsumer go.
+/// The places in which the outcomes of the steps of one RaftCluster or RaftConsumer are recorded.
 pub struct Outcomes<'a> {
     /// The resource.
     pub about: &'a ObjectReference,

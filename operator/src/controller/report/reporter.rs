@@ -69,7 +69,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// For the RaftCluster `key`.
+    /// Creates the reporter of the RaftCluster `key`.
     pub fn new(client: Client, events: Events, conditions: &ConditionMetric, key: Key) -> Self {
         Self {
             client,
@@ -161,7 +161,8 @@ impl Reporter {
             || change.is_late
         {
             for (kind, reason, message) in transitions(&change.from, &change.to) {
-                // The status changes once for each of these. Without a repeated Event, the last would contradict it.
+                // Each of these is a real change of the status, so its Event is published even if it repeats a recent one. Otherwise the
+                // latest Event would contradict the status.
                 self.events.forget(&about, &reason, &message);
                 self.publish(&about, kind, &reason, &message).await;
             }
@@ -266,7 +267,8 @@ pub async fn apply_status(
         "status": status,
     }));
     let parameters = PatchParams::apply(MANAGER).force();
-    // A tool that has restored the status owns its fields too, so an apply does not remove them. Of a former member, it may leave a part.
+    // A tool that has restored the status owns its fields too, so an apply does not remove them. It may also leave a part of a former
+    // member behind, which the API server then refuses as incomplete.
     let outdated = match call(api.patch_status(&key.name, &parameters, &patch)).await {
         Ok(written) => outdated_fields(&written.data["status"], &status),
         Err(error) if error.lacks_field_below("status.members") => vec!["members".to_owned()],

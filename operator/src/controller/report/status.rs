@@ -77,7 +77,7 @@ fn tls(context: &Context<'_>) -> Option<TlsStatus> {
     })
 }
 
-/// Keeps the last values while a new operator or a new archiver does not know them.
+/// The status of the archive. It keeps the last values while a new operator or a new archiver does not know them.
 fn archive(context: &Context<'_>, last: Option<ArchiveStatus>) -> Option<ArchiveStatus> {
     context.desired.cluster.spec.archive.as_ref()?;
     let status = context
@@ -161,7 +161,7 @@ fn without_indexes(status: &RaftClusterStatus) -> RaftClusterStatus {
         if let Some(disk) = &mut member.disk {
             disk.used_percent = 0;
         }
-        // Its details may change with each attempt. The failure itself is a separate condition.
+        // The details of an executor may change with each attempt. Its failure shows in a condition of its own.
         member.executor = None;
     }
     for condition in &mut status.conditions {

@@ -124,7 +124,7 @@ fn transition(last: Option<&Condition>, condition: &Condition) -> Option<(EventT
     let kind = condition.type_.as_str();
     let reason = condition.reason.as_str();
     if kind == "Degraded" && PROBLEMS.contains(&reason) {
-        // The Event of that condition is enough.
+        // Degraded only repeats another condition here, and the Event of that condition is enough.
         return None;
     }
     let is_new = last.is_none_or(|last| last.reason != reason);
@@ -155,7 +155,7 @@ fn transition(last: Option<&Condition>, condition: &Condition) -> Option<(EventT
         ("True", false) if PROBLEMS.contains(&kind) => Some((EventType::Warning, kind.to_owned())),
         ("True", false) if GOALS.contains(&kind) => Some((EventType::Normal, kind.to_owned())),
         ("False", true) if GOALS.contains(&kind) => Some((EventType::Warning, format!("Not{kind}"))),
-        // Its time tells users how long the failure lasted.
+        // The time of this Event tells users how long the failure lasted.
         ("False", true) if kind == EXECUTOR_FAILING => {
             Some((EventType::Normal, "ExecutorRecovered".to_owned()))
         }

@@ -90,7 +90,7 @@ impl Task {
         }
     }
 
-    /// Replicators recognize the operator by its certificate, and then refuse it nothing.
+    /// The way to connect to replicators. They recognize the operator by its certificate, and then refuse it nothing.
     fn dial_replicators(&self, cluster: &RaftCluster) -> Dial {
         let tls = cluster.spec.tls.as_ref();
         let clients = tls.map(|tls| tls.clients).unwrap_or_default();
@@ -136,8 +136,8 @@ impl Task {
     }
 }
 
-/// How to connect to nodes. Their mode is unknown if the record was lost. Even if the spec requires TLS, the images of a new cluster may know none:
-/// then the operator has to learn that from the nodes before it can form the cluster.
+/// Chooses between TLS and plaintext for connections to nodes. Their TLS mode is unknown if the record was lost. Even if the spec requires
+/// TLS, the images of a new cluster may know none: then the operator has to learn that from the nodes before it can form the cluster.
 fn dial(client: Option<TlsClient>, cluster: &RaftCluster, record: &Record) -> Dial {
     match (client, record.peer_tls) {
         (None, _) | (_, Some(Mode::Off | Mode::Allow)) => Dial::Plaintext,

@@ -14,7 +14,7 @@ use crate::resources::{Kind, access, names};
 impl Task {
     /// Adds the files that are stored, and whether pods apply the access rules of the spec.
     pub(super) fn observe_files(&mut self, cluster: &RaftCluster, observed: &mut Observed) {
-        // The stored files, not the wanted ones: a kubelet can only fetch those.
+        // This uses the stored files and not the wanted ones, because a kubelet can only fetch what is stored.
         let stored = [names::access, names::peer_trust, names::ca].map(|name| {
             let config_map = self.observer.object(Kind::ConfigMap, &name(&cluster.name_any()));
             config_map.and_then(|config_map| config_map.get("data").cloned())

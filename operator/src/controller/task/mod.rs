@@ -120,7 +120,7 @@ pub struct Task {
 }
 
 impl Task {
-    /// `wake` is notified of changes.
+    /// Creates the task of the RaftCluster `key`. `wake` is notified of changes.
     pub fn new(shared: Shared, key: Key, wake: Arc<Notify>) -> Self {
         let client = shared.client.clone();
         let cache = Arc::clone(&shared.cache);
@@ -344,7 +344,7 @@ impl Task {
         }
     }
 
-    /// How long no leader has been known; 0 before the cluster is formed.
+    /// The time for which no leader has been known; 0 before the cluster is formed.
     fn leaderless_seconds(&mut self, has_leader: bool, observed: &Observed) -> u64 {
         self.leaderless_since = if has_leader || !observed.is_formed() {
             None

@@ -19,7 +19,7 @@ use crate::controller::view::Observed;
 use crate::crd::RaftCluster;
 use crate::resources::{Kind, Resource, home};
 
-/// A step is carried out only if the view that it was decided on is younger.
+/// A step is carried out only if the view that it was decided on is younger than this.
 const DECIDED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The result of applying all objects.
@@ -138,8 +138,8 @@ impl Task {
     }
 }
 
-/// Lets the addresses of a Deployment follow its pods. A Deployment of a released operator gets that when it changes anyway, because an
-/// upgrade of the operator restarts no pod.
+/// Makes the addresses in a Deployment name the namespace in which its pods run, so that a copy does not reach the original cluster. A
+/// Deployment of a released operator gets that when it changes anyway, because an upgrade of the operator restarts no pod.
 fn safe_to_copy<'a>(resource: &'a Resource, observed: Option<&Value>) -> Cow<'a, Resource> {
     let mut resource = Cow::Borrowed(resource);
     if resource.kind == Kind::Deployment

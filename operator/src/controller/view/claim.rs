@@ -14,13 +14,13 @@ use crate::resources::meta::{CLUSTER_ID, HOME, KEPT};
 pub struct LostMachine {
     /// Its name.
     pub name: String,
-    /// How long its kubelet has been silent; none if Kubernetes has no such node.
+    /// The time for which its kubelet has been silent; none if Kubernetes has no such node.
     pub silent_seconds: Option<i64>,
 }
 
 /// The PVC of a pod, and what is known about its volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-// Each is observed by itself.
+// The booleans are independent facts, so no enum could replace them.
 #[allow(clippy::struct_excessive_bools)]
 pub struct ClaimView {
     /// Its name.
@@ -55,7 +55,7 @@ pub struct ClaimView {
     pub lost: bool,
     /// Whether it is being deleted.
     pub deleting: bool,
-    /// How long it has been; 0 if it is not.
+    /// The time since its deletion began; 0 if it is not being deleted.
     pub deleting_seconds: i64,
 }
 

@@ -61,7 +61,7 @@ impl Observed {
                 .values()
                 .filter(|pod| has_image(pod.revision.as_deref()));
             let mut statuses = pods.filter_map(|pod| pod.node.as_ref());
-            // While a tag moves, pods run different versions of it.
+            // After a tag has moved, pods with the same image name may run different versions. The highest level counts.
             let reported = statuses.clone().filter_map(|status| highest(container, status));
             if let Some(level) = reported.max() {
                 levels.note(container, image, level);

@@ -1,4 +1,4 @@
-//! Where the history of members begins, and whose volume has operations that no other has.
+//! Finds the first operation in the history of each member, and the volumes with operations that no other volume has.
 
 use raftlog_health::{RaftStatusView, member::history_from};
 use raftlog_proto::v1::{Member, NodeStatus};
@@ -26,8 +26,9 @@ impl Observed {
             .is_some_and(|status| status.member_id != member.member_id)
     }
 
-    /// The start of the history that a member is worth keeping for: a complete history, or else what its node can pass on. Earlier
-    /// operations of its replicator can reach no other member. A voter that has never reported its history may have all of it.
+    /// The first operation for whose sake a member is worth keeping. That is 1 for a complete history. Otherwise it is the first operation
+    /// that the member's node can pass on, because earlier operations in its replicator can reach no other member. A voter that has never
+    /// reported its history may have all of it.
     fn valuable_from(&self, member: &Member) -> Option<u64> {
         match self.first_index(member).or(member.voter.then_some(1))? {
             1 => Some(1),

@@ -68,14 +68,13 @@ pub struct Observed {
     pub restarts: BTreeMap<u32, Restart>,
     /// The archive; none if the cluster has none.
     pub archive: Option<ArchiveView>,
-    /// How long this operator has known no leader.
+    /// The time for which this operator has known no leader.
     pub leaderless_seconds: u64,
-    /// How long this operator has known without interruption that volumes are lost, by node number.
+    /// The time for which this operator has known without interruption that volumes are lost, by node number.
     pub lost_seconds: BTreeMap<u32, u64>,
     /// Kubernetes nodes that a new pod could use, if a volume may be lost: those that are ready and have neither a cordon nor a taint.
     pub usable_machines: Vec<String>,
-    /// How often the pod of a node was deleted so that its removed member restarts as a new member, by node
-    /// number.
+    /// The number of times that the pod of a node was deleted so that its removed member restarts as a new member, by node number.
     pub strays_deleted: BTreeMap<u32, u32>,
 }
 

@@ -20,7 +20,7 @@ use crate::text::excerpt;
 
 /// A pod.
 #[derive(Debug, Clone, Default, PartialEq)]
-// Each is observed by itself.
+// The booleans are independent facts, so no enum could replace them.
 #[allow(clippy::struct_excessive_bools)]
 pub struct PodView {
     /// Its name.
@@ -33,7 +33,7 @@ pub struct PodView {
     pub restarted_at: Option<String>,
     /// The files that its kubelet was made to fetch.
     pub files: FilesAnnotation,
-    /// How its container for a restore has ended.
+    /// The end of its container for a restore.
     pub restore: Option<RestoreEnd>,
     /// The original, if its node has ended because its data are a copy.
     pub copy_of: Option<Home>,
@@ -51,7 +51,7 @@ pub struct PodView {
     pub ip: Option<String>,
     /// Time since its creation.
     pub age_seconds: i64,
-    /// How long it has not been ready; 0 while it is.
+    /// The time for which it has not been ready; 0 while it is ready.
     pub unready_seconds: i64,
     /// Time since the end of its grace period; 0 unless it is deleted and overdue.
     pub overdue_seconds: i64,
@@ -67,7 +67,7 @@ pub struct PodView {
     pub node: Option<NodeStatus>,
     /// TLS as its node reports it; none for an earlier version.
     pub tls: Option<Reported>,
-    /// Whether its node has not responded for a while. A new task has not tried for long enough yet.
+    /// Whether its node has not responded for a while. This is false in a new task, which has not tried for long enough yet.
     pub unreachable: bool,
 }
 

@@ -1,12 +1,13 @@
-//! How far the state machine of each pod has come since the pod's start. A container that runs may not listen, may still rebuild its state,
-//! or may rebuild another state than the other pods have.
+//! Follows the progress of each pod's state machine since the pod's start. A container that runs may not listen, may still rebuild its
+//! state, or may rebuild another state than the other pods have.
 
 use raftlog_health::member::{self, Lag};
 
 use super::Observed;
 use super::pod::PodView;
 
-/// A replicator needs 10 to 15 seconds for this many attempts. After fewer, the state machine may only be restarting.
+/// A state machine counts as failing after this many attempts, which take a replicator 10 to 15 seconds. After fewer, it may only be
+/// restarting.
 const ATTEMPTS_MAX: u64 = 8;
 
 /// The start of a pod, as this operator has seen it.

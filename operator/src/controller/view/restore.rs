@@ -8,7 +8,7 @@ use crate::resources::bootstrap;
 use crate::resources::record::Restored;
 use crate::text::excerpt;
 
-/// How the container has ended.
+/// The ways in which the container can end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RestoreEnd {
     /// It restored the archive.
@@ -41,7 +41,7 @@ struct Report {
 }
 
 impl RestoreEnd {
-    /// None if the pod has no such container, or that has never ended.
+    /// The end of a pod's container; `None` if the pod has no such container, or that has never ended.
     pub fn of(pod: &Pod) -> Option<Self> {
         let mut statuses = pod.status.as_ref()?.init_container_statuses.iter().flatten();
         let status = statuses.find(|status| status.name == bootstrap::NAME)?;

@@ -153,7 +153,7 @@ impl ResultWatch {
                 restart.comparison = Comparison::Due;
             } else if restart.comparison == Comparison::Due && self.running.is_empty() {
                 restart.comparison = Comparison::Running;
-                // It may have applied all operations again.
+                // The state machine may have applied all operations again, so its results are compared from the beginning.
                 self.progress.0.remove(node);
                 is_awaited = true;
             }
@@ -170,7 +170,8 @@ impl ResultWatch {
         }
     }
 
-    /// None if no state machine has executed anything since the previous comparison, or there is nothing to compare it with.
+    /// The next comparison. It is `None` if no state machine has executed anything since the previous comparison, or if there is nothing to
+    /// compare with.
     fn question(&mut self, pods: &BTreeMap<u32, PodView>, raft: &RaftStatusView<'_>) -> Option<Question> {
         let (_, leader) = raft.leader?;
         let members: Vec<u32> = raft.members().iter().map(|member| member.node).collect();

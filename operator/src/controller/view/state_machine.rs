@@ -17,9 +17,9 @@ pub struct StateMachineView {
     pub ready: bool,
     /// Whether Kubernetes considers all other containers of its pod ready.
     pub others_ready: bool,
-    /// How often it was restarted.
+    /// The number of its restarts.
     pub restarts: i32,
-    /// How long it has run, if it runs.
+    /// The time for which it has run, if it runs.
     pub runs_seconds: Option<i64>,
     /// Time since it ended last, if it ever did.
     pub ended_seconds: Option<i64>,
@@ -55,7 +55,7 @@ impl StateMachineView {
     }
 }
 
-/// How it ended last.
+/// The latest end of the container.
 fn last_end(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     let now = status.state.as_ref().and_then(|state| state.terminated.as_ref());
     let before = status.last_state.as_ref();

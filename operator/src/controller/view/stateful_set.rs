@@ -43,7 +43,7 @@ pub struct StatefulSetView {
     pub has_certificates: bool,
     /// The latest `kubectl rollout restart`.
     pub restarted_at: Option<String>,
-    /// What PVCs of new pods request.
+    /// The size and the storage class that the PVCs of new pods request.
     pub claims: Option<ClaimTemplate>,
     /// The spec that the template was made for.
     pub origin: Origin,
@@ -90,7 +90,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// As a StatefulSet stores it.
+    /// Reads the origin from the annotations of a StatefulSet.
     pub fn of(body: &Value) -> Self {
         let annotations = body.pointer("/metadata/annotations");
         let text = |name: &str| annotations?.get(name)?.as_str();

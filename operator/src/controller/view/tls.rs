@@ -35,7 +35,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// The public part of both stocks.
+    /// The public parts of the two sets of certificates.
     pub fn new(peers: &CertificateSet, serving: &CertificateSet) -> Self {
         Self {
             peer_cas: peers.trusted.clone(),

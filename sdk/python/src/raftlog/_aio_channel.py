@@ -19,7 +19,7 @@ from ._channel import CANCELLED, Metadata, Options, Status
 from ._clock import grpc_timeout
 from ._loop import Result, sleep
 
-# Those that are not collected yet.
+# The channels that the garbage collector has not freed yet.
 CHANNELS: weakref.WeakSet[AioChannel] = weakref.WeakSet()
 DRAIN_ROUNDS = 3
 DRAIN_PAUSE = 0.001

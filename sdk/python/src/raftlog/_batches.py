@@ -153,7 +153,8 @@ class Sender:
         try:
             opened = await self.cluster.call(connection, "OpenSession", request, messages.OpenSessionResponse, timeout)
         except Failure as failure:
-            if self.cluster.loop.time() - began > timeout / 2:
+            was_slow = self.cluster.loop.time() - began > timeout / 2
+            if was_slow:
                 self._open_timeout = min(2 * timeout, OPEN_TIMEOUT_MAX)
             # Whatever became of the session, no operation was sent.
             kind = {Kind.REPEAT: Kind.RETRY, Kind.UNKNOWN: Kind.REFUSED}.get(failure.kind, failure.kind)

@@ -1,4 +1,4 @@
-"""What the logic of both clients needs from gRPC. Messages are bytes, and failures are values."""
+"""The interface to gRPC that the logic of both clients uses. Messages are bytes, and failures are values."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ ADDRESS = re.compile(r"(https?://)?([\w.-]+|\[[\w:.%]+\]):([0-9]{1,5})(?:\.\.([0
 ADDRESSES_MAX = 256
 # For each step of the change to a leader.
 FOLLOW_TIMEOUT = 10.0
-# How long the client does not look at the address of a leader again, after it could not use it.
+# After the client could not use the address of a leader, it does not try that address again for this time.
 AVOID_FOR = 30.0
 # gRPC ends a call by its timeout. The client waits this much longer for that.
 GRPC_DELAY_MAX = 0.1
@@ -214,7 +214,7 @@ class Cluster:
         """Whether a member answers on a new connection, where no data is ahead of the answer."""
         if self.connections.is_closed:
             return False
-        connection = self.connections.open(address, False, self._identity())
+        connection = self.connections.open(address, is_bulk=False, identity=self._identity())
         release = self.connections.use(connection)
         try:
             answer = connection.channel.call(method, b"", connection.metadata, timeout)

@@ -85,7 +85,7 @@ class NotExecutedError(AppendError):
 
     @property
     def cause(self) -> str | None:
-        """What the executor has done instead, such as `parked`; None if it has not got that far."""
+        """The outcome at the executor instead, such as `parked`; None if it has not got that far."""
         return self.metadata.get("cause")
 
 

@@ -1,4 +1,4 @@
-"""What the handler of a consumer gets and raises, and how it runs: in a task, or on a thread."""
+"""The arguments and errors of a consumer's handler, and the ways to run it: in a task, or on a thread."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the logic of both clients needs from an event loop: an `AsyncioLoop` or a `ThreadLoop`.
+"""The interface to an event loop that the logic of both clients uses: an `AsyncioLoop` or a `ThreadLoop`.
 
 So that logic calls no function of asyncio that looks for the running loop.
 """

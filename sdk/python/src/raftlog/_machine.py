@@ -38,7 +38,7 @@ class InvalidQueryError(Exception):
 
 
 class NotFoundError(Exception):
-    """What the query asks for does not exist."""
+    """The item that the query asks for does not exist."""
 
 
 class InvalidSnapshotError(Exception):

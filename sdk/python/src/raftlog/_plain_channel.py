@@ -18,7 +18,7 @@ from ._clock import grpc_timeout, monotonic, wall_time
 from ._loop import Loop, Result, post, resolve
 from ._thread_loop import Signal
 
-# Those that are open, or still have jobs.
+# The channels that are open, or still have jobs.
 CHANNELS: set[PlainChannel] = set()
 READY = grpc.ChannelConnectivity.READY.value[0]
 IDLE_THREADS_MAX = 4

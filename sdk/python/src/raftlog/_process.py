@@ -1,4 +1,4 @@
-"""What all clients of a process share: the loop of the blocking clients, and the care for forks and for gevent.
+"""The state that all clients of a process share: the loop of the blocking clients, and the care for forks and gevent.
 
 gRPC survives a fork only if no thread is inside of it. Otherwise parent and child share an epoll instance, and a call
 in the child may hang, or crash either of them. So the blocking clients disconnect before a fork. grpc.aio and the
@@ -120,8 +120,9 @@ def _close_orphans() -> None:
 
 
 def close_orphans_soon() -> None:
-    """It never waits, so a finalizer can call it."""
-    if problem() is None and (loop := _loops.get((os.getpid(), True))):
+    """Has the loop for gevent clean up after closed loops. It never waits, so a finalizer can call it."""
+    is_patched_by_gevent = True
+    if problem() is None and (loop := _loops.get((os.getpid(), is_patched_by_gevent))):
         post(loop, _close_orphans)
 
 

@@ -23,6 +23,10 @@ from .v1.operation_log_pb2 import LoggedOperation, ReadRequest, ReadResponse, Wa
 SILENCE_MAX = 20.0
 # A watch that breaks after this time, without a reason, may only have been idle for too long for a proxy.
 IDLE_MIN = 1.0
+# With a short timeout, this part of it takes the place of IDLE_MIN, so that a watch can count as idle in time.
+IDLE_TIMEOUT_DIVISOR = 2
+# A member gets this part of the timeout to begin its answer, so that the rest is left for another member.
+SILENCE_DIVISOR = 2
 # A token of version 0.2.0 is `1.`, the cluster, an index and its running hash, each as 16 hexadecimal digits.
 TOKEN_BEGINNING = "1."
 TOKEN_LENGTH = 50
@@ -189,7 +193,8 @@ class Reader:
                 if waited >= self._silence_max:
                     self._silence_max = min(2 * self._silence_max, max(self.timeout, SILENCE_MAX))
                 # Time in which a watch has waited for operations does not count.
-                if self._follows and waited >= min(IDLE_MIN, self.timeout / 2) and failure.kind is not Kind.UNSENT:
+                idle_min = min(IDLE_MIN, self.timeout / IDLE_TIMEOUT_DIVISOR)
+                if self._follows and waited >= idle_min and failure.kind is not Kind.UNSENT:
                     search = Search(cluster.count, self.timeout)
                 await sleep(cluster.loop, search.delay_after(failure) if search else 0)
 
@@ -208,7 +213,8 @@ class Reader:
         stream = self._stream.stream
         remaining = deadline - monotonic()
         # If this member hangs, a read has time left for another.
-        limits = (self._silence_max, None) if self._follows else (min(remaining, self.timeout / 2), remaining)
+        read_silence_max = min(remaining, self.timeout / SILENCE_DIVISOR)
+        limits = (self._silence_max, None) if self._follows else (read_silence_max, remaining)
         try:
             message: ReadResponse | WatchResponse | None
             if isinstance(self._request, WatchRequest):

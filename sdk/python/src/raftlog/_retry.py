@@ -1,4 +1,4 @@
-"""What a failed attempt means, and when to try again."""
+"""Classifies failed attempts, and decides when to try again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the calls of a client share: its settings, and for each loop and process its connections and its session."""
+"""The state that the calls of a client share: settings, and for each loop and process connections and a session."""
 
 from __future__ import annotations
 

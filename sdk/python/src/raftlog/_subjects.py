@@ -5,7 +5,7 @@ from __future__ import annotations
 from ._clock import monotonic
 from ._cluster import Cluster
 from ._loop import sleep
-from ._reader import Search
+from ._reader import SILENCE_DIVISOR, Search
 from ._retry import Failure
 from ._types import ListedSubject, SubjectPage, to_operation
 from .v1.operation_log_pb2 import ListSubjectsRequest, ListSubjectsResponse
@@ -32,7 +32,7 @@ async def page(cluster: Cluster, request: ListSubjectsRequest, timeout: float) -
         try:
             connection = await cluster.connect(search.deadline - monotonic())
             # If this member hangs, there is time left for another.
-            limit = min(search.deadline - monotonic(), timeout / 2)
+            limit = min(search.deadline - monotonic(), timeout / SILENCE_DIVISOR)
             answer = await cluster.call(
                 connection, "ListSubjects", request, ListSubjectsResponse, limit, "OperationLog"
             )

@@ -27,14 +27,18 @@ Stop = threading.Event | asyncio.Event
 # The maximum number of leases in a pull, and of operations in a lease.
 COUNT_MAX = 1024
 PULL_WAIT = 20.0
-# How often a worker looks at the time and at its `stop`.
+# The interval at which a worker checks its timeouts and its `stop`.
 TICK = 0.1
-# How often a busy worker asks who leads. A follower would go on forwarding for ever.
+# The interval at which a busy worker asks who leads. Otherwise a follower would forward its calls for ever.
 LEADER_INTERVAL = 5.0
 # At a stop, the last pull stays open this long after the last acknowledgement. Its answer may be on its way, even with
 # the queues that were just released, and those leases would have to expire.
 LAST_PULL_WAIT = 0.25
 LAST_ACKS_WAIT = 5.0
+# A lease is extended this many times within its timeout, so that one lost extension does not end it.
+EXTENSIONS_PER_TIMEOUT = 3
+# A handler is cancelled after this part of the timeout without an extension. The rest is its time to stop.
+CANCEL_AT_PART_OF_TIMEOUT = 0.9
 FINAL_REASONS = {
     "NO_SUCH_CONSUMER",
     "CONSUMER_DIFFERS",
@@ -123,10 +127,10 @@ class Worker:
         extending = []
         for lease in (*self._running.values(), *self._waiting.values()):
             age = -1.0 if lease.renewed is None else now - lease.renewed
-            if age >= 0.9 * self._lease_timeout:
+            if age >= CANCEL_AT_PART_OF_TIMEOUT * self._lease_timeout:
                 # Another worker may get its operations soon.
                 lease.lose()
-            elif age >= self._lease_timeout / 3:
+            elif age >= self._lease_timeout / EXTENSIONS_PER_TIMEOUT:
                 extending.append(lease)
         if self._acknowledging is None and (self._ended or extending):
             acks, self._ended = self._ended, []

@@ -1,4 +1,4 @@
-//! What the calls of a connection are doing. [`crate::liveness`] decides from it whether a silent server is dead.
+//! Counts the calls and the bytes of a connection. [`crate::liveness`] decides from these counts whether a silent server is dead.
 
 use std::{
     pin::Pin,
@@ -25,7 +25,7 @@ pub(crate) struct Activity {
     signs_of_life: AtomicUsize,
     calls: AtomicUsize,
     unanswered_bytes: AtomicUsize,
-    /// Since there were last no unanswered bytes.
+    /// The bytes that were written since the last moment without unanswered bytes.
     written_bytes: AtomicUsize,
     abandoned_calls: AtomicUsize,
 }
@@ -48,7 +48,7 @@ impl Activity {
         self.written_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// How much of all [`Upload`]s may be on its way. That is little if the server was dead before it could widen its window.
+    /// The bytes of all [`Upload`]s that may be on their way. They are few if the server was dead before it could widen its window.
     pub(crate) fn bytes_in_transit(&self) -> usize {
         self.unanswered_bytes
             .load(Relaxed)

@@ -42,7 +42,7 @@ impl Cause {
 #[error("{message}")]
 #[non_exhaustive]
 pub struct ProbeError {
-    /// What a caller can act on.
+    /// The kind of failure, on which a caller can act.
     pub cause: Cause,
     /// One line, without the endpoint.
     pub message: String,

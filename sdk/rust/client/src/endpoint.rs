@@ -32,7 +32,7 @@ impl Endpoint {
     /// Parses a comma-separated list of at most [`ENDPOINTS_MAX`] endpoints. A range of ports stands for an endpoint per
     /// port, as in `127.0.0.1:5001..5003,other:5001`. Duplicates are removed.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
-        // A password may contain a comma.
+        // This check comes before the text is split, because a password may contain a comma.
         refuse_secrets(text)?;
         let mut endpoints: Vec<Self> = Vec::new();
         for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
@@ -142,7 +142,7 @@ fn split(text: &str) -> Result<(bool, &str, &str), String> {
     Ok((is_tls, host, port))
 }
 
-/// Other errors quote parts of the text.
+/// Fails without quoting the text if it may contain a secret. This has to come first, because other errors quote parts of the text.
 fn refuse_secrets(text: &str) -> Result<(), String> {
     let shown = shown_value(text);
     if shown == text {

@@ -1,9 +1,11 @@
 //! Closes a socket whose server is dead or hangs, and keeps one that is only slow.
 //!
-//! hyper pings a server that has been silent for `keep_alive`. It does not judge the answer, which may wait behind megabytes:
-//! * Behind those of the server. So any byte counts as an answer.
-//! * Behind those of the client, and then the server is silent. It gets the time that they take on a slow link, provided that it answers on
-//!   a new connection. Behind a load balancer another server may answer there, so that alone is not enough.
+//! hyper pings a server that has been silent for `keep_alive`, but does not judge the answer. That answer may wait behind megabytes that
+//! the server sends, so any byte from the server counts as an answer.
+//!
+//! The ping itself may wait behind megabytes that the client sends, and then the server is silent. The server gets the time that these
+//! bytes take on a slow link, provided that it answers on a new connection. That answer alone is not enough, because behind a load balancer
+//! it may come from another server.
 
 use std::{
     io,

@@ -182,7 +182,7 @@ impl OperationLog {
     /// It is linearizable, and fails with [`Error::NoLongerHeld`] instead of leaving out subjects whose operations were dropped.
     /// Replicators and nodes need version 0.3.0.
     pub async fn subjects(&self, query: SubjectQuery) -> Result<SubjectPage, Error> {
-        // A read has the rules for retries, and for the search for a replicator that keeps enough.
+        // The list borrows the state of a read, which has the rules for retries and for the search for a replicator that keeps enough.
         let mut read = self.start(Selection::new(), Mode::Subjects);
         let request = &query.0;
         let list = |mut client: LogClient| async move { client.list_subjects(request.clone()).await };
@@ -621,7 +621,7 @@ impl Watch {
                     self.source = Some(connection);
                     self.progressed();
                     self.accept(&batch)?;
-                    // What follows the last operation of a limit was not returned.
+                    // Matches after the last operation of a limit were not returned, so that part of the log does not count as searched.
                     self.searched(searched.filter(|_| !(has_limit && self.selection.count.is_zero())));
                     if !batch.operations.is_empty() || (wants_progress && batch.resume_token.is_some()) {
                         return Ok(Some(batch));

@@ -29,7 +29,7 @@ pub enum LeaderCall {
     Query,
 }
 
-/// What a [`LeaderCall`] says about the leader.
+/// The information about the leader that a [`LeaderCall`] has given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Confirmation {
     /// A leader has answered.

@@ -90,7 +90,7 @@ impl Security {
 }
 
 impl Identity {
-    /// How to connect; `None` without TLS.
+    /// The certificates with which to connect; `None` without TLS.
     pub(crate) fn certificates(&self) -> Option<&Arc<raftlog_tls::Client>> {
         self.certificates.as_ref()
     }

@@ -22,7 +22,7 @@ pub struct Selection {
     pub(crate) allow_stale: bool,
 }
 
-/// How many of the matching operations are selected.
+/// The number of matching operations that are selected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Count {
     #[default]
@@ -112,7 +112,8 @@ impl Selection {
 }
 
 impl Count {
-    /// What remains after this many operations have arrived. Once the first of the last operations is known, the others follow it.
+    /// The count that remains after this many operations have arrived. Once the first of the last operations is known, the others follow
+    /// it.
     pub(crate) fn after(self, received: usize) -> Self {
         match self {
             Self::First(count) | Self::Last(count) if received > 0 => {

@@ -65,7 +65,7 @@ impl Sequences {
     }
 }
 
-/// What identifies an attempt in a session. The default stands for no session.
+/// The fields that identify an attempt in a session. The default stands for no session.
 #[derive(Debug, Default)]
 pub(crate) struct Stamp {
     pub(crate) client_id: String,

@@ -7,7 +7,7 @@ use std::{
 
 use crate::endpoint::Endpoint;
 
-/// How long an unusable leader address is not tried again.
+/// An unusable leader address is not tried again for this time.
 const AVOID_FOR: Duration = Duration::from_secs(30);
 
 /// Maximum number of unusable addresses to remember.

@@ -23,7 +23,7 @@ pub struct AppliedOperation {
     pub term: u64,
     /// The bytes that a client submitted: 1 byte to 1 MiB.
     pub data: Bytes,
-    /// What the operation is about, such as `orders/42`; empty if it has no subject.
+    /// The subject of the operation, such as `orders/42`; empty if it has none.
     pub subject: String,
     /// The headers that the client has set.
     pub headers: BTreeMap<String, String>,

@@ -56,7 +56,7 @@ pub(crate) async fn run(worker: Worker, mut requests: Streaming<ApplyRequest>, r
         session.run(receive(requests)).await
     };
     if let Err(status) = ended.await {
-        // Fails where the replicator has disconnected.
+        // This fails if the replicator has disconnected.
         let _ = responses.send(Err(status)).await;
     }
 }

@@ -118,7 +118,8 @@ impl<S: State> StateMachine for InMemory<S> {
         let json = serde_json::to_vec(&contents)
             .map_err(|error| Failed::new(format!("the state cannot be written as JSON: {error}")))?;
         Ok(Box::new(move |out| {
-            // serde_json writes what it cannot read, and the log is dropped behind a snapshot.
+            // serde_json can write values that it cannot read. So the snapshot is read once as a check, before the log behind it is
+            // dropped.
             serde_json::from_slice::<Contents<S, String, Outputs>>(&json).map_err(|error| {
                 Failed::new(format!(
                     "the state cannot be restored from its JSON: {error}; keep floats finite, and nest less deeply"

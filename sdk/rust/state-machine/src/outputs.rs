@@ -94,8 +94,8 @@ impl Output {
         Err(EmitError::Invalid(rule))
     }
 
-    /// An output that is too long becomes empty, which is as invalid. Beyond the size of a message, it would hold up
-    /// all later outputs.
+    /// Converts the output for the replicator. An output that is too long becomes empty, which is just as invalid. If it were sent as it
+    /// is, it could exceed the size of a message and hold up all later outputs.
     pub(crate) fn into_message(self) -> v1::StateMachineOutput {
         if self.bytes() > OPERATION_BYTES_MAX {
             return v1::StateMachineOutput::default();

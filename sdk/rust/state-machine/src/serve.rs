@@ -21,7 +21,7 @@ use crate::{Failed, StateMachine};
 
 const LISTEN_VARIABLE: &str = "STATE_MACHINE_LISTEN";
 const DEFAULT_LISTEN: &str = "127.0.0.1:7001";
-/// How long open calls may take to end after a signal.
+/// The time that open calls get to end after a signal.
 const END_MAX: Duration = Duration::from_secs(2);
 
 /// Why a state machine could not be served.

@@ -70,7 +70,7 @@ pub(crate) fn write(
     let (pieces, queue) = mpsc::channel(PIECES_MAX);
     let thread = thread::Builder::new().name("snapshot".into());
     thread.spawn(move || {
-        // Fails where the replicator has disconnected, and then every write fails too.
+        // This fails if the replicator has disconnected, and then every write fails too.
         let _ = pieces.blocking_send(Ok(response(position.applied_index, Bytes::new())));
         let mut writer = Writer {
             pieces: pieces.clone(),

@@ -134,7 +134,7 @@ struct WorkerThread<M> {
 
 impl<M: StateMachine> WorkerThread<M> {
     fn run(mut self, mut calls: mpsc::Receiver<Call>) {
-        // Sending a response fails where the caller has disconnected.
+        // Errors of sending a response are ignored: they mean that the caller has disconnected.
         while let Some(call) = calls.blocking_recv() {
             match call {
                 Call::Begin(answer) => drop(answer.send(self.begin())),

@@ -13,7 +13,7 @@ pub(super) struct Undelivered {
     from_index: u64,
     /// The archive has a record of the executor's progress. Otherwise `from_index` is 1.
     recorded: bool,
-    /// It has a placeholder for the destination, which may contain a secret and is not archived.
+    /// The command that delivers them. It has a placeholder for the destination, which may contain a secret and is not archived.
     command: String,
     /// All of this for people, in one line.
     #[serde(skip)]
@@ -42,7 +42,7 @@ pub(super) fn undelivered(restore: &Restore<'_>) -> Option<Undelivered> {
         Executor::Http => format!("raftctl deliver {name} --start {start} --http-url URL"),
         Executor::Exec => format!("raftctl deliver {name} --start {start} -- COMMAND"),
     };
-    // The archive has no flags of the executor, and its receiver may rely on one order, on batches or on lines.
+    // The archive does not have the executor's flags, so the advice names those that the receiver may rely on.
     let form = match executor {
         Executor::Http => "and its --batch if it had one",
         Executor::Exec => "and give a command for single operations if it had --exec-mode lines",

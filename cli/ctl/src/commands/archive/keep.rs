@@ -21,7 +21,8 @@ impl Keep {
         )
     }
 
-    /// Such a period is rarely meant: each snapshot then deletes nearly all history.
+    /// Warns of a period that is shorter than the time between two snapshots. That is rarely meant, because each snapshot then deletes
+    /// nearly all history.
     pub(super) fn warning(&self, snapshot_every: Duration) -> Option<String> {
         (self.period < snapshot_every).then(|| {
             format!(

@@ -101,7 +101,7 @@ impl Monitor {
                 self.archived(&mut state, end.index);
             }
             Event::Archived(end) => self.archived(&mut state, end.index),
-            // The archive of a cluster that is older, or was restored, begins with a gap.
+            // The archive of a cluster that is older than it, or was restored, begins with a gap. That does not count as missed operations.
             Event::Missed(1, last) => self.archived(&mut state, *last),
             Event::Missed(first, last) => {
                 state.gap_index = Some(*last);

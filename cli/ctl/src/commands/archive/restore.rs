@@ -184,7 +184,7 @@ fn own_time(restore: &Restore<'_>) -> Option<String> {
     attributes::time(restore.time?.0)
 }
 
-/// Where the result differs from what was asked for, or from the archived cluster.
+/// A line for each way in which the result differs from what was asked for, or from the archived cluster.
 fn warnings(restore: &Restore<'_>) -> Vec<String> {
     let rounded = restore.rounded_from.map(|asked| {
         format!(

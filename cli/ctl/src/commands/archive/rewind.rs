@@ -97,7 +97,8 @@ fn own_archive() -> Result<Option<Store>, Error> {
     store.map(Some)
 }
 
-/// A variable as the archiver has it. Those of a cloud identity, which Kubernetes adds to the pod, have no prefix.
+/// The value that a variable has in the archiver. That is the variable with [`OWN_PREFIX`], or else the one without a prefix unless that is
+/// meant for the restored archive. The variables of a cloud identity, which Kubernetes adds to the pod, have no prefix.
 fn own_variable(name: &str) -> Option<OsString> {
     let is_for_origin = env::var_os(format!("{ORIGIN_PREFIX}{name}")).is_some();
     env::var_os(format!("{OWN_PREFIX}{name}")).or_else(|| env::var_os(name).filter(|_| !is_for_origin))

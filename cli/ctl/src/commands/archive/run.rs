@@ -26,7 +26,7 @@ struct EventView {
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
     message: String,
-    /// How `--keep` was read, in the event `begun`.
+    /// The period that `--keep` was read as; only in the event `begun`.
     #[serde(skip_serializing_if = "Option::is_none")]
     keep_seconds: Option<f64>,
 }

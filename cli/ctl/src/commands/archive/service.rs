@@ -25,7 +25,6 @@ pub(super) async fn run(
     open: impl Fn() -> Result<Store, Failure>,
     arguments: &ArchiveArgs,
 ) -> Result<(), Failure> {
-    // raftctl continues as another binary here, if that contains the client of the store.
     let mut opened = open();
     let Some(address) = arguments.http_listen else {
         return Err(Failure::usage("--http-listen is missing"));

@@ -1,4 +1,4 @@
-//! The options of `deliver`. Those that the executors `http` and `exec` have too mean the same, and have the same variables.
+//! The options of `deliver`. An option that the executors `http` and `exec` also have means the same here, and has the same variable.
 
 use std::{ffi::OsString, net::SocketAddr, time::Duration};
 

@@ -127,7 +127,7 @@ async fn work(
     }
 }
 
-/// Another declaration would undo the deletion.
+/// Whether the consumer was deleted. The worker ends then, because another declaration would undo the deletion.
 fn is_deleted(error: &Error) -> bool {
     matches!(error, Error::Refused { reason, .. } if reason == reason::NO_SUCH_CONSUMER)
 }

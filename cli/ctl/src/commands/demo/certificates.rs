@@ -42,7 +42,7 @@ impl Certificates {
         Ok(certificates)
     }
 
-    /// Only files that belong to no complete pair are replaced.
+    /// The directory, with the permission to replace files. Only files that belong to no complete pair are written.
     fn directory(&self) -> Directory<'_> {
         Directory {
             path: &self.0,

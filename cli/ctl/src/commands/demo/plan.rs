@@ -122,7 +122,7 @@ fn address(options: &Options<'_>, port: u16) -> SocketAddr {
     SocketAddr::new(options.host, port)
 }
 
-/// How to start the state machine of a member, if the demo has one.
+/// The command that starts the state machine of a member, if the demo has one.
 pub(super) fn launch(options: &Options<'_>, number: u16) -> Option<Launch> {
     let StateMachine { command, sockets } = options.state_machine?;
     Some(Launch {

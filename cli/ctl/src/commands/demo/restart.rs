@@ -19,7 +19,7 @@ const SERVES_AFTER: Duration = Duration::from_secs(5);
 /// After this time, earlier ends of a process no longer count.
 const STABLE_AFTER: Duration = Duration::from_mins(1);
 
-/// How a process ended.
+/// The cause of the end of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     /// It was killed or stopped from outside.

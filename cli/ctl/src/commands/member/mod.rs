@@ -174,7 +174,7 @@ struct MembershipUpdate<'a> {
     common: &'a Common,
     arguments: MemberChange,
     client: Client,
-    /// Of the leader when the command started.
+    /// The status of the leader when the command started.
     status: NodeStatus,
     deadline: Instant,
 }

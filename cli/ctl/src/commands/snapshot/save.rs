@@ -24,7 +24,8 @@ use crate::{common::Common, failure::Failure, output::transfer_bar};
 const ATTEMPTS_MAX: u32 = 5;
 /// Delay before an interrupted download continues.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Acknowledgements of workers are answered before their checkpoint. Those from before the command get this long to be committed.
+/// The cluster answers the acknowledgements of workers before it has committed them in a checkpoint. Acknowledgements from before the
+/// command get this long to be committed.
 const CHECKPOINT_WAIT: Duration = CHECKPOINT_INTERVAL.saturating_mul(3);
 
 enum DownloadError {

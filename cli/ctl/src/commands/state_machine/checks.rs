@@ -145,7 +145,8 @@ async fn determinism(
             if is_alike(&snapshot, &checkpoint.snapshot) {
                 continue;
             }
-            // The difference belongs to the state only if a restore takes it over. Otherwise it may be the name of the member.
+            // The difference belongs to the state only if a restore carries it over. Otherwise the snapshots may differ only in something
+            // like the name of the member.
             let restored = second
                 .restore(checkpoint.index, checkpoint.snapshot.len(), &checkpoint.snapshot)
                 .await;
@@ -172,7 +173,7 @@ async fn determinism(
     }
 }
 
-/// Returns whether the snapshots are alike here too.
+/// Applies the log in large batches. Returns whether the snapshots are alike here too.
 async fn batches(
     instances: &Instances,
     reference: &Reference<'_>,

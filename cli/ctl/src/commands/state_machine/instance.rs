@@ -36,7 +36,7 @@ use crate::{
     user_process::{self, Group, Launch},
 };
 
-/// As half of all cluster IDs, it does not fit into a signed integer.
+/// The ID of the test's cluster. Like half of all cluster IDs, it does not fit into a signed integer.
 const CLUSTER: u64 = 0xd6e8_feb8_6659_fd93;
 const PROTOCOL_VERSION: u32 = 3;
 const PIECE_BYTES: usize = 1 << 20;

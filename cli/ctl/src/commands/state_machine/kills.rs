@@ -26,7 +26,7 @@ const BATCH_MAX: u64 = 3;
 /// Before the first kill, at most this many operations are applied one by one.
 const SINGLE_MAX: u64 = 256;
 
-/// Where a state machine keeps its state.
+/// The place in which a state machine keeps its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     InMemory,
@@ -107,7 +107,7 @@ async fn check_position(
     }
     if position < acknowledged {
         let reported = format!("{reported}, although it had acknowledged operation {acknowledged}");
-        // Whether the state has gone back with the position tells the two rules apart.
+        // The state tells which rule is broken: durability if it has gone back with the position, and the position if it has not.
         return Err(match reference.finish(instance).await {
             Ok(()) => Broken(Rule::Durability, reported),
             Err(error) => Broken(Rule::Position, format!("{reported}, and then {error}")),

@@ -260,7 +260,7 @@ impl<'a> Reference<'a> {
         checkpoints.find(|checkpoint| self.step(checkpoint.index).is_some_and(has_outputs))
     }
 
-    /// What shows whether two instances are equal.
+    /// The names of the things by which two instances are compared.
     pub(super) fn compared(&self) -> Vec<&'static str> {
         let kinds = [
             (self.has_results() && !self.instance.results_may_differ, "results"),
@@ -421,7 +421,8 @@ impl<'a> Reference<'a> {
         matches!((again, last), (Ok(again), Some(last)) if is_alike(&again, &last.snapshot))
     }
 
-    /// Binary formats often depend on more than the state, as the pages of a database do.
+    /// Whether the snapshots are text. Only those are compared, because binary formats often depend on more than the state, as the pages of
+    /// a database do.
     pub(super) fn has_text_snapshots(&self) -> bool {
         let is_text = |text: &str| {
             text.chars()

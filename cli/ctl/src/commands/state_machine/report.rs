@@ -58,7 +58,7 @@ pub(super) trait Blame<T> {
     /// The error shows that this rule is broken.
     fn blame(self, rule: Rule) -> Result<T, Broken>;
 
-    /// Likewise. The evidence begins with the circumstances.
+    /// Like [`Blame::blame`], but the evidence begins with the circumstances in `when`.
     fn blame_when(self, rule: Rule, when: &str) -> Result<T, Broken>;
 }
 
@@ -88,7 +88,7 @@ pub(super) struct Report {
     progress: ProgressBar,
     /// The number of operations that each instance gets, ticks included.
     pub(super) operations: u64,
-    /// What the instances were compared by.
+    /// The names of the things by which the instances were compared.
     pub(super) compared: Vec<&'static str>,
 }
 
@@ -171,7 +171,7 @@ struct Finding {
     status: Status,
     /// The rule as a sentence, if it is broken.
     message: Option<&'static str>,
-    /// What has shown that it is broken, or why it was not checked.
+    /// The evidence that the rule is broken, or the reason why it was not checked.
     detail: Option<String>,
 }
 

@@ -12,7 +12,8 @@ use super::{
     report::{Blame as _, Broken, Report, Rule},
 };
 
-/// Less than the first message of a snapshot, so the state machine waits in the middle of that message. Its copy has to exist by then.
+/// A window of flow control that is smaller than the first message of a snapshot, so that the state machine waits in the middle of that
+/// message. It must have copied its state by then.
 const NARROW_WINDOW: u32 = 4;
 /// A longer snapshot would take too long through the narrow window.
 const NARROW_BYTES_MAX: usize = 4 << 10;

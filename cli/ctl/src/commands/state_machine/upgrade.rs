@@ -9,7 +9,8 @@ use super::{
     restores::restore_and_finish,
 };
 
-/// `has_results` is whether the new version gives any. Returns whether more than positions could be compared.
+/// Checks that the new version follows the previous one. `has_results` says whether the new version gives results. Returns whether more
+/// than positions could be compared.
 pub(super) async fn check(
     previous: &Instances,
     instances: &Instances,

@@ -48,7 +48,7 @@ struct Submitted<'a> {
     trace_id: Option<String>,
 }
 
-/// What is known about an operation that was submitted with `Append`.
+/// The attributes of an operation that was submitted with `Append`, as far as they are known.
 #[derive(Clone, Serialize)]
 struct Given {
     subject: String,
@@ -177,7 +177,7 @@ async fn append(
             WaitFor::Executed => raftlog_client::WaitFor::Executed,
         });
     let appended = match session.append(append).await {
-        // As for an operation without a subject, the answer reports it.
+        // A skipped operation is no error here. The output reports it, as it does for an operation without a subject.
         Err(AppendError::GivenUp { appended, cause, .. }) if cause == "skipped" => *appended,
         outcome => outcome?,
     };

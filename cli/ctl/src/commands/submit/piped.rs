@@ -138,7 +138,7 @@ pub(super) async fn run(
         }
     };
     match result {
-        // No condition was checked, so success would be a lie.
+        // Without an operation no condition was checked, so the command must not succeed.
         Ok(None) if tally.operations == 0 && options.is_single() => {
             return Err(Failure::usage(
                 "standard input has no operation, and a submission needs at least one: nothing was checked or appended",
@@ -279,12 +279,12 @@ async fn send(
 struct Groups<'a> {
     lines: mpsc::Receiver<Input>,
     options: &'a AppendArgs,
-    /// What did not fit into the previous group.
+    /// The input that did not fit into the previous group.
     ahead: Option<Input>,
 }
 
 impl Groups<'_> {
-    /// Returns what [`pump`] does, or a mistake in the options.
+    /// Appends group after group. Returns the same as [`pump`], or fails if the options do not allow a group.
     async fn append(
         mut self,
         session: &Session,

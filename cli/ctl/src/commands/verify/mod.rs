@@ -26,7 +26,7 @@ use compare::{Difference, Hashes, HeldRange, Outcome, Replica, compare, has_hash
 use report::{At, DifferenceView, HashPair, NodeView, ReplicatorView, Report, Side};
 use results::Results;
 
-/// How long the replicators may take to receive the operations that the nodes have committed.
+/// The time that the replicators get to receive the operations that the nodes have committed.
 const LAG_MAX: Duration = Duration::from_secs(2);
 /// Interval between status requests while they do.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -159,8 +159,8 @@ async fn verify(common: &Common, timeout: Duration, bar: &ProgressBar) -> Result
     ))
 }
 
-/// The addresses of all nodes to compare. Where the replicators are given too, members that only other members name may be out of reach
-/// from here, and count only if they answer.
+/// The addresses of all nodes to compare. If the user gives the replicators too, a member that is known only from other members counts only
+/// if it answers, because it may be out of reach from here.
 async fn nodes(common: &Common, options: Options, timeout: Duration) -> Result<Vec<Endpoint>, Failure> {
     let client = common.client(options)?;
     let nodes = cluster_status::fetch_distinct(&client, timeout, common.origin).await;
@@ -256,8 +256,8 @@ impl Lookup<'_> {
         }
     }
 
-    /// Returns the hashes of the results of these replicators, once they have executed the operations that they hold, or after
-    /// [`LAG_MAX`]. Those that do not answer, or cannot, are left out: their results are unknown.
+    /// Returns the hashes of the results of these replicators, once they have executed the operations that they hold, or after [`LAG_MAX`].
+    /// Replicators that do not or cannot answer are left out: their results are unknown.
     async fn results(&self, held: &BTreeMap<Replica, HeldRange>) -> Vec<GetResultHashesResponse> {
         self.bar.set_message("comparing results");
         let deadline = Instant::now() + LAG_MAX;

@@ -114,7 +114,7 @@ pub(super) struct HashPair {
 }
 
 impl HashPair {
-    /// A hash that differs from the first index on at which either does.
+    /// One hash for both. It differs between two logs from the first index at which either hash does.
     pub(super) fn combined(self) -> u64 {
         self.running ^ self.attributes
     }
@@ -184,7 +184,7 @@ impl Report {
                 _ => String::new(),
             };
             let nodes = self.nodes.iter().filter(|node| node.agrees == Some(true)).count();
-            // Equal operations alone are no good news if their results differ.
+            // If the results differ, the line says that only the operations are equal.
             let differ = self.results.0.diverged().is_some() || self.flaws().next().is_some();
             let subject = if differ { "operations are " } else { "" };
             lines.push(format!(

@@ -1,3 +1,5 @@
+//! Tests the handling of PVCs.
+
 use std::collections::BTreeMap;
 
 use super::*;

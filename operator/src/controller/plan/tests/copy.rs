@@ -1,3 +1,5 @@
+//! Tests the handling of a RaftCluster that is a copy of another.
+
 use raftlog_net::home::Home;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests the choice of images by feature level.
+
 use raftlog_proto::v1::ReplicatorStatus;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests the handling of fields that an older CRD has pruned.
+
 use std::collections::BTreeSet;
 
 use super::*;

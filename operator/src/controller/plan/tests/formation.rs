@@ -1,3 +1,5 @@
+//! Tests the formation of a cluster.
+
 use super::*;
 
 #[test]

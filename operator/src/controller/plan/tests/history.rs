@@ -1,3 +1,5 @@
+//! Tests the protection of a retained history.
+
 use super::*;
 
 #[test]

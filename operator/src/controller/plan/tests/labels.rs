@@ -1,3 +1,5 @@
+//! Tests the labels of pods.
+
 use super::*;
 
 fn labelled(world: &World) -> Vec<(String, &'static str)> {

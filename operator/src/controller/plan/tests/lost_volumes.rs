@@ -1,3 +1,5 @@
+//! Tests the replacement of members whose volumes are lost.
+
 use std::time::{Duration, Instant};
 
 use super::*;

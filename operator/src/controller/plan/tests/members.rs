@@ -1,3 +1,5 @@
+//! Tests the changes of members.
+
 use raftlog_proto::v1::OldVoter;
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests the report of a lost quorum.
+
 use super::*;
 
 #[test]

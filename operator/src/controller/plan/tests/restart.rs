@@ -1,3 +1,5 @@
+//! Tests the order in which pods restart.
+
 use super::*;
 
 #[test]

@@ -1,3 +1,5 @@
+//! Tests the restore of an archive at the first start.
+
 use super::*;
 use crate::controller::view::restore::RestoreEnd;
 use crate::resources::bootstrap::Stage;

@@ -1,3 +1,5 @@
+//! Tests the plans for clusters with a state machine.
+
 use raftlog_client::{ResultComparison, ResultDifference};
 use raftlog_proto::v1::ExecutorFailure;
 

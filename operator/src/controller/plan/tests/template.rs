@@ -1,3 +1,5 @@
+//! Tests the choice of the pod template.
+
 use super::*;
 use crate::controller::view::stateful_set::StatefulSetView;
 use crate::resources::pod_defaults::{self, PodDefaults};

@@ -1,3 +1,5 @@
+//! Tests the protection of volumes whose PVC is in Terminating.
+
 use super::*;
 
 type Change = fn(&mut World);

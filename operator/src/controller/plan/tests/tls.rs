@@ -1,3 +1,5 @@
+//! Tests the rollout of certificates and TLS modes.
+
 use raftlog_tls::Mode;
 
 use super::*;

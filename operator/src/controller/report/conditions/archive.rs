@@ -11,7 +11,7 @@ use crate::text::excerpt;
 
 /// The archiver may be late or silent for this time, besides the flush interval: its pod may be replaced.
 const PATIENCE: Duration = Duration::from_mins(2);
-/// A problem is reported if it lasts for this time: the archiver tries again.
+/// A problem of the archiver is reported only if it lasts for this time, because the archiver tries again.
 const FAILING_MIN: Duration = Duration::from_secs(30);
 
 impl Context<'_> {

@@ -19,7 +19,8 @@ impl Context<'_> {
         self.has_majority() && self.refusal().is_none()
     }
 
-    /// A disputed leader is not enough: the Services lead to all pods, also to those of another cluster.
+    /// Whether there is an undisputed leader and a ready majority. A disputed leader is not enough, because the Services lead to all pods,
+    /// also to those of another cluster.
     fn has_majority(&self) -> bool {
         self.raft.leader.is_some() && self.situation.has_ready_majority()
     }
@@ -91,7 +92,8 @@ impl Context<'_> {
         (pod.revision != self.plan.revision).then(|| format!("pod {name} has an outdated template"))
     }
 
-    /// Lists the probes that may be the reason: Kubernetes ends a container that they cannot reach.
+    /// The message for a pod whose state machine is not ready. It lists the probes that may be the reason, because Kubernetes ends a
+    /// container that its probes cannot reach.
     fn unready_state_machine(&self, pod: &PodView) -> String {
         let name = &pod.name;
         let machine = pod.state_machine.as_ref();
@@ -117,7 +119,7 @@ impl Context<'_> {
         message
     }
 
-    /// Warns if one lost heartbeat can lead to an election.
+    /// The message of the condition Ready. It warns if one lost heartbeat can lead to an election.
     fn ready_message(&self) -> String {
         let raft = &self.desired.cluster.spec.raft;
         match (raft.heartbeat_interval.parse(), raft.election_timeout.min.parse()) {

@@ -10,8 +10,8 @@ use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::{ConditionState, RECONCILING, STALLED};
 
 impl Context<'_> {
-    /// Progressing, but never together with Stalled: kstatus takes the first of both that it finds. It is also true while a watch
-    /// fails, because the operator may not have applied the spec then.
+    /// The condition Reconciling. It is like Progressing, but is never true together with Stalled: kstatus takes the first of both that it
+    /// finds. It is also true while a watch fails, because the operator may not have applied the spec then.
     pub(super) fn reconciling(&self) -> ConditionState {
         if self.stalled().is == Some(true) {
             return ConditionState::new(
@@ -68,7 +68,8 @@ impl Context<'_> {
         self.pods_not_created().filter(|_| is_refused)
     }
 
-    /// A pod with an earlier template says nothing about a corrected spec.
+    /// The condition Stalled for a container that does not start. Only pods with the present template count, because an earlier template
+    /// says nothing about a corrected spec.
     fn failing_container(&self) -> Option<ConditionState> {
         self.wanted_pods().find_map(|(_, pod)| {
             let pod =

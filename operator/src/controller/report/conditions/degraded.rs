@@ -11,7 +11,7 @@ use kube::ResourceExt as _;
 
 /// The age from which a pod that does not start is reported.
 pub(super) const START_SECONDS: i64 = 15;
-/// How long after its grace period a pod that still exists is reported.
+/// A pod that still exists this long after its grace period is reported.
 const OVERDUE_SECONDS: i64 = 60;
 
 /// Reason: a node has been missing for a while.
@@ -70,7 +70,8 @@ impl Context<'_> {
         Some(degraded_by("PodsNotCreated", message))
     }
 
-    /// The StatefulSet replaces a pod only after its kubelet has confirmed the deletion, which a lost Kubernetes node never does.
+    /// Reports a pod that outlasts its grace period. The StatefulSet replaces a pod only after its kubelet has confirmed the deletion,
+    /// which a lost Kubernetes node never does.
     fn overdue_pod(&self) -> Option<ConditionState> {
         let mut pods = self.observed.pods.iter();
         let (node, pod) = pods.find(|(_, pod)| pod.deleting && pod.overdue_seconds >= OVERDUE_SECONDS)?;
@@ -139,7 +140,8 @@ impl Context<'_> {
         Some(degraded_by(other.kind, message))
     }
 
-    /// A pod's own message does not say which storage class its PVC waits for.
+    /// The addition to a message about a pod whose PVC has no volume yet; empty for other pods. The pod's own message does not say which
+    /// storage class the PVC waits for.
     fn pending_claim(&self, node: u32) -> String {
         let claim = self.observed.claims.get(&node).filter(|claim| claim.pending);
         claim.map_or_else(String::new, |claim| {

@@ -43,7 +43,8 @@ impl Context<'_> {
         ConditionState::new(STATE_DIVERGED, true, "ResultsDiffer", message)
     }
 
-    /// Nodes compare more often than the operator does.
+    /// The message for a node that has found its own state machine in the minority. Nodes compare results more often than the operator
+    /// does.
     fn minority(&self) -> Option<String> {
         let (pod, index) = self.observed.minority_result()?;
         let node = pod.node.as_ref()?.node;
@@ -78,7 +79,8 @@ impl Context<'_> {
             return reported.filter(|_| !is_over).cloned();
         };
         let advice = self.advice(&results.comparison);
-        // Replicators forget old results: the first message reports the first operation.
+        // Replicators forget old results, so a later comparison finds a later operation. The first message stays, as it names the first
+        // one.
         let same = reported.filter(|message| message.ends_with(&advice));
         Some(same.cloned().unwrap_or_else(|| {
             format!(

@@ -33,7 +33,8 @@ impl Context<'_> {
         ConditionState::new(FEATURE_LEVEL_PENDING, true, reason, message)
     }
 
-    /// The leader's own message is for users without an operator, and changes every second.
+    /// The reason and the message for a level that is not raised. The leader's own message is not used, because it is written for users
+    /// without an operator and changes every second.
     fn cause(&self, wait: &FeatureLevelWait) -> (&'static str, String) {
         let pod = names::pod(&self.desired.cluster.name_any(), wait.node);
         let old = |container: &str| {

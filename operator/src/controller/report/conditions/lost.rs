@@ -5,7 +5,7 @@ use crate::controller::plan::lost_volumes::{has_free_machine, lost};
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::pod::PodView;
 
-/// How the scheduler says that a volume cannot be used on any Kubernetes node that is left: before and from Kubernetes 1.33 on.
+/// The scheduler's words for a volume that cannot be used on any Kubernetes node that is left: before Kubernetes 1.33, and from then on.
 const BOUND_ELSEWHERE: [&str; 2] = [
     "volume node affinity conflict",
     "didn't match PersistentVolume's node affinity",

@@ -48,7 +48,7 @@ pub struct Context<'a> {
     pub observed: &'a Observed,
     /// The leader's view of the cluster.
     pub raft: &'a RaftStatusView<'a>,
-    /// What clients get from the cluster.
+    /// The state of the cluster as its clients experience it.
     pub situation: &'a Situation<'a>,
     /// The next step.
     pub plan: &'a Plan,

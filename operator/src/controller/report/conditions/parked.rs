@@ -10,7 +10,7 @@ use crate::controller::report::condition::{ConditionState, OPERATIONS_PARKED};
 pub const PARKING_FULL: &str = "ParkingFull";
 
 impl Context<'_> {
-    /// The message has no counts, which would change the status with every operation.
+    /// The condition `OperationsParked`. Its message has no counts, because they would change the status with every operation.
     pub(super) fn operations_parked(&self) -> ConditionState {
         if self
             .observed

@@ -79,18 +79,19 @@ impl Context<'_> {
         claims.find(|claim| self.has_other_class(claim))
     }
 
-    /// A spec without a class accepts every class.
+    /// Whether a PVC has another storage class than the spec. A spec without a class accepts every class.
     fn has_other_class(&self, claim: &ClaimView) -> bool {
         let wanted = self.desired.cluster.spec.storage.storage_class_name.as_deref();
         wanted.is_some_and(|wanted| claim.class.as_deref().unwrap_or_default() != wanted)
     }
 
-    /// PVCs that were created in advance or adopted may have any class, until a user changes that of the spec.
+    /// Whether a PVC has to be replaced for its storage class. PVCs that were created in advance or adopted may have any class, until a
+    /// user changes the class in the spec.
     fn needs_other_class(&self, claim: &ClaimView) -> bool {
         self.has_other_class(claim) && claim_template::has_class_changed(self.desired, self.observed)
     }
 
-    /// How the next volume that cannot become that of the spec is replaced; none if there is no such volume.
+    /// The instructions for replacing the next volume that cannot get the size or the class of the spec; none if there is no such volume.
     pub(super) fn next_replacement(&self) -> Option<String> {
         const ONE_BY_ONE: &str = "give members new volumes one at a time";
         let size = bytes(&self.desired.cluster.spec.storage.size);

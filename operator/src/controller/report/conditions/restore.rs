@@ -123,7 +123,8 @@ impl Context<'_> {
         ))
     }
 
-    /// The failure of a pod with an earlier template says nothing about a corrected spec.
+    /// The message for a restore that has failed. Only a pod with the present template counts, because an earlier template says nothing
+    /// about a corrected spec.
     fn restore_failure(&self) -> Option<String> {
         let pod = self
             .observed
@@ -166,7 +167,7 @@ impl Context<'_> {
         )
     }
 
-    /// Degraded, if Restored has that reason.
+    /// The condition Degraded, if the condition Restored has this reason.
     pub(super) fn not_restored(&self, reason: &str) -> Option<ConditionState> {
         let restored = self.restored();
         (restored.reason == reason).then(|| degraded_by(reason, restored.message))

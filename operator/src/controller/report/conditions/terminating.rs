@@ -4,13 +4,13 @@ use super::{Context, degraded_by};
 use crate::controller::plan::terminating::{VOLUME_TERMINATING, held_by_pod, is_needed, warning};
 use crate::controller::report::condition::ConditionState;
 
-/// Whoever replaces a volume deletes its pod within this time after its PVC.
+/// A user who replaces a volume deletes its pod within this time after its PVC. Until then nothing is reported.
 const POD_FOLLOWS_SECONDS: i64 = 5;
 /// A PVC without a pod is gone within this time, also after the pod's grace period.
 const GONE_WITHIN_SECONDS: i64 = 120;
 
 impl Context<'_> {
-    /// The leader's volume comes last.
+    /// Reports a PVC in Terminating that only its pod keeps from being deleted. Among several, that of the leader is reported last.
     pub(super) fn terminating_volume(&self) -> Option<ConditionState> {
         let leader = self.raft.leader.map(|(node, _)| node);
         let held = self.observed.pods.keys().filter_map(|node| {
@@ -35,7 +35,7 @@ impl Context<'_> {
         Some(degraded_by(VOLUME_TERMINATING, message))
     }
 
-    /// No new pod starts until the PVC of its name is gone.
+    /// Reports a PVC that stays in Terminating although no pod uses it. No new pod starts until the PVC of its name is gone.
     fn stuck_claim(&self) -> Option<ConditionState> {
         self.wanted_pods().find_map(|(node, pod)| {
             let claim = self.observed.claims.get(&node)?;

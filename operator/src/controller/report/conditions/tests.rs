@@ -1,3 +1,5 @@
+//! Tests the conditions of a cluster, with their reasons and messages.
+
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;

@@ -11,11 +11,11 @@ use crate::resources::access::anonymous;
 use crate::resources::meta::RENEW;
 use crate::text::excerpt;
 
-/// Certificates are renewed yearly, long before this.
+/// A certificate is reported this long before it expires. Certificates are renewed yearly, which is much earlier.
 const WARNED_BEFORE: Seconds = 30 * DAY;
 
 impl Context<'_> {
-    /// The node reports the file, and the certificate that it uses instead.
+    /// Reports a certificate that a node cannot use. The node's own message names the file, and the certificate that it uses instead.
     pub(super) fn unusable_certificate(&self) -> Option<ConditionState> {
         let mut problems = self
             .observed
@@ -83,7 +83,7 @@ impl Context<'_> {
             ),
             None if self.access_applied().is != Some(true) => unrestricted(
                 false,
-                // Released images never confirm, and scripts wait for their reason.
+                // Released images never confirm which rules they apply. They keep the reason `RulesApply`, because scripts wait for it.
                 if self.observed.access.values().min() == Some(&Applied::Unreported) {
                     "RulesApply"
                 } else {

@@ -88,7 +88,7 @@ impl Client {
             append.wait_for,
             submission,
         );
-        // What failed attempts have told: where the operations are committed, and where the history begins.
+        // Failed attempts record here where the operations are committed, and where the history begins.
         let committed_at = &AtomicU64::new(0);
         let history_from = &AtomicU64::new(0);
         if let Earlier::Committed(first_index) = earlier {

@@ -60,7 +60,7 @@ pub enum AppendError {
     GivenUp {
         /// Their position, and the results that are known.
         appended: Box<Appended>,
-        /// What became of the first such operation: `skipped`, `parked` or `dropped`. Later versions may add causes.
+        /// The fate of the first such operation: `skipped`, `parked` or `dropped`. Later versions may add causes.
         cause: String,
         /// The error message.
         message: String,

@@ -160,7 +160,7 @@ pub struct Appended {
     pub leader_address: String,
 }
 
-/// What the leader's replicator made of an operation.
+/// The outcome of an operation at the leader's replicator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Execution {

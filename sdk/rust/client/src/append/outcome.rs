@@ -77,7 +77,7 @@ pub(crate) fn read(
             index: number(&outcome, "index"),
             message: message(),
         })),
-        // An outcome has no code. With this one, a reason of a later version is retried as an unknown outcome.
+        // An outcome has no gRPC code. With the code `Unknown`, a reason that a later version adds is retried as an unknown outcome.
         reason => Err(status(Code::Unknown, reason, outcome.error_message.clone())),
     }
 }

@@ -962,7 +962,7 @@ fn remedy(reason: &str) -> &'static str {
             "open a new session and submit again, but first look for it in the log if an earlier attempt had an unknown outcome"
         }
         reason::SEQUENCE_REUSED => "if it is not a retry, submit it with a new sequence",
-        // Not a lower rate: an executor that fails or is missing causes this at any rate.
+        // The advice is not to lower the rate, because an executor that fails or is missing causes this at any rate.
         reason::BACKPRESSURE => {
             "if this lasts, `raftctl explain` shows whether an executor holds the cluster up"
         }

@@ -12,7 +12,7 @@ use crate::connection::{Connection, status_through};
 use crate::error::{Class, Error, reason_of};
 use crate::retry::{Attempts, CallKind, Failure, Step, Verdict};
 
-/// How long a pull waits by default, and at most.
+/// The time for which a pull waits by default, and the longest time.
 const WAIT_DEFAULT: Duration = Duration::from_secs(20);
 const WAIT_MAX: Duration = Duration::from_mins(1);
 
@@ -78,7 +78,7 @@ impl Client {
             service.delete_consumer(request).await
         });
         match answer.await {
-            // An attempt without an answer has deleted it.
+            // An earlier attempt, whose answer was lost, has deleted the consumer.
             Err(Error::Unknown { reason, .. }) if reason == reason::NO_SUCH_CONSUMER => Ok(()),
             answer => answer.map(drop),
         }

@@ -9,9 +9,9 @@ use raftlog_proto::v1::{Acknowledgement, LeaseAction, LoggedOperation};
 
 use super::milliseconds;
 
-/// The cluster refuses a whole request for one longer delay.
+/// Longer delays are shortened to this, because the cluster would refuse the whole request for one of them.
 const DELAY_MAX: Duration = Duration::from_hours(1);
-/// The cluster keeps no more of an error.
+/// Errors are cut to this length, because the cluster keeps no more.
 const ERROR_BYTES_MAX: usize = 1_024;
 
 /// The key for deduplication, `INDEX-TIME`. It is the same in every attempt, and after a restore.
@@ -50,7 +50,7 @@ impl Lease {
     }
 }
 
-/// How a lease ends.
+/// The way in which a lease ends.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use]
 pub struct Outcome(pub(super) Acknowledgement);

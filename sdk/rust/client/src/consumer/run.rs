@@ -12,9 +12,9 @@ use super::slots::Slots;
 use super::{Lease, Outcome, Worker};
 use crate::{Client, Error};
 
-/// How often a worker looks at the time while it has leases, or stops.
+/// The interval at which a worker checks its timeouts while it has leases, or stops.
 const TICK: Duration = Duration::from_millis(100);
-/// How often a busy worker asks who leads. A follower would go on forwarding for ever.
+/// The interval at which a busy worker asks who leads. Otherwise a follower would forward its calls for ever.
 const LEADER_INTERVAL: Duration = Duration::from_secs(5);
 /// At a stop, the last pull stays open this long after the last acknowledgement. Its answer may be on its way, even with the queues that
 /// were just released, and those leases would have to expire.
@@ -44,7 +44,7 @@ impl Client {
         let mut stop = pin!(async { drop(stop.await) });
         let declare = || async {
             let declared = self.try_declare(worker.declaration.clone()).await;
-            // At the start, that is a wrong address or CA. Later it may be a proxy during an outage.
+            // At the start, finding no node means a wrong address or CA. Later it may be a proxy during an outage.
             declared.map_err(|failed| Failed {
                 is_refused: failed.is_refused || failed.has_no_node,
                 ..failed
@@ -180,7 +180,7 @@ impl Client {
     }
 }
 
-/// Never ready without a call. It is safe to cancel.
+/// Waits for the answer of the call in flight, or for ever if there is none. It is safe to cancel.
 async fn answer_of<T>(call: &mut InFlight<'_, T>) -> Result<T, Error> {
     let Some(in_flight) = call else {
         return std::future::pending().await;

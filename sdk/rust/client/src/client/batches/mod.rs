@@ -40,7 +40,7 @@ pub(crate) const SUBMISSION_BYTES_MAX: usize = 64 << 10;
 pub(crate) trait Shareable: Content + Clone + Send + 'static {
     type Request: Send;
     type Response: Send;
-    /// What ends the call of a caller.
+    /// The outcome that ends the call of a caller.
     type Final: Send;
 
     /// The message with these sequences and submissions. `client_id` is empty without a session.
@@ -73,7 +73,7 @@ pub(crate) struct Batches<T: Shareable> {
     wait_for: WaitFor,
 }
 
-/// What makes it safe to repeat a submission.
+/// The mechanism that makes it safe to repeat a submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deduplication {
     Session,
@@ -134,7 +134,7 @@ pub(crate) enum SharedOutcome<T: Shareable> {
     },
 }
 
-/// What the attempts of a submission have achieved so far.
+/// The effect that the attempts of a submission have had so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Earlier {
     NotAppended,
@@ -188,7 +188,7 @@ impl<T: Shareable> Shared<'_, T> {
 }
 
 impl PendingSequence {
-    /// What identifies an attempt under this sequence.
+    /// The stamp of an attempt under this sequence.
     pub(crate) fn stamp(&self) -> Stamp {
         Stamp {
             client_id: self.session.client_id.clone(),
@@ -278,7 +278,7 @@ impl<T: Shareable> Batches<T> {
             let begun = session.sequences().begin();
             match begun {
                 Some(sequence) => return Ok(PendingSequence { session, sequence }),
-                // A submission without an answer holds up all later sequences.
+                // The session has no sequence left, because an old submission has no answer yet. The next turn opens another session.
                 None => drop(self.lock().session.take_if(|open| Arc::ptr_eq(open, &session))),
             }
         }

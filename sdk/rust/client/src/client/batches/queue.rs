@@ -17,7 +17,7 @@ const WAITING_MIN: usize = 1_024;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(u64);
 
-/// What a submission contains.
+/// The content of a submission, as far as the queue has to know it.
 pub trait Content {
     /// Its share of a message, in bytes.
     fn bytes(&self) -> usize;

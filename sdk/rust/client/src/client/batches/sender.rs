@@ -23,7 +23,8 @@ use crate::{
 const MESSAGES_MAX: usize = 4;
 /// Beyond this number, only full messages are sent: each message costs every member an fsync.
 const PARTIAL_MESSAGES_MAX: usize = 2;
-/// That limit ends at this round trip, as between regions: waiting for an earlier message would cost far more than an fsync.
+/// [`PARTIAL_MESSAGES_MAX`] no longer applies from this round trip on, as between regions. Waiting for an earlier message would cost far
+/// more than an fsync then.
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(25);
 /// After its transfer, a message waits this long for executions, so that a slow operation does not hold up the others. Its caller then waits by itself.
 const EXECUTION_MAX: Duration = Duration::from_secs(1);
