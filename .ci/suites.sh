@@ -35,7 +35,7 @@ parts=(
   'kubernetes_operator:operators                       7 operator/src/(controller/|lease|run)'
   'kubernetes_operator:life                            8 operator/src/(controller/plan|resources)/'
   'kubernetes_operator:failover                        6 node/raft/src/raft/(election|transfer)'
-  'kubernetes_storage:majority,backups,archives        7 docs/operating/(backup|recovery)\.md|cli/ctl/src/commands/(archive|snapshot)/'
+  'kubernetes_storage:majority,backups,archives        7 docs/operating/(backup|recovery)\.md|cli/raftctl/src/commands/(archive|snapshot)/'
   'kubernetes_storage:copies,rewinds                   6 docs/operating/copies\.md'
   'kubernetes_storage:storage,deletion                 9 node/storage/src/'
   'kubernetes_security:security,rotation               8 common/(access|tls)/src/'

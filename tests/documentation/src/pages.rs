@@ -97,7 +97,7 @@ fn table(name: &str) -> Result<String, String> {
             "raftlog-replicator-log",
         ])?,
         "metrics-raft-operator" => metrics::table(&["raft-operator"])?,
-        "metrics-archiver" => metrics::table(&["raftlog-ctl"])?,
+        "metrics-archiver" => metrics::table(&["raftctl"])?,
         "metrics-deliver" => metrics::table(&["raftlog-push"])?,
         "metrics-tracing" => metrics::table(&["raftlog-trace"])?,
         "error-reasons" => reasons::table()?,

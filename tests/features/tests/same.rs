@@ -14,7 +14,7 @@ const TESTED_ALONE: [&str; 11] = [
     "raft-operator",
     "raft-replicator",
     "raftlog-client",
-    "raftlog-ctl",
+    "raftctl",
     "raftlog-load",
     "replicate-log",
     "state-machine",
