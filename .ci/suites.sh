@@ -14,7 +14,7 @@ suites=(
   'guides              state-machine docs/guides/(rust|python)\.md|sdk/python/|tests/documentation/tests/manual/.*_guide'
   'watermill           - sdk/go/|node/consumers/'
   'benchmark           benchmark tests/benchmark/|tests/processes/tests/memory/'
-  'soak                raft-node,raft-replicator tests/processes/(tests/nemesis/|tests/main/ledger|tests/main/archive_in_s3/restores)'
+  'soak                raft-node,raft-replicator tests/processes/tests/(nemesis/|main/(ledger|archive_in_s3/restores|outage|failover|soak))'
   'minimal             - README\.md|Cargo\.toml|tests/(minimal|support/)'
   'planted             simulation tests/simulation/|common/planted/'
   'fuzz                raft-node,raft-replicator,raftlog-archive tests/fuzz/'
@@ -132,7 +132,8 @@ step_benchmark() {
 # The soak tests in full. The step tests runs them briefly.
 step_soak() {
   RAFT_TEST_NEMESIS_SECONDS=45 run_tests cargo test -p processes --test nemesis
-  RAFT_TEST_LEDGER_SECONDS=45 RAFT_TEST_RESTORES=8 run_tests cargo test -p processes --test main -- ledger:: archive_in_s3::restores::
+  RAFT_TEST_LEDGER_SECONDS=45 RAFT_TEST_RESTORES=8 RAFT_TEST_SOAK=1 \
+    run_tests cargo test -p processes --test main -- ledger:: archive_in_s3::restores:: outage:: failover::
 }
 
 # The README's two commands, with only what the README names.

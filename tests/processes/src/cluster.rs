@@ -10,6 +10,7 @@ use crate::linearizability::{self, History};
 use crate::load::Load;
 use crate::ports::{BLOCK, Ports};
 use crate::process::{self, Finished, Process};
+use crate::room::Room;
 use crate::wait::eventually;
 use bytes::Bytes;
 use raftlog_client::{Client, Options as ClientOptions};
@@ -22,12 +23,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use tempfile::TempDir;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
-
-/// Number of members, each with two processes, that run at the same time in all clusters. More would slow each other down.
-const MEMBERS_MAX: u32 = 10;
-static MEMBERS: Semaphore = Semaphore::const_new(MEMBERS_MAX as usize);
 
 /// Settings of a cluster.
 #[derive(Debug, Clone)]
@@ -124,7 +120,7 @@ pub struct Cluster {
     options: Options,
     // Dropped after the processes that write into it.
     directory: TempDir,
-    _slots: SemaphorePermit<'static>,
+    _room: Room,
 }
 
 impl Program {
@@ -317,12 +313,7 @@ impl Cluster {
     /// Prepares a cluster without starting it. Waits while the clusters of this test process have too many members.
     pub async fn prepare(options: Options) -> Self {
         binaries::path("raft-node");
-        // At most half, so that a test can have two clusters.
-        let weight = options.nodes.min(MEMBERS_MAX / 2);
-        let slots = MEMBERS
-            .acquire_many(weight)
-            .await
-            .expect("the semaphore is never closed");
+        let room = Room::for_members(options.nodes).await;
         let ports = Ports::claim();
         let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let peers: Vec<String> = (1..=options.nodes)
@@ -359,7 +350,7 @@ impl Cluster {
             earlier_ports: vec![],
             options,
             directory,
-            _slots: slots,
+            _room: room,
         }
     }
 

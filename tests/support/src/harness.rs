@@ -6,9 +6,12 @@
 
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Instant;
 use std::{fs, thread};
 
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
+
+use crate::times;
 
 #[doc(hidden)]
 pub use inventory::submit;
@@ -26,7 +29,7 @@ pub struct Test {
 
 inventory::collect!(Test);
 
-/// Defines `main`, which runs the tests of this target. `main!(mostly_waiting)` runs one test more at a time than there are CPUs.
+/// Defines `main`, which runs the tests of this target. `main!(mostly_waiting)` runs two tests at a time for each CPU.
 #[macro_export]
 macro_rules! main {
     () => {
@@ -36,8 +39,7 @@ macro_rules! main {
     };
     (mostly_waiting) => {
         fn main() -> std::process::ExitCode {
-            let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-            $crate::harness::run(file!(), Some(cpus + 1))
+            $crate::harness::run(file!(), Some(2 * $crate::harness::cpus()))
         }
     };
 }
@@ -61,6 +63,11 @@ macro_rules! register {
             $crate::harness::Test { path: concat!(module_path!(), "::", stringify!($name)), run: $name }
         }
     };
+}
+
+/// The number of CPUs that this process may use.
+pub fn cpus() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Runs the registered tests. `root` is the first file of the target, relative to the workspace.
@@ -93,7 +100,9 @@ pub fn run_trials(mut trials: Vec<Trial>, at_once: Option<usize>) -> ExitCode {
         }
     };
     trials.retain(|trial| filters.is_empty() || filters.iter().any(|filter| matches(trial.name(), filter)));
-    libtest_mimic::run(&arguments, trials).exit_code()
+    let conclusion = libtest_mimic::run(&arguments, trials);
+    times::write();
+    conclusion.exit_code()
 }
 
 /// Separates the binary's name and its flags from the filters. Rust's harness takes several filters, and `libtest_mimic` only one.
@@ -116,7 +125,13 @@ fn split_filters(arguments: impl Iterator<Item = String>) -> (Vec<String>, Vec<S
 /// A test that may skip. It has a thread of its own, because some tests move their thread into another network namespace.
 pub fn trial(name: &str, test: impl FnOnce() + Send + 'static) -> Trial {
     let thread = thread::Builder::new().name(name.to_owned());
-    Trial::ignorable_test(name, move || completion(thread.spawn(test)?.join()))
+    let own_name = name.to_owned();
+    Trial::ignorable_test(name, move || {
+        let began = Instant::now();
+        let ended = thread.spawn(test)?.join();
+        times::record(own_name, began.elapsed());
+        completion(ended)
+    })
 }
 
 fn completion(ended: thread::Result<()>) -> Result<Completion, Failed> {

@@ -11,6 +11,7 @@ pub mod harness;
 pub mod port;
 pub mod process;
 pub mod requirements;
+mod times;
 pub mod variables;
 pub mod wait;
 

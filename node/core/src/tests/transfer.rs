@@ -84,7 +84,7 @@ fn transfer_survives_message_faults_and_restarts_of_the_receiver() {
         Err(_) => (0..20).collect(),
     };
     for seed in seeds {
-        println!("replay with: RAFT_TEST_SEED={seed} cargo test -p raft-node --lib -- transfer_survives");
+        println!("replay with: RAFT_TEST_SEED={seed} cargo test -p raftlog-core --lib -- transfer_survives");
         let mut pair = Pair::new(seed);
         take_snapshot(&mut pair.leader, 1);
         compact(&mut pair.leader);
