@@ -143,8 +143,9 @@ impl Backlog {
             let key = match entry.subject.as_str() {
                 "" => Key::Alone(entry.index),
                 subject => {
-                    plant!(planted, ParkedOvertaken, let subject = &format!("{subject}?"));
-                    backlog.key(subject)
+                    let key = backlog.key(subject);
+                    plant!(planted, ParkedOvertaken, let key = backlog.key(&format!("{subject}?")));
+                    key
                 }
             };
             backlog.parked += 1;
