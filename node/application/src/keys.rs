@@ -302,8 +302,8 @@ mod tests {
             let time = UnixMicros(step * MINUTE / u64::from(STEPS));
             let mut taken = 0;
             while taken < offered && keys.has_space(time, PACED_LIMIT) {
-                taken = taken + 1;
-                count = count + 1;
+                taken += 1;
+                count += 1;
                 let used = KeyUse {
                     time,
                     ..used(count, count, 0)

@@ -79,7 +79,7 @@ impl Restore<'_> {
         let mut take = |_: &Head, operations: Vec<Operation>| {
             for operation in operations.iter().filter(|operation| erasure.matches(operation)) {
                 unmatched.remove(subject(operation));
-                count = count + 1;
+                count += 1;
                 hashes_from = hashes_from.min(operation.position.index);
             }
             Ok::<_, Error>(())

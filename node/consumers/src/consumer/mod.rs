@@ -131,7 +131,7 @@ impl Consumer {
                 queue.state = State::Parked;
                 queue.single_through = row.next;
                 queue.failures = row.attempts;
-                queue.error = row.error.clone();
+                queue.error.clone_from(&row.error);
             }
             consumer.queues.open(subject, queue);
         }

@@ -91,7 +91,7 @@ mod tests {
             pace.observe(now, OperationIndex(commit), is_delayed);
             if !is_delayed {
                 reported = commit;
-                reports = reports + 1;
+                reports += 1;
                 pace.reported(now);
             }
         }

@@ -158,7 +158,7 @@ fn replicator_waits_for_the_disk_while_it_sends_a_large_state() {
         if !pod.node.node.takes_snapshot() {
             pod.node.run(Duration::from_mins(5));
             assert!(pod.node.node.takes_snapshot());
-            waits = waits + 1;
+            waits += 1;
             in_a_row = 0;
         }
     }

@@ -295,7 +295,8 @@ async fn a_process_in_lines_mode_answers_each_operation_with_a_line() {
     assert_eq!(text.lines().next(), Some(first));
     assert_eq!(pod.numbers("starts").len(), 1);
     // A process that ends without a pending operation causes no failure.
-    signal(pod.numbers("starts")[0], Signal::KILL).unwrap();
+    let process = pod.numbers("starts")[0];
+    signal(process, Signal::KILL).unwrap();
     wait("the end of the process", || {
         !Path::new(&format!("/proc/{process}")).exists()
     });

@@ -11,6 +11,7 @@ use crate::grpc::limits::BYTES_MAX;
 /// After this time a submission goes to the core in any case. If commits have ceased, its client then learns that nothing was appended.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
+#[derive(Debug)]
 struct Waiting<T> {
     submission: T,
     bytes: usize,

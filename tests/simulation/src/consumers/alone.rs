@@ -246,7 +246,7 @@ impl Run {
         self.epoch += 1;
         self.plan(300, Happening::Begin(self.epoch));
         if self.world.clients.goes_wrong(2) {
-            self.process = self.process + 1;
+            self.process += 1;
             self.server = Server::new(self.limits, self.planted, &mut self.world);
         }
         self.control(ConsumersControl::End)

@@ -98,7 +98,7 @@ impl<'a> Reference<'a> {
             match this.deadline() {
                 // After the first pass, ordinary operations have to fire timers too.
                 Some(due) if count > lines && count % LINES_PER_DEADLINE == 0 => {
-                    this.apply(line, next.max(due)).await?
+                    this.apply(line, next.max(due)).await?;
                 }
                 Some(due) if count <= lines && due < next => {
                     this.tick(1).await?;
