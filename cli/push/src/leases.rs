@@ -186,7 +186,7 @@ mod tests {
         for (kind, operations, blame, expected) in [
             (Kind::Never, 1, Blame::Queue, Next::Park),
             (Kind::Never, 2, Blame::Queue, Next::Retry(Some(zero))),
-            (Kind::Unreached, 1, Blame::Queue, Next::Retry(None)),
+            (Kind::Unanswered, 1, Blame::Queue, Next::Retry(None)),
             (Kind::Later(zero), 2, Blame::Queue, Next::Retry(None)),
             (Kind::Later(seconds), 1, Blame::Queue, Next::Retry(Some(seconds))),
             (

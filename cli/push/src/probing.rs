@@ -38,7 +38,7 @@ pub(crate) enum Blame {
 enum State {
     Unknown,
     /// With the queues that have failed since the last other answer: fewer than [`QUEUES_FAILED_MAX`].
-    Open(BTreeSet<String>),
+    Up(BTreeSet<String>),
     /// No request begins before this time.
     Down(Instant),
 }
@@ -76,7 +76,7 @@ impl Probing {
     /// Whether a request may begin, and as what. The [limit](Self::limit) keeps probes apart, so a probe that is cancelled needs no report.
     pub(crate) fn turn(&self, now: Instant) -> Option<Turn> {
         match self.state {
-            State::Unknown | State::Open(_) => Some(Turn::Usual),
+            State::Unknown | State::Up(_) => Some(Turn::Usual),
             State::Down(until) => (now >= until).then_some(Turn::Probe),
         }
     }
@@ -86,10 +86,10 @@ impl Probing {
     pub(crate) fn take_turn(&mut self, now: Instant, queue: &str) -> Option<Turn> {
         let turn = self.turn(now)?;
         if turn == Turn::Probe
-            && let Some(was_passed) = self.failing.get_mut(queue)
-            && !*was_passed
+            && let Some(was_skipped) = self.failing.get_mut(queue)
+            && !*was_skipped
         {
-            *was_passed = true;
+            *was_skipped = true;
             return None;
         }
         Some(turn)
@@ -106,8 +106,8 @@ impl Probing {
     pub(crate) fn endpoint(&self) -> EndpointState {
         match &self.state {
             State::Unknown => EndpointState::Unknown,
-            State::Open(failed) if failed.is_empty() => EndpointState::Up,
-            State::Open(_) => EndpointState::Failing,
+            State::Up(failed) if failed.is_empty() => EndpointState::Up,
+            State::Up(_) => EndpointState::Failing,
             State::Down(_) => EndpointState::Down,
         }
     }
@@ -115,11 +115,12 @@ impl Probing {
     /// Notes that a request has succeeded, or has failed in a way that points to its operation.
     pub(crate) fn answered(&mut self, queue: &str) {
         self.failing.remove(queue);
-        self.state = State::Open(BTreeSet::new());
+        self.state = State::Up(BTreeSet::new());
         self.backoff.reset();
     }
 
-    /// Notes that a request has failed in a way that points to the endpoint, which has asked for a wait of `retry_after`.
+    /// Notes that a request has failed in a way that points to the endpoint, which has asked for a wait of `retry_after`. Over
+    /// HTTP, such a request got no answer, or 401, 403, 404, 407, 429 or 502 to 504.
     pub(crate) fn failed(&mut self, now: Instant, turn: Turn, queue: &str, retry_after: Duration) -> Blame {
         self.failing.entry(queue.to_owned()).or_default();
         if self.failing.len() > FAILING_MAX {
@@ -127,7 +128,7 @@ impl Probing {
         }
         let mut failed = match std::mem::replace(&mut self.state, State::Unknown) {
             State::Unknown => BTreeSet::new(),
-            State::Open(failed) => failed,
+            State::Up(failed) => failed,
             State::Down(until) => {
                 // Only a failed probe lengthens the wait. The requests that were under way fail together, and would drive the backoff to
                 // its limit.
@@ -141,10 +142,10 @@ impl Probing {
         };
         failed.insert(queue.to_owned());
         self.state = if failed.len() < QUEUES_FAILED_MAX {
-            State::Open(failed)
+            State::Up(failed)
         } else {
-            for was_passed in self.failing.values_mut() {
-                *was_passed = false;
+            for was_skipped in self.failing.values_mut() {
+                *was_skipped = false;
             }
             State::Down(now + self.backoff.fail().max(retry_after))
         };

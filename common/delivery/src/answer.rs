@@ -63,7 +63,7 @@ pub enum Kind {
     /// until that is fixed.
     Unsent,
     /// No endpoint or command has answered; another attempt may succeed.
-    Unreached,
+    Unanswered,
     /// Another attempt may succeed, after this time at the earliest.
     Later(Duration),
     /// The endpoint has seen a later leader than this replicator's node: that leader's replicator has to
@@ -81,7 +81,7 @@ impl Kind {
 
     /// Whether an endpoint or command has answered.
     pub fn is_answered(self) -> bool {
-        !matches!(self, Self::Unsent | Self::Unreached)
+        !matches!(self, Self::Unsent | Self::Unanswered)
     }
 
     /// The wait that the endpoint has asked for, up to its limit.
@@ -110,8 +110,8 @@ impl Failed {
     }
 
     /// No endpoint or command has answered.
-    pub fn unreached(why: impl Into<String>) -> Self {
-        Self::new(Kind::Unreached, why)
+    pub fn unanswered(why: impl Into<String>) -> Self {
+        Self::new(Kind::Unanswered, why)
     }
 
     /// Another attempt may succeed.

@@ -115,9 +115,9 @@ pub struct ReadAnswer {
     pub index: Option<OperationIndex>,
 }
 
-/// The value of [`AppendEntriesResponse::wants_snapshot`] by which a follower asks for the leader's newest snapshot, wherever that ends.
+/// The value of [`AppendEntriesResponse::wants_snapshot_after`] by which a follower asks for the leader's newest snapshot, wherever that ends.
 pub const ANY_SNAPSHOT: LogIndex = LogIndex(0);
-/// The value of [`AppendEntriesResponse::wants_snapshot`] by which a follower only reports that its log is nearly full. It can use no
+/// The value of [`AppendEntriesResponse::wants_snapshot_after`] by which a follower only reports that its log is nearly full. It can use no
 /// snapshot, because its replicator must execute every operation.
 pub const NO_SNAPSHOT_HELPS: LogIndex = LogIndex::MAX;
 
@@ -142,7 +142,7 @@ pub struct AppendEntriesResponse {
     pub supports: Supports,
     /// Set if the follower's log is nearly full because its replicator does not execute: a snapshot of the leader that
     /// ends after this entry would let it compact. See also [`ANY_SNAPSHOT`] and [`NO_SNAPSHOT_HELPS`].
-    pub wants_snapshot: Option<LogIndex>,
+    pub wants_snapshot_after: Option<LogIndex>,
     /// Set if the follower keeps its whole log, which begins after this entry.
     pub history_after: Option<LogIndex>,
     /// The follower's replicator cannot execute operations. Members of earlier versions never report this.

@@ -78,11 +78,11 @@ fn chains(heads: &[Head]) -> Vec<Chain> {
 
 impl Survey {
     /// The chains of the archive. A snapshot between or after the chains of the log is a chain of its own. A snapshot before the log is
-    /// not, because retention deletes them next.
+    /// not, because retention deletes such snapshots next.
     pub(crate) fn chains(&self) -> Vec<Chain> {
         let mut chains = chains(&self.heads);
         let start = self.contents.log.first().map_or(0, |listed| listed.first);
-        for (name, (head, _)) in &self.snapshots {
+        for (name, (head, _manifest)) in &self.snapshots {
             let at = chains.partition_point(|chain| chain.last < name.index);
             if name.index >= start
                 && chains

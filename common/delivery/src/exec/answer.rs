@@ -152,7 +152,7 @@ mod tests {
             Err(Kind::Later(_)) => "later",
             Err(Kind::Never) => "never",
             Err(Kind::Fenced) => "fenced",
-            Err(Kind::Unreached) => "unreached",
+            Err(Kind::Unanswered) => "unanswered",
             Err(Kind::Unsent) => "unsent",
         }
     }

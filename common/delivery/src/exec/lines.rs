@@ -204,7 +204,7 @@ impl Endpoint for ByLines {
         let running = match self.running(call).await {
             Ok(running) => running,
             Err(error) => {
-                let failed = Failed::unreached(format!("it cannot be started: {error}"));
+                let failed = Failed::unanswered(format!("it cannot be started: {error}"));
                 return AttemptOutcomes::Each(vec![Err(failed)]);
             }
         };

@@ -55,7 +55,7 @@ impl PerOperation {
         }
         let started = Guarded::start(&self.command, Some(operation.data.len()), environment);
         let (running, Output { stdout, stderr }) =
-            started.map_err(|error| Failed::unreached(format!("it cannot be started: {error}")))?;
+            started.map_err(|error| Failed::unanswered(format!("it cannot be started: {error}")))?;
         let running = self.running.insert(running);
         let (stdin, mut ending) = running.parts();
         let mut error_line = String::new();

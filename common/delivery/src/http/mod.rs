@@ -171,7 +171,7 @@ impl Http {
     }
 
     fn no_answer(&self, detail: &str) -> Failed {
-        Failed::unreached(match self.connection.proxy() {
+        Failed::unanswered(match self.connection.proxy() {
             Some(proxy) => format!("no answer through the proxy {proxy}{detail}"),
             None => format!("no answer{detail}"),
         })

@@ -113,7 +113,7 @@ impl ClusterMember {
         followers.any(|(_, follower)| {
             follower
                 .reported
-                .wants_snapshot
+                .wants_snapshot_after
                 .is_some_and(|after| after != NO_SNAPSHOT_HELPS)
                 && now < follower.acknowledged.at + silence_max
         })

@@ -88,7 +88,7 @@ mod tests {
             (64, 1.0, 1000),
             (u64::MAX, 1.0, 1000),
         ] {
-            let next = policy.after(Kind::Unreached, attempts, attempts, random);
+            let next = policy.after(Kind::Unanswered, attempts, attempts, random);
             assert_eq!(next, Next::RetryIn(expected * MS), "{attempts} {random}");
         }
     }
@@ -113,11 +113,11 @@ mod tests {
         for on_failure in [OnFailure::Stop, OnFailure::Skip] {
             for (attempts_max, kind, attempts, gives_up) in [
                 (None, later, u64::MAX, false),
-                (None, Kind::Unreached, u64::MAX, false),
+                (None, Kind::Unanswered, u64::MAX, false),
                 (None, Kind::Never, 1, true),
                 (Some(3), later, 2, false),
                 (Some(3), later, 3, true),
-                (Some(3), Kind::Unreached, 3, true),
+                (Some(3), Kind::Unanswered, 3, true),
                 (Some(3), Kind::Never, 1, true),
                 (Some(3), Kind::Fenced, u64::MAX, false),
                 (Some(3), Kind::Unsent, u64::MAX, false),

@@ -248,7 +248,7 @@ fn an_outage_that_begins_after_a_later_operation_has_succeeded_parks_nothing() {
     let mut rig = Rig::new(config, "abc");
     rig.running.rotate_right(1);
     assert_eq!(rig.answer(1, works()), "3");
-    rig.answer(100, failing(&[1, 2], Failed::unreached("down")));
+    rig.answer(100, failing(&[1, 2], Failed::unanswered("down")));
     assert_eq!((rig.executed, &rig.parked[..]), (0, &[][..]));
     assert!(rig.scheduler.status().failure.is_some());
     rig.answer(9, works());
@@ -258,7 +258,7 @@ fn an_outage_that_begins_after_a_later_operation_has_succeeded_parks_nothing() {
 #[test]
 fn neither_an_outage_nor_its_end_parks_anything() {
     let mut rig = Rig::new(config(OnFailure::Park), "abcabc");
-    rig.answer(100, failing(&[1, 2, 3], Failed::unreached("down")));
+    rig.answer(100, failing(&[1, 2, 3], Failed::unanswered("down")));
     assert!(rig.scheduler.status().failure.is_some());
     rig.answer(1, works());
     let recovered = rig.now;

@@ -23,7 +23,7 @@ impl TimedPosition {
     }
 
     /// Checks the attributes of the next operation. The error is a phrase.
-    pub fn check_attributes(&self, next: &Operation) -> anyhow::Result<()> {
+    pub fn check_attributes_hash_and_time(&self, next: &Operation) -> anyhow::Result<()> {
         let index = next.index;
         let previous = self.position.attributes_hash;
         match &next.attributes {

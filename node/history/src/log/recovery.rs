@@ -285,7 +285,7 @@ fn follows(operation: &Operation, timed: TimedPosition) -> anyhow::Result<()> {
             operation.index
         );
     }
-    timed.check_attributes(operation)
+    timed.check_attributes_hash_and_time(operation)
 }
 
 #[cfg(test)]

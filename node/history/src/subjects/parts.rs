@@ -115,7 +115,7 @@ impl Parts {
         has_all
     }
 
-    /// The parts that describe only dropped operations.
+    /// The parts that describe only dropped operations. `dropped` is the last operation that the log no longer has.
     pub(super) fn through(&self, dropped: OperationIndex) -> Vec<Part> {
         let sealed = self.sealed.values();
         sealed

@@ -317,7 +317,7 @@ impl<A: Application> Raft<A> {
             full: self.health.full,
             reserved_bytes: self.config.reserved_bytes,
             supports: self.config.supports,
-            wants_snapshot: self.health.wants_snapshot,
+            wants_snapshot_after: self.health.wants_snapshot_after,
             history_after: self.history_after(),
             execution_fails: self.health.execution_fails_since.is_some(),
             replicator_level: self.health.replicator_level,

@@ -11,7 +11,7 @@ use crate::message::Full;
 /// A leader whose replicator has not executed for this long hands over. A restart of the replicator, or a few failed
 /// attempts, take less. Meanwhile the other replicators reach the same operation, and the leader learns whether they fail
 /// at it, too.
-pub(super) const EXECUTION_FAILS_MAX: Duration = Duration::from_secs(10);
+pub(super) const EXECUTION_FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After leadership was transferred, or an attempt at that, it does not move because of execution for this long.
 pub(super) const EXECUTION_HANDOVER_INTERVAL: Duration = Duration::from_mins(1);
@@ -20,7 +20,7 @@ pub(super) const EXECUTION_HANDOVER_INTERVAL: Duration = Duration::from_mins(1);
 pub(super) struct Health {
     pub(super) full: Full,
     /// A snapshot that ends after this entry would free space in the log.
-    pub(super) wants_snapshot: Option<LogIndex>,
+    pub(super) wants_snapshot_after: Option<LogIndex>,
     /// Since when the disk has completed no write, once that exceeds the minimum election timeout.
     pub(super) stalled_since: Option<Time>,
     /// Since when the replicator cannot execute operations.

@@ -7,7 +7,7 @@ use raftlog_planted::plant;
 use raftlog_time::Time;
 
 use super::follower::FollowerState;
-use super::health::{EXECUTION_FAILS_MAX, EXECUTION_HANDOVER_INTERVAL, Health};
+use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_HANDOVER_INTERVAL, Health};
 use super::reads::LeaderReads;
 use super::{Progress, Raft, Role};
 use crate::application::Application;
@@ -125,7 +125,7 @@ impl LeaderState {
             claimed_reserve: 0,
             next_execution_handover: now
                 + match elected_by {
-                    ElectedBy::Election => EXECUTION_FAILS_MAX,
+                    ElectedBy::Election => EXECUTION_FAILURE_TIMEOUT,
                     ElectedBy::Transfer => EXECUTION_HANDOVER_INTERVAL,
                 },
             round: now.0,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raftlog_time::Time;
 
-use super::health::EXECUTION_FAILS_MAX;
+use super::health::EXECUTION_FAILURE_TIMEOUT;
 use crate::feature::{FeatureLevel, Supports};
 use crate::ids::{LogIndex, OperationIndex};
 use crate::log::{Base, Log, State};
@@ -102,8 +102,8 @@ pub struct Reported {
     pub replicator_level: Option<FeatureLevel>,
     /// Set if it keeps its whole log, which begins after this entry.
     pub history_after: Option<LogIndex>,
-    /// Its [request for a snapshot](crate::message::AppendEntriesResponse::wants_snapshot).
-    pub wants_snapshot: Option<LogIndex>,
+    /// Its [request for a snapshot](crate::message::AppendEntriesResponse::wants_snapshot_after).
+    pub wants_snapshot_after: Option<LogIndex>,
     /// The size of its reserve for a full disk, if it has one.
     pub(super) reserved_bytes: Option<usize>,
     /// Whether clients watch its replicator.
@@ -117,7 +117,7 @@ pub struct ExecutionReports {
     pub fails: bool,
     /// The time of the last response that said so.
     failed_at: Option<Time>,
-    /// Whether the latest response came within [`EXECUTION_FAILS_MAX`] after `failed_at`, so that the replicator may fail again soon.
+    /// Whether the latest response came within [`EXECUTION_FAILURE_TIMEOUT`] after `failed_at`, so that the replicator may fail again soon.
     failed_lately: bool,
 }
 
@@ -304,7 +304,7 @@ impl Progress {
         self.execution.failed_lately = self
             .execution
             .failed_at
-            .is_some_and(|failed_at| now < failed_at + EXECUTION_FAILS_MAX);
+            .is_some_and(|failed_at| now < failed_at + EXECUTION_FAILURE_TIMEOUT);
     }
 
     /// Updates the stage of catching up after a response; the leader's log ends at `last`.
@@ -409,6 +409,8 @@ impl Progress {
     pub(super) fn record_sent(&mut self, last: LogIndex, bytes: usize) {
         if let Mode::Probing { has_sent_entries } = &mut self.mode {
             *has_sent_entries = true;
+        }
+        if !self.is_pipelining() {
             return;
         }
         self.next_index = last + 1;

@@ -155,14 +155,17 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    /// Lets an acknowledged `round` count for reads that began after it was sent. Only a planted bug calls this.
-    pub(super) fn count_for_later_reads(&mut self, round: u64) {
-        if let Role::Leader(leader_state) = &mut self.role
-            && round != NO_ROUND
-        {
-            let waiting = leader_state.reads.confirming.iter_mut();
-            waiting.for_each(|read| read.round = read.round.min(round));
-        }
+    /// A follower has acknowledged `round`, which may complete the quorum of reads that began before it was sent.
+    pub(super) fn confirm_reads_after(&mut self, round: u64) {
+        plant!(self.config.planted, ReadByEarlierRound, {
+            if let Role::Leader(leader_state) = &mut self.role
+                && round != NO_ROUND
+            {
+                let waiting = leader_state.reads.confirming.iter_mut();
+                waiting.for_each(|read| read.round = read.round.min(round));
+            }
+        });
+        self.confirm_reads();
     }
 
     /// Answers the reads whose round a quorum has acknowledged.

@@ -285,7 +285,7 @@ impl<A: Application> Raft<A> {
             full,
             reserved_bytes,
             supports,
-            wants_snapshot,
+            wants_snapshot_after,
             history_after,
             execution_fails,
             replicator_level,
@@ -313,7 +313,7 @@ impl<A: Application> Raft<A> {
             supports: Some(supports),
             replicator_level,
             history_after,
-            wants_snapshot,
+            wants_snapshot_after,
             reserved_bytes,
             is_watched,
         };
@@ -364,12 +364,7 @@ impl<A: Application> Raft<A> {
             // Clients would be refused until the next heartbeat, although this response may show that a quorum has space.
             self.hand_over_if_impaired(now);
         }
-        plant!(
-            self.config.planted,
-            ReadByEarlierRound,
-            self.count_for_later_reads(round)
-        );
-        self.confirm_reads();
+        self.confirm_reads_after(round);
         self.advance_transfer();
         self.report_confirmation();
         self.raise_feature_level(now);
@@ -379,7 +374,7 @@ impl<A: Application> Raft<A> {
 /// Whether the follower has requested a snapshot, and the leader should answer now. The leader's snapshot covers the entries up to `base`.
 fn is_requested_snapshot_due(progress: &Progress, base: LogIndex, now: Time, config: &Config) -> bool {
     let reported = &progress.reported;
-    let Some(after) = reported.wants_snapshot else {
+    let Some(after) = reported.wants_snapshot_after else {
         return false;
     };
     if reported.history_after.is_none() {

@@ -54,18 +54,21 @@ impl<A: Application> Raft<A> {
     /// the own replicator does not execute. `None` withdraws the request. [`NO_SNAPSHOT_HELPS`](crate::message::NO_SNAPSHOT_HELPS) only
     /// reports that the log is nearly full.
     pub fn request_snapshot(&mut self, after: Option<LogIndex>) {
-        self.health.wants_snapshot = after;
+        self.health.wants_snapshot_after = after;
     }
 
     /// Whether it has requested a snapshot.
     pub fn wants_snapshot(&self) -> bool {
-        self.health.wants_snapshot.is_some()
+        self.health.wants_snapshot_after.is_some()
     }
 
     /// Whether to accept a leader's snapshot that ends at `index`: it contains entries that are not known to be
     /// committed here, or it frees space.
     pub fn accepts_snapshot(&self, index: LogIndex) -> bool {
-        let frees_space = self.health.wants_snapshot.is_some_and(|after| after < index);
+        let frees_space = self
+            .health
+            .wants_snapshot_after
+            .is_some_and(|after| after < index);
         !self.is_leader() && (index > self.log.committed() || frees_space)
     }
 

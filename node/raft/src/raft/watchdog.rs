@@ -10,7 +10,7 @@
 use raftlog_planted::plant;
 use raftlog_time::Time;
 
-use super::health::{EXECUTION_FAILS_MAX, EXECUTION_HANDOVER_INTERVAL, Shortage};
+use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_HANDOVER_INTERVAL, Shortage};
 use super::leader::Leading;
 use super::{Progress, Raft, Role};
 use crate::application::Application;
@@ -113,7 +113,10 @@ impl<A: Application> Raft<A> {
         {
             // A target that does not take over would otherwise be tried again at once, and each attempt holds up proposals.
             leader_state.next_execution_handover = now + EXECUTION_HANDOVER_INTERVAL;
-            self.health.unfit_handover = self.health.unfit_handover.map(|_| now + EXECUTION_FAILS_MAX);
+            self.health.unfit_handover = self
+                .health
+                .unfit_handover
+                .map(|_| now + EXECUTION_FAILURE_TIMEOUT);
             self.start_transfer(now, None, target, Some(EXECUTION_FAILS));
         }
         self.hand_over_for_history(now);
@@ -127,8 +130,8 @@ impl<A: Application> Raft<A> {
         }
     }
 
-    /// Updates the part of the reserves that committed entries have claimed. It is due whenever the commit index or a match index may have
-    /// advanced.
+    /// Updates the claim on the reserves: the weight of the committed entries that a quorum of members with space still lacks. It is due
+    /// whenever the commit index or a match index may have advanced.
     pub(super) fn count_claims_on_reserves(&mut self, now: Time) {
         let claimed = self
             .leading()
@@ -180,11 +183,11 @@ impl<S: State> Leading<'_, S> {
             self.has_space(now, id)
                 && self
                     .peer(id)
-                    .is_none_or(|progress| progress.reported.wants_snapshot.is_none())
+                    .is_none_or(|progress| progress.reported.wants_snapshot_after.is_none())
         };
         // Such a follower is not left behind when its log is full.
         let must_execute_all = |(&id, progress): (&MemberId, &Progress)| {
-            progress.reported.wants_snapshot == Some(NO_SNAPSHOT_HELPS) && self.responds(now, id)
+            progress.reported.wants_snapshot_after == Some(NO_SNAPSHOT_HELPS) && self.responds(now, id)
         };
         self.shortage(now).is_none()
             && self.log.configuration().is_quorum(has_spare_space)
@@ -207,7 +210,7 @@ impl<S: State> Leading<'_, S> {
         if let Some(due) = self.health.unfit_handover {
             return now >= due;
         }
-        let fails = |since: Time| now >= since + EXECUTION_FAILS_MAX;
+        let fails = |since: Time| now >= since + EXECUTION_FAILURE_TIMEOUT;
         self.health.execution_fails_since.is_some_and(fails) && now >= self.state.next_execution_handover
     }
 }

@@ -336,7 +336,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
             read_requests: Vec::new(),
             full: Full::default(),
             supports: Supports::default(),
-            wants_snapshot: None,
+            wants_snapshot_after: None,
             history_after: None,
             execution_fails: false,
             replicator_level: None,

@@ -146,7 +146,7 @@ fn responses(effects: Vec<Effect>) -> Responses {
                     read_requests: Vec::new(),
                     full: Full::default(),
                     supports: Supports::default(),
-                    wants_snapshot: None,
+                    wants_snapshot_after: None,
                     history_after: None,
                     execution_fails: false,
                     replicator_level: Some(LEVEL),

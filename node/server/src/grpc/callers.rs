@@ -8,7 +8,7 @@ use tonic::{Code, Extensions, Status};
 use crate::grpc::forward;
 
 /// Refuses clients for whom the port has no connections left.
-pub(crate) fn check(extensions: &Extensions, headers: &HeaderMap) -> Result<(), Status> {
+pub(crate) fn admit_connection(extensions: &Extensions, headers: &HeaderMap) -> Result<(), Status> {
     match Caller::of(extensions) {
         Some(caller) if forward::is_from_node(headers) => caller.identify(),
         Some(caller) if !caller.admit() => {

@@ -23,7 +23,7 @@ const ARRIVING_LONG_BYTES_MAX: usize = 16 << 20;
 /// The byte budgets of requests. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
-    pub(crate) arriving_calls: Arc<Budget>,
+    pub(crate) arriving_call_bytes: Arc<Budget>,
     pub(crate) arriving_streams: StreamBudgets,
     free: Arc<Semaphore>,
     free_for_streams: Arc<Semaphore>,
@@ -48,7 +48,7 @@ impl Limits {
     pub(crate) fn new(metrics: &Metrics) -> Self {
         let arriving = |max| Budget::new(max, &metrics.arriving_bytes, &metrics.arriving_evictions);
         Self {
-            arriving_calls: arriving(ARRIVING_CALL_BYTES_MAX),
+            arriving_call_bytes: arriving(ARRIVING_CALL_BYTES_MAX),
             arriving_streams: StreamBudgets {
                 short: arriving(ARRIVING_SHORT_BYTES_MAX),
                 long: arriving(ARRIVING_LONG_BYTES_MAX),

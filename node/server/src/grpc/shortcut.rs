@@ -93,8 +93,8 @@ where
             }
             return Box::pin(self.router.call(request));
         };
-        // The caller is checked before its message is read, so a client cannot avoid the check by holding the message back.
-        if let Err(status) = callers::check(request.extensions(), request.headers()) {
+        // The limit of connections is checked before the message is read, so a client cannot avoid it by holding the message back.
+        if let Err(status) = callers::admit_connection(request.extensions(), request.headers()) {
             return Box::pin(std::future::ready(Ok(status.into_http())));
         }
         match method {
@@ -158,7 +158,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
         check: ShortCheck,
     ) -> Result<Response<Body>, S::Error> {
         match messages
-            .into_body(&self.operations.limits.arriving_calls, check)
+            .into_body(&self.operations.limits.arriving_call_bytes, check)
             .await
         {
             Ok(body) => self.router.oneshot(request.map(|_| body)).await,

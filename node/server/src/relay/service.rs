@@ -70,7 +70,7 @@ fn admit(request: &http::Request<Body>) -> Result<(), Status> {
             message,
         ));
     }
-    callers::check(request.extensions(), request.headers())
+    callers::admit_connection(request.extensions(), request.headers())
 }
 
 impl Relay {

@@ -344,7 +344,7 @@ pub(crate) fn append_response_to_wire(
         executes_all: response.full.executes_all,
         feature_level_min: response.supports.min().get().into(),
         feature_level_max: response.supports.max().get().into(),
-        wants_snapshot_behind: response.wants_snapshot.map(u64::from),
+        wants_snapshot_behind: response.wants_snapshot_after.map(u64::from),
         execution_fails: response.execution_fails,
         history_after_log_index: response.history_after.map_or(0, u64::from),
         replicator_feature_level: level_to_wire(response.replicator_level),
@@ -387,7 +387,7 @@ pub(crate) fn append_response_from_wire(
             .ok()
             .filter(|&bytes| bytes > 0),
         supports: supports_from_wire(response.feature_level_min, response.feature_level_max)?,
-        wants_snapshot: response.wants_snapshot_behind.map(LogIndex),
+        wants_snapshot_after: response.wants_snapshot_behind.map(LogIndex),
         history_after: response
             .retain_all
             .then_some(LogIndex(response.history_after_log_index)),
@@ -677,7 +677,7 @@ mod tests {
                     executes_all: conflict.is_none(),
                 },
                 supports: Supports::REHEARSAL,
-                wants_snapshot: conflict.map(|conflict| conflict.previous),
+                wants_snapshot_after: conflict.map(|conflict| conflict.previous),
                 history_after: conflict.map(|conflict| conflict.hint.index),
                 execution_fails: conflict.is_some(),
                 replicator_level: conflict.map(|_| FeatureLevel::LATEST),

@@ -17,7 +17,7 @@ use crate::controller::view::pod::PodView;
 /// stored under another schema.
 const REPLACE_AFTER_MIN: Duration = Duration::from_mins(5);
 /// After a longer pause between two observations, the operator does not know how long a volume has been lost.
-const OBSERVED_EVERY: Duration = Duration::from_mins(1);
+const OBSERVATION_GAP_MAX: Duration = Duration::from_mins(1);
 
 /// An unavailable volume that a pod waits for.
 #[derive(Debug, Clone, Copy)]
@@ -74,12 +74,12 @@ impl Losses {
     ) -> BTreeMap<u32, u64> {
         let paused = self
             .updated
-            .is_none_or(|at| now.saturating_duration_since(at) > OBSERVED_EVERY);
-        if paused || !is_current || !has_quorum(raft) {
+            .is_none_or(|at| now.saturating_duration_since(at) > OBSERVATION_GAP_MAX);
+        if paused || !is_current || !has_ready_leader(raft) {
             self.since.clear();
         }
         self.updated = Some(now);
-        let is_lost = |node: &u32| is_current && has_quorum(raft) && lost(*node, observed).is_some();
+        let is_lost = |node: &u32| is_current && has_ready_leader(raft) && lost(*node, observed).is_some();
         self.since.retain(|node, _| is_lost(node));
         for node in observed.pods.keys().copied().filter(is_lost) {
             self.since.entry(node).or_insert(now);
@@ -91,7 +91,7 @@ impl Losses {
     }
 }
 
-fn has_quorum(raft: &RaftStatusView<'_>) -> bool {
+fn has_ready_leader(raft: &RaftStatusView<'_>) -> bool {
     raft.leader.is_some_and(|(_, status)| status.ready)
 }
 
@@ -118,7 +118,7 @@ pub(super) fn replace(desired: &Desired<'_>, observed: &Observed, raft: &RaftSta
     };
     let mut due = (1..=desired.replicas())
         .filter_map(|node| Some((node, lost(node, observed).filter(|lost| is_due(node, lost))?)));
-    let may_replace = has_quorum(raft) && !raft.is_changing() && has_free_machine(observed);
+    let may_replace = has_ready_leader(raft) && !raft.is_changing() && has_free_machine(observed);
     let Some((node, volume)) = due.next().filter(|_| may_replace) else {
         return Verdict::Pass;
     };

@@ -55,8 +55,8 @@ impl Endpoint<'_> {
         if is_out || self.now < FAULTS_END && random.random_bool(self.scenario.noise) {
             let retry_after = Kind::Later(Duration::from_millis(700));
             let kinds = [
-                Kind::Unreached,
-                Kind::Unreached,
+                Kind::Unanswered,
+                Kind::Unanswered,
                 Kind::Later(Duration::ZERO),
                 retry_after,
                 Kind::Fenced,
@@ -65,7 +65,7 @@ impl Endpoint<'_> {
             let why = "down".to_owned();
             return (
                 Err(Failed::new(kind, why)),
-                kind == Kind::Unreached && random.random_bool(0.3),
+                kind == Kind::Unanswered && random.random_bool(0.3),
             );
         }
         match self
@@ -76,7 +76,7 @@ impl Endpoint<'_> {
             None => (Ok(Executed::default()), false),
             Some(Poison::Rejected) => (Err(Failed::never("400")), false),
             Some(Poison::Fails) => (Err(Failed::later("500")), false),
-            Some(Poison::Hangs) => (Err(Failed::unreached("no answer")), true),
+            Some(Poison::Hangs) => (Err(Failed::unanswered("no answer")), true),
         }
     }
 }

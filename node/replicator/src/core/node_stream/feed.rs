@@ -56,8 +56,8 @@ pub(super) fn agree(
             )))
         }
         StartAction::Restore(StateSnapshot { position, size }) => {
-            let lacks_from = needs_state.then_some(log.base().index);
-            check_position(position, commit, lacks_from)
+            let snapshot_index_min = needs_state.then_some(log.base().index);
+            check_position(position, commit, snapshot_index_min)
                 .and_then(|()| IncomingSnapshot::new(position, size, config.execution.executor))
                 .map(Agreement::Snapshot)
                 .map_err(Rejected::Protocol)
@@ -149,7 +149,7 @@ fn take(
             operation.running_hash
         )));
     }
-    if let Err(problem) = previous.check_attributes(&operation) {
+    if let Err(problem) = previous.check_attributes_hash_and_time(&operation) {
         return Err(Rejected::Fatal(format!(
             "node {node} sent an operation that does not continue this replicator's log: {problem}; if the node's log is correct, and if \
              you can lose the history and parked operations that only this replicator has, and repeat its executions, start this \

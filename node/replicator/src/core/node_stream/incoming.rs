@@ -228,10 +228,10 @@ impl IncomingSnapshot {
 pub(super) fn check_position(
     position: OperationPosition,
     commit: OperationIndex,
-    lacks_from: Option<OperationIndex>,
+    snapshot_index_min: Option<OperationIndex>,
 ) -> anyhow::Result<()> {
     let index = position.index;
-    match lacks_from {
+    match snapshot_index_min {
         _ if index > commit => Ok(()),
         // The executor lacks operations that the log no longer has.
         Some(base) if index >= base => Ok(()),
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn only_snapshots_with_missing_operations_are_accepted() {
-        for (index, commit, lacks_from, is_useful) in [
+        for (index, commit, snapshot_index_min, is_useful) in [
             (8, 7, None, true),
             (7, 7, None, false),
             (8, 7, Some(3), true),
@@ -269,11 +269,11 @@ mod tests {
                 check_position(
                     position(index),
                     OperationIndex(commit),
-                    lacks_from.map(OperationIndex)
+                    snapshot_index_min.map(OperationIndex)
                 )
                 .is_ok(),
                 is_useful,
-                "{index} {commit} {lacks_from:?}"
+                "{index} {commit} {snapshot_index_min:?}"
             );
         }
     }

@@ -52,12 +52,12 @@ async fn serve(consumers: &ConsumerRouter, mut request: Request<Body>) -> Result
         .filter(|method| methods::exists(method));
     let method = method.ok_or_else(|| Status::unimplemented(""))?;
     let reading = async move {
-        callers::check(request.extensions(), request.headers())?;
+        callers::admit_connection(request.extensions(), request.headers())?;
         check_encoding(&request)?;
         let messages = Messages::of(&mut request);
         let own = consumers.node.core.published().member_id;
         let origin = Origin::of(&tonic::Request::from_http(request.map(drop)), own)?;
-        let message = messages.only(&consumers.limits.arriving_calls).await?;
+        let message = messages.only(&consumers.limits.arriving_call_bytes).await?;
         Ok::<_, Status>((methods::decode(method, message)?, origin))
     };
     let (request, origin) = reading

@@ -79,6 +79,7 @@ impl Slots {
         self.lease_timeout = Duration::from_millis(pulled.lease_timeout_milliseconds);
         for leased in pulled.leases {
             let token = leased.token;
+            // It names the queue. It is empty for operations without a subject, and if the whole log is one queue.
             let subject = leased.subject;
             // A queue has one lease at a time, so an earlier one is lost.
             let earlier = self.subjects.get(&subject);
@@ -130,7 +131,7 @@ impl Slots {
         }
     }
 
-    /// The entries for the next request. [`Slots::answered`] has to follow, unless there are none.
+    /// The entries for the next request. If there are any, and the request succeeds, call [`Slots::answered`].
     pub(super) fn take_acks(&mut self, now: Instant) -> Vec<Acknowledgement> {
         let mut acks = std::mem::take(&mut self.ended);
         self.extending.clear();
