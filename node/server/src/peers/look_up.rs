@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use raftlog_net::names::{Names, name_in};
-use raftlog_raft::membership::Member;
+use raftlog_raft::ids::MemberId;
+use raftlog_raft::membership::{Configuration, Member};
 use tokio::task::JoinSet;
 
 use crate::handle::Handle;
 use crate::peers::addresses::Addresses;
-use raftlog_core::Status;
 
 /// Time between lookups.
 const INTERVAL: Duration = Duration::from_mins(1);
@@ -33,7 +33,7 @@ pub(crate) async fn run(core: Handle, addresses: Arc<Addresses>) {
     let mut watch = core.watch();
     loop {
         let status = Arc::clone(&watch.borrow_and_update());
-        let all_resolved = look_up_all(&status, &addresses).await;
+        let all_resolved = look_up_all(&status.configuration, status.member_id, &addresses).await;
         let interval = if all_resolved { INTERVAL } else { INTERVAL_FAILING };
         let version = (status.cluster_id, status.configuration.version);
         tokio::select! {
@@ -48,11 +48,11 @@ pub(crate) async fn run(core: Handle, addresses: Arc<Addresses>) {
 }
 
 /// Looks up the names of all other members at the same time; whether all have an answer.
-async fn look_up_all(status: &Status, addresses: &Addresses) -> bool {
+async fn look_up_all(configuration: &Configuration, own: MemberId, addresses: &Addresses) -> bool {
     let mut lookups = JoinSet::new();
     let mut members: BTreeMap<_, Member> = BTreeMap::new();
-    for member in status.configuration.members() {
-        if member.id == status.member_id {
+    for member in configuration.members() {
+        if member.id == own {
             continue;
         }
         members.insert(member.id, member.clone());
@@ -74,9 +74,8 @@ async fn look_up_all(status: &Status, addresses: &Addresses) -> bool {
             continue;
         };
         all_resolved &= result.is_ok();
-        let member = members.remove(&id);
         if port == Port::Peer
-            && let Some(member) = member
+            && let Some(member) = members.remove(&id)
         {
             addresses.resolved(&member, result);
         }
@@ -101,5 +100,28 @@ async fn look_up(host: &str) -> anyhow::Result<()> {
             }
         },
         Err(error) => Err(anyhow!("the name cannot be resolved: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::{LogIndex, NodeNumber};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn lookup_of_the_address_for_clients_does_not_hide_the_result_for_peers() {
+        let member = Member {
+            id: MemberId::new(2).unwrap(),
+            node: NodeNumber::try_from(2_u64).unwrap(),
+            peer_address: "127.0.0.1:1".into(),
+            client_address: "localhost:1".into(),
+            voter: true,
+        };
+        let addresses = Addresses::default();
+        addresses.resolved(&member, Err(anyhow!("its earlier name had no address")));
+        let configuration = Configuration::new(LogIndex(1), vec![member]);
+        look_up_all(&configuration, MemberId::new(1).unwrap(), &addresses).await;
+        assert!(addresses.unreachable().is_empty());
     }
 }
