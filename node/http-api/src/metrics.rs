@@ -23,7 +23,7 @@ raftlog_metrics::declare! {
         pub(crate) following: Gauge = "raftlog_node_http_event_streams",
         /// Bytes of the HTTP API's budgets that are in use, for requests that are still arriving and operations that are not written yet
         pub(crate) buffered: Gauge = "raftlog_node_http_buffer_bytes",
-        /// Requests and responses of the HTTP API that were ended because they were slow, and others needed their memory
+        /// Requests and responses of the HTTP API that were slow, and were ended or lost their reserved memory because others needed it
         pub(crate) evicted: Counter = "raftlog_node_http_evictions",
     }
 }

@@ -78,7 +78,7 @@ impl Calls {
         request: &v1::ListSubjectsRequest,
     ) -> Result<(v1::ListSubjectsResponse, Share), Status> {
         let mut reserved: Option<Share> = None;
-        for _ in 0..PAGE_ATTEMPTS_MAX {
+        for attempt in 1..=PAGE_ATTEMPTS_MAX {
             let (upstream, length) = while_reserved(&mut reserved, self.open_page(request)).await?;
             let needed = memory_for(length);
             if let Some(mut share) = reserved.take().filter(|share| share.bytes() >= needed) {
@@ -90,6 +90,9 @@ impl Calls {
                 return Ok((upstream.page(length).await?, share));
             }
             drop(upstream);
+            if attempt == PAGE_ATTEMPTS_MAX {
+                break;
+            }
             let expected = (PAGE_HEADROOM * length).min(SUBJECTS_PAGE_BYTES_MAX);
             share.grow(memory_for(expected.max(length))).await;
             reserved = Some(share);
@@ -371,5 +374,25 @@ mod tests {
         });
         assert_eq!(waited, PATIENCE);
         assert_eq!(listed.unwrap().0.next.len(), PAGE_BYTES + 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn page_that_always_loses_its_memory_is_refused() {
+        let (calls, mut everything) = calls_without_memory(10 * PATIENCE).await;
+        let request = v1::ListSubjectsRequest::default();
+        let other_client = async {
+            loop {
+                while calls.budgets.long.waiting() == 0 {
+                    sleep(PATIENCE).await;
+                }
+                everything.shrink_to(0);
+                everything.grow(usize::MAX).await;
+            }
+        };
+        let listed = tokio::select! {
+            listed = calls.list_subjects(&request) => listed,
+            () = other_client => unreachable!("it never ends"),
+        };
+        assert_eq!(listed.unwrap_err().code(), Code::ResourceExhausted);
     }
 }
