@@ -6,8 +6,10 @@ base_commit() {
 }
 
 changed_files() { # BASE
+  # By default, git quotes names that are not ASCII, and no path would match them.
+  local git=(git -c core.quotePath=false)
   # The first push of a branch, and a forced push, have a base that the checkout lacks.
-  if git cat-file -e "$1^{commit}" 2>/dev/null; then git diff --name-only --no-renames "$1" --; else git ls-files; fi
+  if git cat-file -e "$1^{commit}" 2>/dev/null; then "${git[@]}" diff --name-only --no-renames "$1" --; else "${git[@]}" ls-files; fi
 }
 
 # Prints the paths that are nearer to a part than to the rest of its suite, as a regular expression.
@@ -90,6 +92,7 @@ common/time/src/lib.rs                  -                             planted:2o
 common/tls/src/lib.rs                   kubernetes_security:secur.*   kubernetes_others:rest        release
 operator/src/lease.rs                   kubernetes_operator:operators kubernetes_others:rest        fuzz
 tests/kubernetes/tests/main/copies.rs   -                             kubernetes_storage:copies.*   kubernetes_operator.*
+tests/support/src/harness.rs            -                             kubernetes_operator:life      fuzz
 tests/simulation/src/lib.rs             planted:.*                    -                             kubernetes.*
 sdk/python/pyproject.toml               -                             guides                        macos
 sdk/go/worker.go                        watermill                     -                             macos

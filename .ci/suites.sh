@@ -2,7 +2,7 @@
 
 # A row has a suite; the packages that it tests, together with all crates that they are built from; and its own paths.
 members=raft-operator,raft-node,raft-replicator
-on_kubernetes='charts/|deploy/(Dockerfile|samples/|[^/]*\.yaml)|tests/kubernetes/src/|\.ci/(cluster|node-fault)'
+on_kubernetes='charts/|deploy/(Dockerfile|samples/|[^/]*\.yaml)|tests/kubernetes/(src/|Cargo\.toml|tests/main/main\.rs)|tests/support/|\.ci/(cluster|node-fault)'
 # shellcheck disable=SC2034
 suites=(
   "kubernetes_operator $members $on_kubernetes"

@@ -9,9 +9,9 @@ permissions:
 
 jobs:
   all:
-    uses: ./.github/workflows/run.yaml
+    uses: ./.github/workflows/suites.yaml
     with:
-      command: .ci/run --all
+      all: true
   # A signature names the workflow that has the steps of its job, and any repository can call a reusable workflow with inputs of its own.
   # So these steps stand here, and this workflow must never get the trigger workflow_call.
   publish:
