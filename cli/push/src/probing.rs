@@ -120,7 +120,8 @@ impl Probing {
     }
 
     /// Notes that a request has failed in a way that points to the endpoint, which has asked for a wait of `retry_after`. Over
-    /// HTTP, such a request got no answer, or 401, 403, 404, 407, 429 or 502 to 504.
+    /// HTTP, such a request got no answer, or 401, 403, 404, 407, 429 or 502 to 504. A command points to the endpoint if it cannot be
+    /// started, exits with 126 or 127, or is killed at its timeout.
     pub(crate) fn failed(&mut self, now: Instant, turn: Turn, queue: &str, retry_after: Duration) -> Blame {
         self.failing.entry(queue.to_owned()).or_default();
         if self.failing.len() > FAILING_MAX {

@@ -16,7 +16,7 @@ use crate::keys::{Digest, KEY_AGE_MAX, KeyUse, Keys};
 const NOTE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The spared keys of one member. They were used before all keys of the table. The spared keys and the table together stay within the
-/// table's limit.
+/// table's limit. A snapshot does not contain them: a restart finds only those again that are forgotten while the log is replayed.
 #[derive(Debug, Default)]
 pub(crate) struct SparedKeys {
     /// The latest use of each key.
@@ -38,7 +38,8 @@ impl SparedKeys {
         self.uses.get(&key)
     }
 
-    /// Whether this member has not known the key for its whole life yet.
+    /// Whether this member has not known the key for its whole life yet. This matters only for a key that has expired by the time of the
+    /// log. Such a key still marks a repeat if it is young, and also alive by the slowest clock: see `LogState::key_use`.
     pub(crate) fn is_young(&self, used: &KeyUse) -> bool {
         used.first > self.aged
     }

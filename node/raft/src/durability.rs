@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::ids::{LogIndex, MemberId, Term};
 
-/// Raft's persistent state other than the log (Raft figure 2), and values that speed up recovery.
+/// Raft's persistent state other than the log (Raft figure 2), a commit index that speeds up recovery, and a timeout for leases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HardState {
     /// Highest term seen.
@@ -18,7 +18,8 @@ pub struct HardState {
     pub voted_for: Option<MemberId>,
     /// The commit index when this was written: recovery may apply entries that far without keeping undo records.
     pub commit: LogIndex,
-    /// The largest minimum election timeout that a leader has stated.
+    /// The largest minimum election timeout that a leader has stated. This member ignores candidates for at least that long after it has
+    /// heard a leader. The leader's lease relies on that, so the value has to survive a restart.
     pub leader_timeout_min: Duration,
 }
 
@@ -150,7 +151,8 @@ impl Durability {
         }
     }
 
-    /// Since when the disk has pending writes and has completed none.
+    /// Since when the disk has pending writes and has completed none. A member whose disk is stalled does not campaign, but a leader does
+    /// not step down for that alone: [`Durability::committed_unwritten_since`] decides that.
     pub fn waiting_since(&self) -> Option<Time> {
         let oldest = self.pending.front()?;
         Some(oldest.since.max(self.completed_at))

@@ -42,6 +42,9 @@ struct Kept<B> {
 }
 
 /// The batches for responses that want the same bytes. They go when this is dropped.
+///
+/// The HTTP API has a tail for each shared watch, whose responses have the same filter and format. The replicator has one tail with hashes
+/// and one without. Both have all operations, and each response applies its filter afterwards.
 #[derive(Debug)]
 pub struct Tail<B: TailBatch> {
     of: Arc<Tails<B>>,
@@ -100,6 +103,8 @@ impl<B: TailBatch> Tail<B> {
     }
 
     /// Like [`Self::find`]. If there is no such batch, `read` has to return the batch that begins after `after`.
+    ///
+    /// The replicator fills its tails only in this way. The HTTP API [pushes](Self::push) new batches, and reads only those that are gone.
     pub async fn find_or_read<E, F>(&self, after: u64, read: impl FnOnce() -> F) -> Result<Arc<B>, E>
     where
         F: Future<Output = Result<Arc<B>, E>>,

@@ -29,7 +29,10 @@ impl Consumer {
     }
 
     /// Scans up to `commit`, so that the position passes the operations that do not match. If the consumer has no workers, the new position
-    /// is stored only at [`IDLE_POSITION_INTERVAL`].
+    /// is stored only at [`IDLE_POSITION_INTERVAL`]. It counts as having workers while it is active, which lasts for
+    /// [`ACTIVE_FOR`](super::ACTIVE_FOR) after the last call of a worker, a retry or a drop.
+    ///
+    /// The epoch calls this for all consumers at its `POSITION_INTERVAL`, not for each commit.
     pub(crate) fn follow_commit(&mut self, now: Time, commit: OperationIndex) {
         self.scan_through(commit);
         if self.is_active() {
@@ -98,7 +101,7 @@ impl Consumer {
         let first_unexplained = parked.get(EXPLAINED_MAX);
         let mut rows = BTreeMap::new();
         for (subject, queue) in self.queues.all() {
-            // A queue stays open while it is leased or held, even if all its operations are done.
+            // A queue stays open while it is leased, or held until a command is committed, even if all its operations are done.
             if queue.next > queue.last {
                 continue;
             }
@@ -109,6 +112,7 @@ impl Consumer {
                     continue;
                 }
             );
+            // `next` and `time` are lower bounds: they need not be the index and the time of an operation of this queue.
             let mut row = Row {
                 next: queue.next,
                 time: queue.time,

@@ -33,12 +33,14 @@ pub(super) struct FeedPace {
 }
 
 impl FeedPace {
-    /// A client waits for an execution, and is likely to do so again.
+    /// A client waits for the execution of an operation or for its result, and is likely to do so again. Queries do not call this: they
+    /// prevent a delay only while they wait.
     pub(super) fn awaited(&mut self, now: Time) {
         self.awaited_until = now + AWAITED_FOR;
     }
 
-    /// Whether a report may be delayed now.
+    /// Whether the pace allows a report to be delayed now. `poll_feed` still reports at once if a query or another read waits for the
+    /// commit, or if a watch or the next outputs wait for it and the load is not high.
     pub(super) fn may_wait(&self, now: Time) -> bool {
         (self.awaited_until..self.next).contains(&now)
     }

@@ -1,6 +1,6 @@
 //! The runs that the executor holds. With `--execute-on leader` the driver revokes them when its node stops
-//! leading: the executor begins no further operation of them, and gets no new run until it has released all
-//! revoked runs.
+//! leading, leads in a new term, or disconnects: the executor begins no further operation of them, and gets no new
+//! run until it has released all revoked runs.
 
 use std::convert::Infallible;
 
@@ -21,6 +21,9 @@ pub(crate) struct Run {
 
 /// The permission to execute. The executor drops it to release the run or the epoch that it came with, after it has reported the executed
 /// operations.
+///
+/// An epoch is a period in which the executor `http` or `exec` executes without interruption, as in [`Parking`](crate::Parking). It is not
+/// the epoch of consumers.
 #[derive(Debug)]
 pub(crate) struct Permit {
     revoked: CancellationToken,
@@ -62,7 +65,8 @@ impl Default for HeldRuns {
 }
 
 impl HeldRuns {
-    /// Hands a run to the executor; `None` while it still holds revoked runs.
+    /// Hands a run to the executor; `None` while it still holds revoked runs. The core orders no run in that time, so the caller treats
+    /// `None` as a fatal error.
     pub(crate) fn hand_over(&self, run: crate::effect::Run) -> Option<Run> {
         let crate::effect::Run {
             operations,

@@ -1,8 +1,10 @@
-//! The layer that sees every request before the router does.
+//! The last layer before the router. It sees only gRPC calls that the guard has let pass, so the shortcut skips no check of that layer.
 //!
-//! For the service Operations, it admits the caller, and lets `intake` read the messages. The most frequent calls then take the *shortcut*:
-//! a short `SubmitClientRequest` or `Append` is decoded here and passed straight to the service, because tonic's router and codec take a
-//! quarter of the leader's time for such a call. All other requests, including every malformed one, go on to the router.
+//! For the service Operations, it refuses a client if all clients together have too many connections to the port, and lets `intake` read
+//! the messages. The most frequent calls then take the *shortcut*: a short `SubmitClientRequest` or `Append` is decoded here and passed
+//! straight to the service, because tonic's router and codec take a quarter of the leader's time for such a call. All other requests,
+//! including every malformed one, go on to the router. A message is [*short*](Messages::short) if it is the only one of its request, has at
+//! most 32 KiB, is not compressed, and has arrived in one frame.
 //!
 //! Calls of the service Consumers go straight to its server, which needs neither router nor codec.
 

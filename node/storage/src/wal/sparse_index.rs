@@ -1,5 +1,9 @@
-//! A sparse index of the positions of records. It tells the segment of a record, whose map leads to the record itself. Only without
-//! that map, as in version 0.2.0, does a read depend on the distance between entries.
+//! A sparse index of the positions of records. A record is a Raft entry in a node's log, and an operation in a replicator's log. In this
+//! file, an *entry* is always an [`IndexEntry`].
+//!
+//! The index tells the segment of a record, whose [map](super::maps) leads to the record itself. Only without that map does a read depend
+//! on the distance between entries. A segment has no map if version 0.2.0 wrote it, or if its map was not stored or is corrupt, until the
+//! verification has built one.
 
 /// The position of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,7 +119,8 @@ impl SparseIndex {
         self.find_first(index).map(|(_, at)| at)
     }
 
-    /// The position from which to read to find a record, and the first record at that position.
+    /// The position from which to read to find a record, and the first record at that position. The two belong together, so the size of
+    /// the log from there on can be divided by the number of its records.
     pub(crate) fn find_first(&self, index: u64) -> Option<(u64, Position)> {
         let after = self.entries.partition_point(|entry| entry.first <= index);
         let entry = self.entries.get(after.checked_sub(1)?)?;
@@ -128,7 +133,8 @@ impl SparseIndex {
         self.entries.get(after).map_or(u64::MAX, |entry| entry.first)
     }
 
-    /// The first index whose last version is in a later segment than this.
+    /// The first index whose last version is in a later segment than this. A read by the segment's map has to stop there, because the map
+    /// may still list records that were truncated and then written again in a later segment.
     pub(crate) fn bound_of_segment(&self, segment: u64) -> u64 {
         let after = self.entries.partition_point(|entry| entry.at.segment <= segment);
         self.entries.get(after).map_or(u64::MAX, |entry| entry.first)

@@ -49,7 +49,7 @@ impl Seen {
     }
 }
 
-/// Expected states: at most one for each object of a cluster.
+/// Expected states: at most one for each object. The task of each `RaftCluster` and of each `RaftConsumer` has its own expectations.
 #[derive(Debug, Clone, Default)]
 pub struct Expectations {
     by_target: BTreeMap<Target, (Expected, Instant)>,
