@@ -49,8 +49,13 @@ macro_rules! main {
 macro_rules! register {
     ($(#[$attribute:meta])* async fn $name:ident() $body:block) => {
         $(#[$attribute])*
-        #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-        async fn $name() $body
+        fn $name() {
+            // With one type for all tests, the runtime's generic code is compiled once, and not for each test.
+            let test: ::std::pin::Pin<Box<dyn ::std::future::Future<Output = ()>>> = Box::pin(async $body);
+            let mut runtime = ::tokio::runtime::Builder::new_multi_thread();
+            let runtime = runtime.worker_threads(2).enable_all().build();
+            runtime.expect("a runtime can be started").block_on(test);
+        }
         $crate::register!($name);
     };
     ($(#[$attribute:meta])* fn $name:ident() $body:block) => {
