@@ -3,24 +3,29 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use walkdir::{DirEntry, WalkDir};
+
 use crate::{flags, metrics, reasons};
 
 const BEGIN: &str = "<!-- generated: ";
 const BEGIN_END: &str = " -->\n";
 const END: &str = "<!-- end -->";
+/// Tools put the pages of other projects, and copies of ours, into directories with these names.
+const BUILD_DIRECTORIES: [&str; 4] = ["build", "dist", "node_modules", "target"];
 
-/// Every Markdown page that `.gitignore` does not exclude, relative to `root`. It needs neither git nor `.git`.
+/// Every Markdown page of the project, relative to `root`. It needs neither git nor `.git`.
 ///
 /// # Errors
 /// When a directory cannot be read, or there is no page.
 pub fn all(root: &Path) -> Result<Vec<PathBuf>, String> {
-    let files = ignore::WalkBuilder::new(root)
-        .hidden(false)
-        .parents(false)
-        .require_git(false)
-        .filter_entry(|entry| entry.file_name() != ".git")
-        .sort_by_file_path(Path::cmp)
-        .build();
+    let is_ours = |entry: &DirEntry| {
+        let name = entry.file_name().to_string_lossy();
+        entry.depth() == 0 || !(name.starts_with('.') || BUILD_DIRECTORIES.contains(&&*name))
+    };
+    let files = WalkDir::new(root)
+        .sort_by_file_name()
+        .into_iter()
+        .filter_entry(is_ours);
     let mut pages = Vec::new();
     for file in files {
         let file = file.map_err(|error| format!("cannot list the pages: {error}"))?;
