@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
-use tempfile::TempDir;
 use test_support::requirements;
 
 use crate::cluster::{Cluster, Options};
@@ -35,28 +35,26 @@ impl Version {
     }
 }
 
-/// The unpacked binaries of a version. They are deleted with this value.
-pub struct Released(TempDir);
+/// The directory with the unpacked binaries of a version.
+pub struct Released(PathBuf);
 
 impl Released {
-    /// Unpacks `raft-node`, `raft-replicator`, `raftctl` and `key-value`. Skips the test if the host does not have them.
+    /// Unpacks `raft-node`, `raft-replicator`, `raftctl` and `key-value` next to the test binary, unless an earlier test has done so. Skips
+    /// the test if the host does not have them.
     pub fn unpack(version: Version) -> Self {
+        static UNPACKING: Mutex<()> = Mutex::new(());
         let releases = std::env::var_os(RELEASED)
             .unwrap_or_else(|| requirements::skip(&format!("{RELEASED} is not set")));
-        let packed = Path::new(&releases).join(version.commit()).join("bin");
-        let xz = requirements::binary("xz");
-        let released = Self(tempfile::tempdir().expect("a temporary directory"));
-        for name in ["raft-node", "raft-replicator", "raftctl", "key-value"] {
-            let binary = released.path(name);
-            // xz creates the binary. If this process did, the child of another test could inherit it open for writing: ETXTBSY.
-            let copy = binary.with_extension("xz");
-            fs::copy(packed.join(name).with_extension("xz"), &copy)
-                .unwrap_or_else(|error| panic!("cannot copy {name}.xz from {}: {error}", packed.display()));
-            let unpacked = Command::new(&xz).arg("--decompress").arg(copy).status();
-            assert!(unpacked.expect("xz starts").success(), "cannot unpack {name}");
-            fs::set_permissions(binary, fs::Permissions::from_mode(0o755)).expect("the binary exists");
+        let test = std::env::current_exe().expect("the test's own path");
+        let directory = test.with_file_name(format!("released-{}", version.commit()));
+        let _turn = UNPACKING.lock().unwrap_or_else(PoisonError::into_inner);
+        if !directory.exists() {
+            unpack_into(
+                &directory,
+                &Path::new(&releases).join(version.commit()).join("bin"),
+            );
         }
-        released
+        Self(directory)
     }
 
     /// Starts a cluster that this version has founded, and that can still return to it, because it has its feature level.
@@ -85,8 +83,32 @@ impl Released {
 
     /// Returns the path of a binary, such as `raft-node`.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
+        self.0.join(name)
     }
+}
+
+/// Creates `directory` with all binaries at once, so that a run that is interrupted leaves no incomplete one.
+fn unpack_into(directory: &Path, packed: &Path) {
+    let xz = requirements::binary("xz");
+    let parent = directory.parent().expect("it is next to the test");
+    let partial = tempfile::tempdir_in(parent).expect("a temporary directory");
+    for name in ["raft-node", "raft-replicator", "raftctl", "key-value"] {
+        let binary = partial.path().join(name);
+        // xz creates the binary. If this process did, the child of another test could inherit it open for writing: ETXTBSY.
+        let copy = binary.with_extension("xz");
+        fs::copy(packed.join(name).with_extension("xz"), &copy)
+            .unwrap_or_else(|error| panic!("cannot copy {name}.xz from {}: {error}", packed.display()));
+        let unpacked = Command::new(&xz).arg("--decompress").arg(copy).status();
+        assert!(unpacked.expect("xz starts").success(), "cannot unpack {name}");
+        fs::set_permissions(binary, fs::Permissions::from_mode(0o755)).expect("the binary exists");
+    }
+    // This fails if another test process was quicker.
+    let renamed = fs::rename(partial.path(), directory);
+    assert!(
+        directory.exists(),
+        "cannot create {}: {renamed:?}",
+        directory.display()
+    );
 }
 
 /// Kills all members, and starts them with the binaries under test.

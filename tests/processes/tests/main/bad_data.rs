@@ -22,7 +22,8 @@ async fn restart(cluster: &mut Cluster, program: &str, node: u32) -> Finished {
 #[test_support::test]
 async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    for program in ["raft-node", "raft-replicator"] {
+    let mut refusals = Vec::new();
+    for (program, spare_ports) in [("raft-node", [0, 1]), ("raft-replicator", [2, 3])] {
         let running = if program == "raft-node" {
             cluster.node(1)
         } else {
@@ -32,7 +33,7 @@ async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
         let directory = running.directory().display().to_string();
         // The second process has different ports, so that only the directory is shared.
         let mut arguments = running.arguments().to_vec();
-        let free = [0, 1].map(|number| format!("127.0.0.1:{}", cluster.spare_port(number)));
+        let free = spare_ports.map(|number| format!("127.0.0.1:{}", cluster.spare_port(number)));
         for (flag, address) in ["--listen", "--http-listen"].into_iter().zip(free) {
             let position = arguments
                 .iter()
@@ -40,9 +41,13 @@ async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
                 .expect("the flag is given");
             arguments[position + 1] = address;
         }
-        let second = process::run(binaries::path(program), &arguments, b"").await;
-        second.expect(1, &[&directory, &holder]);
+        refusals.push(async move {
+            let second = process::run(binaries::path(program), &arguments, b"").await;
+            second.expect(1, &[&directory, &holder]);
+        });
     }
+    // Each first waits for the holder to end.
+    futures::future::join_all(refusals).await;
     cluster
         .submit(1, "still here")
         .await
