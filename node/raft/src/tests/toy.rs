@@ -150,8 +150,8 @@ impl ReplicatedState {
 }
 
 #[derive(Debug, Error)]
-#[error("entry {0} does not continue the operations of the log")]
-pub(super) struct Mismatch(LogIndex);
+#[error("{0:?} does not continue the operations of the log")]
+pub(super) struct Mismatch(Entry);
 
 /// The state at the end of a log.
 #[derive(Debug)]
@@ -198,7 +198,7 @@ impl log::State for LogState {
         if entry.follows(self.latest.operation_index, self.latest.running_hash) {
             Ok(())
         } else {
-            Err(Mismatch(entry.log_index))
+            Err(Mismatch(entry.clone()))
         }
     }
 
