@@ -1,5 +1,6 @@
 //! Clusters elect, commit and execute in a single thread, with the same events for the same seed.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_core::Bounds;
@@ -85,18 +86,43 @@ fn core_of_consumers_keeps_its_rules_under_faults() {
     assert_eq!(unseen_of_consumers(&coverage, &needs_cluster), []);
 }
 
-/// The first seeds have seen everything. After a change of the simulator, further seeds take their place.
+/// The first seeds have seen everything. After a change of the simulator, further seeds take their place, which can take minutes. Then
+/// copy the seeds that the test prints with `--nocapture`.
 #[test]
 fn consumers_keep_their_rules_in_clusters_with_faults() {
+    const FIRST_SEEDS: &[u64] = &[54, 72, 78];
     let options = |seed| Options::draw(seed).with_consumers();
-    let mut runs = [54, 72, 78].into_iter().chain(0..600).filter_map(options);
-    let mut coverage = Coverage::default();
-    while let unseen @ [_, ..] = &unseen_of_consumers(&coverage, &[])[..] {
-        let options = runs.next().unwrap_or_else(|| panic!("never occurs: {unseen:?}"));
-        coverage.add(&run(&options).coverage);
+    let mut candidates = FIRST_SEEDS.iter().copied().chain(0..600).filter_map(options);
+    let mut runs = BTreeMap::new();
+    while let unseen @ [_, ..] = &unseen_in(&runs)[..] {
+        let options = candidates
+            .next()
+            .unwrap_or_else(|| panic!("never occurs: {unseen:?}"));
+        runs.entry(options.seed).or_insert_with(|| run(&options).coverage);
     }
+    println!("these seeds are enough: {:?}", needed_seeds(runs));
     let options = options(0).expect("the seed has consumers");
     assert_eq!(run(&options).trace, run(&options).trace);
+}
+
+/// The events of consumers that none of these runs, by seed, has seen.
+fn unseen_in(runs: &BTreeMap<u64, Coverage>) -> Vec<Seen> {
+    let mut coverage = Coverage::default();
+    for of_run in runs.values() {
+        coverage.add(of_run);
+    }
+    unseen_of_consumers(&coverage, &[])
+}
+
+/// Leaves out each seed that has seen nothing that the remaining ones have not.
+fn needed_seeds(mut runs: BTreeMap<u64, Coverage>) -> Vec<u64> {
+    for seed in Vec::from_iter(runs.keys().copied()) {
+        let coverage = runs.remove(&seed).expect("the seed is a key");
+        if !unseen_in(&runs).is_empty() {
+            runs.insert(seed, coverage);
+        }
+    }
+    runs.into_keys().collect()
 }
 
 fn unseen_of_consumers(coverage: &Coverage, exceptions: &[Seen]) -> Vec<Seen> {
