@@ -55,7 +55,8 @@ impl MemoryFile {
             self.given_up.remove(&sector);
         }
         if self.shown.len() < end {
-            self.shown.resize(end, 0);
+            // In a debug build, this is many times faster than `resize`.
+            self.shown.extend_from_slice(&vec![0; end - self.shown.len()]);
         }
         if let Some(part) = self.shown.get_mut(offset..end) {
             part.copy_from_slice(data);

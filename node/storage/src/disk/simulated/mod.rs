@@ -169,8 +169,7 @@ impl MemoryDisk {
                 if coin(random) {
                     let linked = self.files.get(file).is_some_and(|file| file.linked);
                     self.files.insert(*file, MemoryFile::empty(linked));
-                    let mut whole = head.to_vec();
-                    whole.resize(position(*length), 0);
+                    let whole = new_file(head, position(*length));
                     let part = whole.get(..part_of(whole.len(), random)).unwrap_or_default();
                     self.files.entry(*file).or_default().write(0, part);
                 }
@@ -220,8 +219,7 @@ impl MemoryDisk {
             }
             Op::Create { file, head, length } => {
                 self.reserve(*file, position(*length), op)?;
-                let mut shown = head.to_vec();
-                shown.resize(position(*length), 0);
+                let shown = new_file(head, position(*length));
                 self.files.insert(*file, MemoryFile::durable(shown));
             }
             Op::Fill { file, from, to } => {
@@ -331,6 +329,14 @@ fn part_of(length: usize, random: &mut dyn Rng) -> usize {
 fn below(random: &mut dyn Rng, bound: usize) -> usize {
     let bound = u64::try_from(bound.max(1)).unwrap_or(u64::MAX);
     usize::try_from(random.next_u64() % bound).unwrap_or(0)
+}
+
+/// The content of a new file: `head`, and then zeros. `Vec::resize` would write each zero by itself in a debug build.
+fn new_file(head: &[u8], length: usize) -> Vec<u8> {
+    let mut content = vec![0; length];
+    let kept = head.len().min(length);
+    content[..kept].copy_from_slice(&head[..kept]);
+    content
 }
 
 fn position(offset: u64) -> usize {
