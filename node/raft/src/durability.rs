@@ -158,7 +158,8 @@ impl Durability {
         Some(oldest.since.max(self.completed_at))
     }
 
-    /// The commit index has advanced to `index`.
+    /// Records that the commit index has advanced to `index`. Each pending write that ends at or before `index` keeps the time at which
+    /// that first held, which shows how far this disk lags behind those of the quorum.
     pub fn committed(&mut self, index: LogIndex, now: Time) {
         let end = self.pending.partition_point(|pending| pending.last <= index);
         let new = self.pending.range_mut(..end).rev();

@@ -40,8 +40,8 @@ pub enum Effect<E, T, X> {
     /// Respond to a membership change with the final configuration, which is committed; to a dry run, with the
     /// configuration that the change would produce.
     MembershipChanged(RequestId, Result<Configuration, ChangeRefusal>),
-    /// Respond to a ReadIndex request: a read is linearizable once this member has committed that operation index.
-    /// `None`: there is no leader to ask.
+    /// Respond to a ReadIndex request: a read is linearizable once this member has committed that operation index. `None` rejects the read:
+    /// no leader is known, the leader has changed or has not answered in time, or too many reads are pending.
     ReadReady(RequestId, Option<OperationIndex>),
     /// Read entries from disk, at least one; then pass them to [`crate::Raft::entries_read`].
     ReadEntries {

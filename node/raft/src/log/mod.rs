@@ -22,7 +22,7 @@ const SPANS_CAPACITY_FACTOR: usize = 2;
 struct Span {
     first: LogIndex,
     term: Term,
-    /// Operation index of the first entry.
+    /// The index of the last operation through the entry `first`. If that entry has no operations, this is the last operation before it.
     operation_index: OperationIndex,
     /// Operations in each later entry; at least 1.
     width: u64,
@@ -238,7 +238,7 @@ impl<S: State> Log<S> {
         self.recent.push_back(entry);
     }
 
-    /// Truncates the log from that index on, and rewinds the replicated state.
+    /// Drops the entry at `from` and all later entries, and rewinds the replicated state. None of them may be committed.
     pub fn truncate(&mut self, from: LogIndex) {
         assert!(
             from > self.committed,
@@ -281,8 +281,8 @@ impl<S: State> Log<S> {
         self.state.commit(count, through);
     }
 
-    /// Evicts the oldest cached entries beyond the memory limit; entries after `through` and uncommitted entries
-    /// stay.
+    /// Evicts the oldest cached entries while the cache exceeds its limit. Only committed entries up to and including `through` are
+    /// evicted. The caller passes the last index on disk, because an evicted entry has to be read from there.
     pub fn evict(&mut self, through: LogIndex) {
         let through = through.min(self.committed);
         while self.recent_bytes > self.recent_bytes_max {

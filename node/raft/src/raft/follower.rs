@@ -38,8 +38,8 @@ pub(super) struct FollowerState {
     verified: LogIndex,
     /// The latest round whose response waits for the disk: for its entries or for the timeout that it stated.
     pending_round: Option<u64>,
-    /// Once the log is on disk up to here, it contains everything that was committed when the leader reported this: no
-    /// acknowledged entry is missing.
+    /// The end of the verified log when it first included a commit index of the leader's own term. Once the log is on disk through this
+    /// index, it has every entry that was committed with this member's acknowledgement, and the member is no longer suspect.
     complete_at: Option<LogIndex>,
 }
 

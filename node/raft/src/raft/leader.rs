@@ -23,18 +23,22 @@ use crate::message::Full;
 #[derive(Debug)]
 pub(super) struct LeaderState {
     pub(super) elected_by: ElectedBy,
+    /// The progress of every other member, learners included. The leader itself has no record. A removed member keeps its record until it
+    /// has been sent the commit of its removal, or has stopped responding.
     pub(super) peers: BTreeMap<MemberId, Progress>,
     pub(super) heartbeat_due: Time,
     /// Members that have reported a full disk or log.
     pub(super) full_members: BTreeMap<MemberId, Full>,
-    /// The smallest reserve of another voter for a full disk, as a weight of entries.
+    /// The smallest reserve of another voter for a full disk, as a weight of entries. It is `usize::MAX` while no voter has reported a
+    /// reserve.
     pub(super) smallest_reserve: usize,
     /// The weight of the committed entries that a quorum of members with space still lacks, because full members have acknowledged them
-    /// first.
+    /// first. It is `usize::MAX` if those entries are no longer all in memory, so that their weight is unknown.
     pub(super) claimed_reserve: usize,
     /// The earliest time at which this leader hands over because its replicator does not execute.
     pub(super) next_execution_handover: Time,
-    /// The last round that was sent.
+    /// The number of the last round that was sent. A round's number is its send time in microseconds, or the previous number plus one if
+    /// that is higher. Before the first round, this is the time of the election.
     pub(super) round: u64,
     /// The largest difference between a round's number and its send time, in microseconds.
     rounds_ahead: u64,
@@ -162,7 +166,7 @@ impl LeaderState {
         self.round + 1
     }
 
-    /// When the first follower has to be sent this commit index.
+    /// The earliest time at which any follower is due a message with this commit index, or with entries that were delayed.
     pub(super) fn commit_notice_due(&self, commit: LogIndex) -> Time {
         let times = self
             .peers

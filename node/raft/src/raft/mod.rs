@@ -89,7 +89,7 @@ struct Unwritten<A: Application> {
     truncate_from: Option<LogIndex>,
     entries: Vec<A::Entry>,
     hard_state_changed: bool,
-    /// The commit index in the last write: at most that of the log.
+    /// The commit index in the last write that was issued, which may not be on disk yet. It is at most that of the log.
     persisted_commit: LogIndex,
     /// Messages that wait for a write, in order.
     messages: VecDeque<(Ticket, MessageOf<A>)>,
@@ -287,7 +287,7 @@ impl<A: Application> Raft<A> {
         self.leader.is_some() && heard
     }
 
-    /// Whether this member holds a lease: no other member can have been elected until `now`.
+    /// Whether this member leads and holds a lease at `now`, so that no other member can have been elected yet.
     pub fn has_lease(&self, now: Time) -> bool {
         let end = self.leading().and_then(|leading| leading.lease_end());
         end.is_some_and(|end| now < end)
@@ -448,7 +448,8 @@ impl<A: Application> Raft<A> {
         self.hand_over_if_impaired(now);
     }
 
-    /// Reports whether the own replicator must execute every operation. While the log is full, a leader then rejects proposals.
+    /// Reports whether the own replicator must execute every operation. While this member responds with a full log, its leader then rejects
+    /// proposals instead of leaving the member behind, even if a quorum has space.
     pub fn set_executes_all(&mut self, executes_all: bool) {
         self.health.full.executes_all = executes_all;
     }
@@ -492,7 +493,8 @@ impl<A: Application> Raft<A> {
         self.integrity.corrupt.as_deref()
     }
 
-    /// Takes the running hash that was read from disk for [`Effect::ReadHash`].
+    /// Takes the running hash that was read from disk for [`Effect::ReadHash`]. `member` has asked for the comparison and sent `theirs`,
+    /// and `own` is the hash that was read.
     pub fn hash_read(&mut self, now: Time, member: MemberId, theirs: Comparison, own: u64) {
         self.expire(now);
         // The log may have been truncated meanwhile.

@@ -246,8 +246,8 @@ impl Progress {
         }
     }
 
-    /// The entry after which the leader can send this follower entries. That is the leader's `base`, or the `start` of the leader's log on
-    /// disk if the follower keeps its whole log.
+    /// The leader can send this follower only entries after the returned index; for earlier entries, the follower needs a snapshot. The
+    /// index is the leader's `base`, or the `start` of the leader's log on disk if the follower keeps its whole log.
     pub(super) fn floor(&self, base: LogIndex, start: LogIndex) -> LogIndex {
         if self.reported.history_after.is_some() {
             start
@@ -272,12 +272,13 @@ impl Progress {
         Some((known.position, Some(known.running_hash)))
     }
 
-    /// Whether it responded to this leader within that time.
+    /// Whether the follower has acknowledged a round that was sent less than `within` ago. The time at which its response arrived does not
+    /// count.
     pub fn is_responsive(&self, now: Time, within: Duration) -> bool {
         self.has_answered() && now < self.acknowledged.at + within
     }
 
-    /// Whether it has ever responded to this leader.
+    /// Whether the follower has acknowledged a round of this leader. A response with `NO_ROUND` does not count.
     pub fn has_answered(&self) -> bool {
         self.acknowledged.round != NO_ROUND
     }

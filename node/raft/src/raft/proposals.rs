@@ -77,7 +77,8 @@ impl<A: Application> Raft<A> {
     }
 
     /// Until when the runtime should keep proposals from this leader, if at all: for the level of a new cluster, until a raise is
-    /// committed, or until a quorum has reported whether its disks are full.
+    /// committed, or until a quorum has reported whether its disks are full. `None` means that proposals need not wait. `Time::NEVER` means
+    /// that they wait for an event and not for a time, so the runtime has to ask again after other events.
     pub fn proposals_wait_until(&self, now: Time) -> Option<Time> {
         if self.leading()?.awaits_reserves() || self.is_raising() {
             return Some(Time::NEVER);
@@ -96,7 +97,8 @@ impl<A: Application> Raft<A> {
         self.leading().is_some_and(|leading| leading.has_spare_space(now))
     }
 
-    /// The weight of the entries that this leader may still append.
+    /// The weight of the entries that this leader may still append; 0 if this member does not lead. `Raft::append` does not enforce the
+    /// limit.
     pub fn memory_left(&self) -> usize {
         self.leading().map_or(0, |leading| leading.memory().left)
     }

@@ -43,6 +43,8 @@ impl<A: Application> Raft<A> {
             .is_ok_and(|target| target != self.config.id)
     }
 
+    /// Begins a transfer to `target`. A requested transfer has the `id` of its request. If the leader hands over by itself, `why` is the
+    /// reason for the notice.
     pub(super) fn start_transfer(
         &mut self,
         now: Time,
