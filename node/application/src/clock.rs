@@ -163,7 +163,7 @@ impl Clocks {
         }
     }
 
-    /// The clock that gives operations their time. It is not before its last operation.
+    /// The clock that gives operations their time. It is never behind the time of the last operation in the log.
     fn of_log(&self, now: Time, medians: Medians) -> Offset {
         let trusted = self.trusted.unwrap_or(medians.lower);
         // A trusted clock that is ahead of the medians may have been wrong from the start. It counts only as far as the log has used it.

@@ -65,7 +65,8 @@ pub struct KeyUse {
 }
 
 impl KeyUse {
-    /// Whether a submission at `time` keeps the key.
+    /// Whether the key is younger than `KEY_AGE_MAX` at `time`. A submission makes the table forget the keys that are not alive at its
+    /// time.
     pub fn is_alive(&self, time: UnixMicros) -> bool {
         time - self.time < KEY_AGE_MAX
     }

@@ -144,7 +144,8 @@ pub enum Refusal {
     DiskFull,
     /// The log has reached its limit and cannot be compacted yet.
     LogFull,
-    /// The length of the operation or of the client ID is out of bounds.
+    /// The length of the operation or of the client ID is out of bounds, or the `unchanged_since` of a condition is above the last
+    /// operation of the log.
     InvalidOperation(&'static str),
     /// The session was evicted or never opened.
     SessionExpired,
@@ -172,7 +173,8 @@ pub enum Refusal {
     KeyReused(OperationIndex),
     /// New idempotency keys arrive faster than old keys may be evicted. There is space again after [`crate::keys::KEY_STEP`].
     KeysFull,
-    /// The proposal was appended, and this member lost leadership before it was committed.
+    /// The outcome is unknown: the proposal may have been appended, and may still be committed. Usually this member has lost leadership
+    /// while the proposal waited.
     LeadershipLost,
 }
 

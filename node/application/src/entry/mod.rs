@@ -103,12 +103,14 @@ pub struct SessionStamp {
     pub client_id: Arc<str>,
     /// The client's number for the operation.
     pub sequence: u64,
-    /// The client no longer needs the responses through this sequence.
+    /// The client no longer needs the responses up to and including this sequence. The value 0 acknowledges nothing, not even the sequence
+    /// 0.
     pub acknowledged_through: u64,
 }
 
 impl Payload {
-    /// The last operation and the hashes there, if this follows the operation `after` with the hashes `before`.
+    /// Returns the last operation index and the hashes after an entry of `term` with this payload. `after` is the last operation before
+    /// that entry, and `before` has the hashes there. A payload without operations returns both unchanged.
     pub(crate) fn continued(
         &self,
         term: Term,

@@ -28,6 +28,7 @@ enum Admission {
     RepeatsSequence(OperationIndex, FirstCopy),
     /// The proposal has the key and the content of that submission.
     RepeatsKey(KeyUse),
+    /// A retry would be refused too. The answer waits until that is certain, as the module `waiting` describes.
     RefuseForGood(FinalRefusal),
 }
 
@@ -61,7 +62,8 @@ impl Replica {
         }
     }
 
-    /// Decides all proposals of a request, with what the replicator has found about their conditions.
+    /// Decides all proposals of a request, with what the replicator has found about their conditions. `searched` is `None` if no lookup was
+    /// needed, or if none has succeeded. A condition that needs one then cannot be decided, and its proposal is refused.
     pub(super) fn decide(&mut self, now: Time, request: Request, searched: Option<&Searched>) {
         let time = self.next_time(now);
         let stream = request.stream;
@@ -151,7 +153,8 @@ impl Replica {
         self.pause().map_or(Ok(()), |why| Err(Refusal::NotAppended(why)))
     }
 
-    /// Decides about a proposal, and gives it the session ID that its entry has to carry.
+    /// Decides about a proposal, and gives it the session ID that its entry has to carry. `time` is the time that its operations would get.
+    /// An `Err` is answered at once, whereas `Admission::RefuseForGood` may have to wait.
     fn admit(
         &self,
         now: Time,

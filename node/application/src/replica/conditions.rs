@@ -167,7 +167,8 @@ impl Replica {
         }
     }
 
-    /// Checks conditions, and returns `None` if all hold. A condition that fails takes precedence over those that cannot be decided.
+    /// Checks conditions. Returns `Ok(None)` if all hold, `Ok(Some(_))` for a refusal that a retry would not change, and `Err` if a lookup
+    /// is missing, so that a retry may succeed. A condition that fails takes precedence over those that cannot be decided.
     pub(super) fn check_conditions(
         &self,
         conditions: &[Condition],

@@ -45,7 +45,8 @@ impl Replica {
     }
 
     /// Like [`Replica::mark_execution`], with the set that the replicator has parked, dropped or skipped by then. If that differs from the
-    /// replicated set, a mark is appended even without progress. Returns whether the log has the set now.
+    /// replicated set, a mark is appended even without progress. Returns whether the log has the set now, committed or not. So the result
+    /// may be true although nothing was appended.
     pub fn mark_parking(&mut self, now: Time, through: OperationIndex, set: &ParkedSet) -> bool {
         self.raft.expire(now);
         let state = self.state();

@@ -16,8 +16,8 @@ impl Replica {
         (self.is_leader() && self.state().feature_level >= FeatureLevel::OUTPUTS).then_some(appended)
     }
 
-    /// Appends the outputs that follow the number `after`, if they are the next and this leader need not wait. Returns whether it did.
-    /// Outputs get no more space than operations of clients.
+    /// Appends outputs if the log has exactly `after` outputs so far and this leader need not wait. `after` counts outputs, and is no
+    /// operation index. Returns whether they were appended. Outputs get no more space than operations of clients.
     pub fn append_outputs(&mut self, now: Time, after: u64, outputs: &Operations) -> bool {
         self.raft.expire(now);
         if self.appends_outputs_after() != Some(after)

@@ -23,7 +23,8 @@ pub(super) struct Repeats {
     on_disk: BTreeMap<RequestId, (Repeat, Operations)>,
     /// The operations that wait for the replicator, with the hash of their data.
     compacted: BTreeMap<RequestId, (Repeat, u64)>,
-    /// The later proposals of each stream with such an operation, in order.
+    /// The later proposals of each stream with such an operation, in order. A stream waits exactly while it has a queue here, even an empty
+    /// one.
     pub(super) held_back: BTreeMap<StreamId, VecDeque<Proposal>>,
 }
 

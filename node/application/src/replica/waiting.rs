@@ -34,7 +34,7 @@ pub(super) struct Waiting {
 #[derive(Debug)]
 pub(super) struct FinalRefusal {
     pub(super) refusal: Refusal,
-    /// The refusal holds once this operation is committed.
+    /// The refusal holds once this operation is committed. It is 0 if the refusal depends on no operation.
     pub(super) rests_on: OperationIndex,
 }
 
@@ -162,6 +162,7 @@ fn answer(id: RequestId, result: Result<Committed, Refusal>) -> Effect {
     Effect::Application(ClientEffect::Answer(id, result))
 }
 
+/// The answer for the committed entry at `at`. It names the first operation of the entry, whereas `Entry::operation_index` is the last.
 fn committed_at(log: &Log, at: LogIndex) -> Committed {
     let (operation_index, time) = if let Some(Entry {
         operation_index: last,

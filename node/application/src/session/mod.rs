@@ -98,8 +98,11 @@ pub struct Undo {
     remembers_from: u64,
     /// Sequences below this sequence are acknowledged by the change.
     unacknowledged_from: u64,
+    /// The sequence whose answer the change has added, if any.
     inserted: Option<u64>,
+    /// The answers that the change has made the session forget. They may include the answer for `inserted`.
     dropped: Vec<(u64, OperationIndex)>,
+    /// The least recently used session, if it had to make space for this new session.
     evicted: Option<(Arc<str>, Session)>,
 }
 
@@ -178,7 +181,7 @@ impl Sessions {
         self.len() == 0
     }
 
-    /// The lowest sequence that a session remembers.
+    /// The lowest sequence for which a session has an answer. Lower sequences need not be forgotten: they may never have been appended.
     pub(crate) fn lowest_sequence(&self, client_id: &str) -> Option<u64> {
         self.by_id.get(client_id)?.answers.first()
     }
@@ -208,7 +211,8 @@ impl Sessions {
         self.record(client_id, at, None, 0)
     }
 
-    /// Applies an operation with that stamp, appended at log index `at` as operation `index`.
+    /// Applies the entry at log index `at` with that stamp. `index` is the first operation of the entry, and becomes the answer for the
+    /// sequence.
     pub fn append(&mut self, stamp: &SessionStamp, at: LogIndex, index: OperationIndex) -> Undo {
         self.record(
             Arc::clone(&stamp.client_id),
