@@ -18,7 +18,8 @@ pub struct OpId(pub u64);
 pub struct Append<R: Record> {
     /// Removes all records from this index on.
     pub truncate_from: Option<R::Index>,
-    /// Consecutive records. The first follows the last remaining record.
+    /// Consecutive records. The first follows the last remaining record, or the compacted index if none remains. An empty log
+    /// that was never compacted may begin at any index above 0.
     pub records: Vec<R>,
     /// Replaces the previous state. For Raft, it contains the term and the vote.
     pub state: Option<Bytes>,
@@ -85,8 +86,8 @@ pub enum WalEvent<R> {
         /// Consecutive records, starting with the first that was requested.
         records: Vec<R>,
     },
-    /// The disk is full. The log uses the preallocated space and its reserve, and then appends wait until
-    /// [`Wal::retry`](super::Wal::retry) leads to `Full(false)`.
+    /// With `true`, the disk has become full. The log uses the preallocated space and its reserve, and then appends wait until
+    /// [`Wal::retry`](super::Wal::retry) leads to `Full(false)`, which says that the disk has space again.
     Full(bool),
     /// The change of [`Wal::repaired`](super::Wal::repaired) is on disk.
     Repaired,

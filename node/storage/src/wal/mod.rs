@@ -50,6 +50,7 @@ enum Purpose {
     Write,
     Preallocate(Preallocation),
     CreateReserve,
+    /// Bytes of a segment, for the read with this ID.
     Read(u64),
     /// This block of the map of a segment, for a read.
     ReadMap {
@@ -57,6 +58,7 @@ enum Purpose {
         segment: u64,
         block: Block,
     },
+    /// The map of the segment with this sequence.
     StoreMap(u64),
     RemoveMap,
     RemoveSuspect,
@@ -90,6 +92,7 @@ pub struct Wal<R> {
     owner: u64,
     directory: String,
     sizes: Sizes,
+    /// The last batch that was built, which the next batch continues. Unlike `fsynced`, it may not be on disk yet.
     link: Link,
     allocator: SegmentAllocator,
     reserve: ReserveSegment,
@@ -301,9 +304,10 @@ impl<R: Record> Wal<R> {
         self.bytes_besides
     }
 
-    /// Reads the records from `first` to `last`: at least one, and no more once they have `max_bytes`. Returns records
+    /// Reads as many of the records `first..=last` as fit into `max_bytes`, but at least one. Returns records
     /// that are not on disk yet at once. Also returns at once, without records, if the first record does not exist
-    /// because it was compacted or is beyond the last. Otherwise [`WalEvent::Read`] follows.
+    /// because it was compacted or is beyond the last. Otherwise returns `None`, and [`WalEvent::Read`] follows with
+    /// the same `id`. No other read in progress may have that `id`.
     pub fn read(&mut self, id: u64, first: R::Index, last: R::Index, max_bytes: usize) -> Option<Vec<R>> {
         let first: u64 = first.into();
         let last: u64 = self.last_index.min(last.into());
@@ -614,7 +618,8 @@ impl<R: Record> Wal<R> {
         self.repairing = self.suspect;
     }
 
-    /// The index up to which [`Wal::compact`] dropped records; 0 if none were dropped.
+    /// The index up to which [`Wal::compact`] dropped records; 0 if none were dropped. The index rises as soon as
+    /// `compact` is called, so it may be lower again after a crash.
     pub fn compacted_through(&self) -> R::Index {
         self.compaction.through().into()
     }

@@ -32,9 +32,11 @@ pub(crate) struct BatchContent {
     pub(crate) items: Vec<Encoded>,
     /// The bytes of all items, in a piece for each append: checksums and copies of long pieces are faster.
     pub(crate) payload: Vec<Bytes>,
-    /// All appends up to this append are complete with this batch.
+    /// All appends up to this append are complete with this batch. `None` if the batch has only a part of a long append, and
+    /// not its end.
     pub(crate) done: Option<Ticket>,
-    /// The number of the last record in the batch; see [`Queue::persisted`].
+    /// The number of the last record in this or an earlier batch; see [`Queue::persisted`]. A number is not an index: the queue
+    /// counts its records from 1, and does not go back after a truncation.
     pub(crate) through: u64,
 }
 

@@ -67,7 +67,8 @@ struct Reading<R> {
     previous_crc: Option<u32>,
     /// The known minimum size of the next batch.
     needed: usize,
-    /// The length requested by the operation in flight.
+    /// The length in bytes that the operation in flight requests from a segment, or 0 if it reads a map. `None` if no operation
+    /// is in flight.
     requested: Option<usize>,
     /// The file of the operation in flight was dropped, so the result must be ignored.
     stale: bool,
@@ -213,7 +214,7 @@ impl<R: Record> Reads<R> {
         ))
     }
 
-    /// Takes the data of an operation. The records from `first_pending` on were not on disk when the operation started.
+    /// Takes the data of an operation. The records from `first_pending` on are not on disk yet, so the read ends before them.
     pub(crate) fn complete(
         &mut self,
         id: u64,

@@ -15,7 +15,7 @@ const FILL_STEPS: u64 = 4;
 pub(crate) struct Segment {
     /// The size of the header and the batches.
     pub(crate) used: u64,
-    /// The size that is preallocated on disk.
+    /// The size that is preallocated on disk, counted from the start of the file, so it includes `used`.
     pub(crate) filled: u64,
     /// The maximum size.
     pub(crate) capacity: u64,
@@ -30,7 +30,7 @@ pub(crate) struct Slot {
     pub(crate) bytes: u64,
 }
 
-/// A range of a segment to preallocate.
+/// The bytes `from..to` of a segment, which are to be preallocated. Afterwards, `to` is the `filled` size of the segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Preallocation {
     pub(crate) segment: u64,
@@ -46,7 +46,7 @@ pub(crate) enum Method {
     Fill,
     /// Create the segment.
     Create,
-    /// Rename a dropped segment. Its old content serves as well as zeros.
+    /// Rename the dropped segment with this sequence. Its old content serves as well as zeros.
     Reuse(u64),
     /// Rename the reserve segment. The log leaves the current segment early, and a next segment that is still empty is replaced.
     Reserve,

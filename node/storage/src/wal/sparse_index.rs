@@ -14,7 +14,7 @@ pub(crate) struct Position {
     pub(crate) sequence: u64,
 }
 
-/// The records from `first` up to the `first` of the next entry are found by reading from `at` on.
+/// The records from `first` up to, but not including, the `first` of the next entry are found by reading from `at` on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexEntry {
     pub(crate) first: u64,
@@ -127,7 +127,7 @@ impl SparseIndex {
         Some((entry.first, entry.at))
     }
 
-    /// The end of the index entry for `index`: the first index that belongs to another entry.
+    /// The end of the index entry for `index`: the first index that belongs to another entry, or `u64::MAX` for the last entry.
     pub(crate) fn bound(&self, index: u64) -> u64 {
         let after = self.entries.partition_point(|entry| entry.first <= index);
         self.entries.get(after).map_or(u64::MAX, |entry| entry.first)
