@@ -16,7 +16,7 @@ pub enum LogEffect {
     WakeIn(Duration),
     /// The commit index has moved.
     Committed {
-        /// Operation index.
+        /// The last committed operation.
         commit: OperationIndex,
         /// The last operation in the log.
         total: OperationIndex,

@@ -1,4 +1,5 @@
-//! Tracks the age of operations. Operations have no timestamps. Instead, the core records from time to time
+//! Tracks the age of operations for retention. The age does not depend on the time in an operation's attributes,
+//! which operations from before feature level 3 lack. Instead, the core records from time to time
 //! which operations were committed by then. There are only a few such records, regardless of the size of the
 //! log, and they are written to disk with the state.
 //!

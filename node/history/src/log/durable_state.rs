@@ -28,7 +28,8 @@ pub struct DurableState {
     pub executed: OperationPosition,
     /// Records of the age of operations; empty without an age limit.
     pub ages: Arc<CommitTimes>,
-    /// The execution mark; absent if every replicator executes.
+    /// The execution mark, which the glossary calls the progress mark: the last operation that the replicators of leaders have
+    /// executed. It is absent if every replicator executes.
     pub mark: Option<OperationPosition>,
     /// The first operation with attributes, which may be uncommitted or still to come; 0 below feature level 3.
     pub attributes_from: OperationIndex,

@@ -111,7 +111,8 @@ impl Log {
         self.writing.assert_invariants(&self.tail);
     }
 
-    /// The log may begin after this operation.
+    /// The last operation that the log has dropped, or will drop once this base is on disk. So only `first_index` tells
+    /// which operations can be read.
     pub fn base(&self) -> OperationPosition {
         self.base
     }
@@ -141,7 +142,8 @@ impl Log {
         self.tail.timed_position(index)
     }
 
-    /// The log's part of the state that belongs on disk.
+    /// The log's part of the state that belongs on disk. `cluster`, `member`, `executed` and `mark` are placeholders, which the caller
+    /// must replace.
     pub fn durable_state(&self) -> DurableState {
         let commit = self.timed_position(self.commit.index);
         DurableState {
@@ -319,7 +321,8 @@ impl Log {
         }
     }
 
-    /// Asks to be woken when a delayed write is due, or the next attempt on a full disk.
+    /// Asks to be woken when a delayed write is due, or the next attempt on a full disk. The caller uses the timer of the log for
+    /// writes of its own, so `is_disk_full` says whether those have found the disk full.
     pub fn wake_for_write(&mut self, is_disk_full: bool, effects: &mut dyn Effects) {
         let delay = if is_disk_full {
             self.config.full_disk_delay
@@ -399,7 +402,8 @@ impl Log {
         Some(position)
     }
 
-    /// Begins to replace the log by a snapshot at `position`, which is above the commit index.
+    /// Begins to replace the log by a snapshot at `position`, which is above the commit index. `state` is the current state, of which
+    /// the cluster, the member and `attributes_from` are kept. The log is replaced only when `persisted` returns the position.
     pub fn install(&mut self, position: OperationPosition, state: &DurableState, effects: &mut dyn Effects) {
         self.truncate(self.commit.index + 1, effects);
         let state = DurableState {

@@ -21,7 +21,7 @@ pub enum Purpose {
     Compaction,
     /// The end of a submission, for a snapshot.
     SubmissionEnd,
-    /// Operations that are copied out of the log.
+    /// Parked operations, which are copied out of the log.
     Copy,
 }
 
@@ -118,8 +118,8 @@ impl Reader<'_> {
         Some(operations.take(fitting.count().max(1)).cloned().collect())
     }
 
-    /// Reads operations that are not [cached](Self::cached), up to the first that is. `None` if they come
-    /// later, from disk.
+    /// Reads operations that are not [cached](Self::cached), and stops before the first that is. The result is empty if `first`
+    /// is cached or was dropped. `None` if the operations come later, from disk.
     pub fn read(
         &mut self,
         purpose: Purpose,

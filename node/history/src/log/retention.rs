@@ -122,7 +122,7 @@ pub(crate) struct LogSize {
     pub(crate) disk_full: bool,
 }
 
-/// Operations that may be dropped, unless they are needed.
+/// Operations that may be dropped, unless they are needed. It is enough that one of the fields covers an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Allowance {
     /// Operations up to this index.

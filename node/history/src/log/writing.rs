@@ -14,7 +14,8 @@ use super::tail::LogTail;
 use crate::effect::{Effects, LogEffect};
 
 /// Operations and states that were passed to the WAL, and those that it has written. In every state,
-/// `durable_executed ≤ persisted ≤ appended ≤` the last operation.
+/// `durable_executed ≤ persisted ≤ appended ≤` the last operation. All sizes are sums of `Operation::weight`, which
+/// estimates memory and not bytes on disk.
 #[derive(Debug)]
 pub struct Writing {
     /// The last operation that was passed to the WAL. A truncation lowers it.

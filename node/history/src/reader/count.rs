@@ -9,7 +9,8 @@ use crate::subjects::{Direction, Filter, SearchRange};
 
 impl OperationReader {
     /// Counts the matches at the start of the range from `from` to the committed operation `to`. Without a filter, every operation that
-    /// has a subject matches. Returns their number, and the last operation that it covers.
+    /// has a subject matches. Returns their number, and the last operation that the count covers. If that is before `to`, the caller
+    /// has to count the rest with another call.
     pub async fn count_subjects(
         &self,
         filter: Option<&Filter>,

@@ -77,7 +77,7 @@ impl Cursor {
         }
     }
 
-    /// Ends the read at the committed operation `to`, or after `limit` matches.
+    /// Ends the read after the committed operation `to`, which is included, or after `limit` matches if that is earlier.
     #[must_use]
     pub fn until(mut self, to: OperationIndex, limit: Option<u64>) -> Self {
         self.to = Some(to);

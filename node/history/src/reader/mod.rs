@@ -128,7 +128,8 @@ impl OperationReader {
         self.metrics.register(registry);
     }
 
-    /// The operations from `from` on that match the filter, including those that are not committed yet. `from` is at least 1.
+    /// A cursor for the committed operations from `from` on that match the filter. Unless it is given an end, it also returns those
+    /// that are committed later. `from` is at least 1.
     pub fn read(self: &Arc<Self>, from: OperationIndex, filter: Option<Filter>) -> Cursor {
         Cursor::new(Arc::clone(self), from, filter)
     }

@@ -96,8 +96,8 @@ impl OperationReader {
         })
     }
 
-    /// Where the last `count` matches from `from` to the committed operation `to` begin. Dropped operations matter only if there are too
-    /// few after them.
+    /// The index of the first of the last `count` matches in `from..=to`, where `to` is committed; `to + 1` if a filter matches nothing.
+    /// Dropped operations cause an error only if fewer than `count` matches follow them.
     pub async fn start_of_last(
         &self,
         from: OperationIndex,

@@ -202,7 +202,8 @@ impl SubjectIndex {
         .await
     }
 
-    /// Finds the last operation of each subject above its index. The search reaches at least `through`.
+    /// Finds the last operation of each subject, if it is above the index that is paired with the subject. The search first waits until
+    /// `through` is indexed, and also covers later operations that are indexed by then.
     pub async fn look_up(
         &self,
         subjects: &[(&str, OperationIndex)],

@@ -48,7 +48,7 @@ impl SearchRange {
         })
     }
 
-    /// The operation at a distance from the start, or at the end.
+    /// The operation at a distance from the start, in the direction of the search. A distance beyond the range gives its end.
     pub(super) fn at(self, distance: u64) -> OperationIndex {
         let distance = distance.min(self.last - self.first);
         match self.direction {

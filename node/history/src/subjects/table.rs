@@ -18,7 +18,7 @@ const INDEX_BYTES: usize = 16;
 /// An operation that was not looked at counts as this many bytes of the log.
 const SKIPPED_BYTES: u64 = 64;
 
-/// When a table is full.
+/// A table is full as soon as it reaches one of these sizes.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// The size of the table in memory.
