@@ -6,7 +6,7 @@ use raftlog_storage::{Disk, Op, OpenError, Outcome};
 use super::api::SnapshotPolicy;
 use super::log_size::LogSize;
 
-/// By default, the log between two snapshots is at least this multiple of the first snapshot. So writing the same state again
+/// By default, the log between two snapshots is at least this multiple of the size of the earlier snapshot. So writing the same state again
 /// costs a fixed part of writing the log, however large the state is.
 const LOG_PER_SNAPSHOT_SIZE: u64 = 4;
 /// Upper bound of the default for bytes between two snapshots.
@@ -19,7 +19,8 @@ const LOG_BYTES_PER_SNAPSHOT: u64 = 3;
 /// Entries in flight to one follower, and uncommitted entries, take at most this fraction of the bytes between two snapshots. The log
 /// can exceed its limit by that much before all members know that it is full.
 const IN_FLIGHT_PER_SNAPSHOT: u64 = 2;
-/// [`LogSize`] notes its running total this many times between two snapshots. Each note is called a mark.
+/// [`LogSize`] notes its running total this many times between two snapshots. Each note is called a mark, and has nothing to do with the
+/// execution mark.
 const MARKS_PER_SNAPSHOT: u64 = 16;
 /// Maximum bytes between two marks if the log is compared with the size of a snapshot, which may be far below the limit in bytes.
 const FINE_STRIDE: u64 = 256 << 10;
@@ -27,6 +28,7 @@ const FINE_STRIDE: u64 = 256 << 10;
 /// How much is appended between two snapshots. A snapshot is due when either limit is reached.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SnapshotInterval {
+    /// The limit applies to the number of entries or to the number of operations, whichever is higher.
     pub(super) entries: u64,
     pub(super) bytes: u64,
     /// The limit on entries counts only once they take this multiple of the newest snapshot's size. 0 if the user has chosen another limit.

@@ -131,7 +131,7 @@ impl CatchingUp {
         held_back.map_or(0, |(through, (_, after))| through.since(after))
     }
 
-    /// The members that need entries up to this entry.
+    /// The members for which the log is kept, and which still need this entry or an earlier entry.
     pub(super) fn members_before(&self, entry: LogIndex) -> Vec<MemberId> {
         let before = self.kept().filter(|(_, after)| *after < entry);
         before.map(|(id, _)| id).collect()

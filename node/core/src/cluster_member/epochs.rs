@@ -30,7 +30,7 @@ pub(super) struct Epochs {
 enum State {
     #[default]
     Ended,
-    /// The groups up to this name were sent.
+    /// The table is being sent in this term. Its groups up to and including this name were sent.
     Loading(Term, Arc<str>),
     Begun(Epoch),
 }
@@ -58,6 +58,7 @@ enum Phase {
 enum Unconfirmed {
     /// It waits until it may be appended.
     Held(Arc<Changes>),
+    /// The checkpoint is in the log, or it is an empty last checkpoint, which needs no entry.
     Appended,
 }
 

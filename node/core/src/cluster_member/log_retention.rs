@@ -173,8 +173,10 @@ impl ClusterMember {
         }
     }
 
-    /// Members that catch up need the entries after this entry, when the log is to be compacted up to `target`. Nothing is kept for them
-    /// while the log of any member is full: that member needs a snapshot, and gets one only of entries that this leader has compacted.
+    /// Returns the entry after which the members that catch up need the log; `None` if nothing is kept for them. Their progress is checked
+    /// anew, unless they are already known to need an entry at or before `target`, up to which the log is to be compacted. Nothing is kept
+    /// for them while the log of any member is full: that member needs a snapshot, and gets one only of entries that this leader has
+    /// compacted.
     fn needed_by_members(&mut self, now: Time, target: LogIndex) -> Option<LogIndex> {
         if self
             .catching_up

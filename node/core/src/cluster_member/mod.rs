@@ -409,7 +409,7 @@ impl ClusterMember {
     }
 }
 
-/// The part of the log that the feed may see, without the snapshots.
+/// The part of the log that the feed may see. The view has no snapshots and allows no delay: `poll_feed` fills in both.
 fn view(raft: &Replica) -> View<'_> {
     let planted = raft.config().planted;
     let persisted = raft.persisted_index();

@@ -56,7 +56,8 @@ impl OutputRequests {
         self.retry.unwrap_or(Time::NEVER)
     }
 
-    /// Appends the answer if it may, or else asks if that is due. Returns whether it has appended.
+    /// Appends the replicator's answer if it may, or else asks if that is due. Returns whether it has appended. The parameter `outputs`
+    /// collects the actions of the node, and not the outputs of the state machine.
     pub(super) fn poll(
         &mut self,
         now: Time,

@@ -39,7 +39,7 @@ pub(super) struct ReplicatorLink {
     pub(super) has_saved_state: bool,
     /// When the next execution mark may be appended.
     pub(super) next_mark: Time,
-    /// When a tick may be due.
+    /// When the leader may have to append a tick, the entry that wakes state machines at their deadline. This is not `Input::Tick`.
     pub(super) next_tick: Time,
 }
 

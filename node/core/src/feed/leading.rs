@@ -78,7 +78,8 @@ impl Feed {
         self.parking.recorded();
     }
 
-    /// Tells a replicator that follows no marks which operations it must not execute again, before it learns of their commit.
+    /// Tells a replicator that follows no marks which operations it must not execute again, before it learns of their commit. These were
+    /// executed before this cluster began.
     pub(super) fn send_executed_by_parent(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
         if self.is_on_leader() || matches!(self.state, State::Closed | State::Opened) {
             return;

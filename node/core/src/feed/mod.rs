@@ -45,15 +45,18 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Feed {
     cluster: ClusterId,
     state: State,
+    /// The replicator's last report. It outlasts the stream, so it may be outdated while the replicator is not fed.
     progress: Progress,
     executor: Option<Arc<ExecutorStatus>>,
     client_port: u16,
     /// The highest feature level that the replicator supported on the last stream.
     level: Option<FeatureLevel>,
+    /// Whether the replicator that connected last keeps all operations. The node has a setting of its own with this name.
     retain_all: bool,
     /// Whether the replicator that connected last must not skip operations; `None` until one has connected.
     executes_all: Option<bool>,
-    /// The executor needs a snapshot, which the replicator gets once its log has reached this operation.
+    /// The executor needs a snapshot. Once the replicator's commit index has reached this operation, the stream starts over, and the next
+    /// stream can restore the snapshot. 0 means that there is no snapshot to wait for, which the replicator also learns on a new stream.
     restores_at: Option<OperationIndex>,
     /// False on a member that has joined, until the leader has sent its newest snapshot or has none.
     has_newest_snapshot: bool,
@@ -229,6 +232,7 @@ impl Feed {
         }
     }
 
+    /// Whether the replicator is ready to get operations. Unlike `is_connected`, this is false while it is restored from a snapshot.
     pub(super) fn is_fed(&self) -> bool {
         matches!(self.state, State::Feeding(_))
     }

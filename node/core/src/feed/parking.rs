@@ -30,7 +30,7 @@ pub(super) struct ParkingFeed {
 /// Identifies a [`CommittedParking`].
 #[derive(Debug, Clone, Copy, Default)]
 struct Sent {
-    /// `None` below feature level 3.
+    /// The revision of the committed parked set; `None` below feature level 3.
     revision: Option<u64>,
     epoch: u64,
     confirmed: u64,

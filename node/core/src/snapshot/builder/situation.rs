@@ -13,13 +13,13 @@ pub(crate) struct Situation<'a> {
     pub(crate) log_size: &'a LogSize,
     /// The last entry that is both committed and on this node's disk.
     pub(crate) committed: LogIndex,
-    /// The last operation that the replicator has durably executed; `None` while it is not fed.
+    /// The last end of a submission that the replicator has durably executed; `None` while it is not fed.
     pub(crate) executed: Option<OperationIndex>,
     /// Take only snapshots that were requested, not those that are due by the interval.
     pub(crate) only_requested: bool,
     /// A log is short of space, or a member waits for a snapshot: the size of the newest snapshot does not delay the next.
     pub(crate) is_needed: bool,
-    /// The newest snapshot is older than the state machine, so the next is due at once.
+    /// The newest snapshot was taken before a state machine was added, and has none of its state. So the next snapshot is due at once.
     pub(crate) lacks_state: bool,
 }
 
