@@ -34,9 +34,10 @@ pub struct ExecutionConfig {
     pub execute_on: ExecuteOn,
     /// The executor parks operations that it gives up.
     pub parks: bool,
-    /// The executor gets no more operations while it has this many bytes of them.
+    /// The limit for the weight of outstanding operations. The executor gets another run only if a run of the maximum size would fit. A
+    /// state machine gets the rest of a submission regardless.
     pub executing_bytes_max: usize,
-    /// The executor gets no more operations while it has this many of them.
+    /// The limit for the number of outstanding operations. It applies in the same way as `executing_bytes_max`.
     pub executing_operations_max: usize,
     /// Bugs that tests of the simulator plant.
     pub planted: Planted,

@@ -96,7 +96,7 @@ impl Execution {
         self.outstanding.executed()
     }
 
-    /// The executed position for the next write.
+    /// The executed position for the next write. It stays behind `executed` while changes of the parked set are not on disk.
     pub fn executed_to_record(&self) -> OperationPosition {
         plant!(
             self.config.planted,
@@ -200,6 +200,7 @@ impl Execution {
         !self.outstanding.is_reading() && self.attachment.is_agreed() && is_responsible
     }
 
+    /// Whether another run of the maximum size would exceed the executor's limits. The executor may still have room for a smaller run.
     fn is_full(&self) -> bool {
         let (count, bytes) = self.config.run_max();
         self.outstanding.bytes() + bytes > self.config.executing_bytes_max
@@ -244,8 +245,9 @@ impl Execution {
         }
     }
 
-    /// From where to where the executor `none` has moved the executed index since the last call. If a mark or a snapshot has moved it in
-    /// between, only the part after that.
+    /// The operations that the executor `none` has counted as executed since the last call. Unlike in other ranges, `start` is excluded and
+    /// `end` is included: they are the executed index before and after. If a mark or a snapshot has moved that index in between, the range
+    /// has only the part after that.
     pub fn take_counted(&mut self) -> Option<Range<OperationIndex>> {
         self.counted.take()
     }
@@ -348,7 +350,8 @@ impl Execution {
             .read_back(operations, base, &self.config, &mut self.outstanding, effects);
     }
 
-    /// Checks the node's report of whether it leads, and of the mark. The error is its violation of the protocol.
+    /// Checks the node's report of whether it leads, and of the mark. The error is its violation of the protocol. If every replicator
+    /// executes, the report has no mark, and this call records its index as `executed_by_parent`.
     pub fn check_leading(
         &mut self,
         leading: Leading,
@@ -421,8 +424,8 @@ impl Execution {
         }
     }
 
-    /// Restored operations count as executed as soon as they are committed, so that both reach the disk together. A
-    /// state machine needs them for its state.
+    /// The operations that were executed before the cluster was restored count as executed as soon as they are committed, so that the
+    /// commit position and the executed position reach the disk together. A state machine skips none, because it needs them for its state.
     pub fn skip_restored(&mut self, log: &Log) {
         let index = self.executed_by_parent.min(log.commit().index);
         if index > self.outstanding.given().index
@@ -450,7 +453,7 @@ impl Execution {
         self.copying.begun(self.outstanding.executed());
     }
 
-    /// The copy is complete and has this size, or has failed.
+    /// The copy of the executor's state is complete and has this size; `None` if it has failed.
     pub fn copied(&mut self, bytes: Option<u64>) {
         self.copying
             .ended(bytes, self.outstanding.executed(), self.config.planted);

@@ -65,7 +65,7 @@ pub struct Parking {
     through: OperationIndex,
     /// The mark may move up to here: `settled` was saved when `through` had this value.
     cleared: OperationIndex,
-    /// Feature level 3 is known to be committed.
+    /// Marks record the parked set: only the leader's replicator executes, and feature level 3 is known to be committed.
     is_replicated: bool,
     epoch: Option<Epoch>,
     node: Option<FromNode>,
@@ -544,7 +544,8 @@ impl Parking {
         self.store.read_back(operations);
     }
 
-    /// Saves changes, and does what has waited for that. `installs` is the position of a snapshot that is ready to replace the log.
+    /// Saves changes, and does what has waited for that. If the call `is_urgent`, a save does not wait for the delay of writes. `installs`
+    /// is the position of a snapshot that is ready to replace the log.
     pub fn advance(
         &mut self,
         is_urgent: bool,

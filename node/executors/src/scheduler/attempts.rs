@@ -25,7 +25,7 @@ const NO_JITTER: f64 = 1.0;
 pub(super) struct History {
     /// The sequence number of the last operation that was attempted.
     last: Sequence,
-    /// The latest sequence number that has succeeded.
+    /// The highest sequence number that has succeeded; 0 if none has. A late success of an earlier attempt does not change it.
     pub(super) succeeded: Sequence,
     /// The last attempt was of a suspect or a parked operation, so a fresh operation, which has not failed, comes next. Otherwise, several
     /// that time out would starve the fresh ones, because one of them would always be due.

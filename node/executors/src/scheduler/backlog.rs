@@ -54,6 +54,7 @@ struct Entry {
 struct Queue {
     /// Ascending. Empty only while there are claims or pauses.
     indexes: VecDeque<OperationIndex>,
+    /// The number of claims that are not released yet. A reservation counts as one claim.
     claims: usize,
     pauses: usize,
     hold: Option<Box<Hold>>,
@@ -78,7 +79,8 @@ enum Listing {
 struct Lists {
     /// Queues that are not held.
     ready: BTreeSet<OperationIndex>,
-    /// Held queues in the state `Waiting`.
+    /// Held queues in the state `Waiting`: a command has asked for a retry, or the previous first operation has left the queue. The name
+    /// has nothing to do with the release of a claim.
     released: BTreeSet<OperationIndex>,
     /// Held queues in the state `Retrying`.
     retries: BTreeSet<(Time, OperationIndex)>,
@@ -399,7 +401,7 @@ impl Backlog {
         self.lists.relist(queue, self.planted);
     }
 
-    /// Parks the operations of held queues up to `end`, in log order, while there is room.
+    /// Parks the operations of held queues up to and including `end`, in log order, while there is room.
     pub(super) fn park_more(&mut self, end: OperationIndex, config: &Config, changes: &mut Vec<Change>) {
         while let Some(&index) = self.to_park.first().filter(|first| **first <= end) {
             let entry = self

@@ -17,7 +17,7 @@ pub(super) struct Beginning {
     /// The sequence number of its first operation.
     pub(super) sequence: Sequence,
     pub(super) time: Time,
-    /// The latest sequence number that had succeeded by then.
+    /// The highest sequence number that had succeeded by then; 0 if none had.
     pub(super) succeeded: Sequence,
 }
 
@@ -33,6 +33,7 @@ pub(super) enum Role {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
+    /// The next attempt may begin at this time. `Time::default()` means at once.
     Due(Time),
     Running,
     /// With `--on-failure stop`.
@@ -45,7 +46,7 @@ pub(super) struct Failing {
     pub(super) last: Failure,
     /// The attempts that count towards the limits.
     pub(super) counted: u64,
-    /// The next sequence number at the time of the last failure.
+    /// The next sequence number at the time of the last failure. An attempt with this number or a higher number began after that failure.
     pub(super) next_sequence: Sequence,
     /// The earliest time for the next attempt that the endpoint accepts.
     pub(super) not_before: Time,

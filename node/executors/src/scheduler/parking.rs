@@ -47,7 +47,7 @@ pub struct ParkedEntry {
 pub struct Takeover {
     /// In ascending order. They may be above the executed index.
     pub parked: Vec<ParkedEntry>,
-    /// Operations above the executed index that were dropped or skipped.
+    /// Operations above the executed index that were dropped or skipped. The scheduler must not attempt them again.
     pub settled: Vec<OperationIndex>,
     /// Whether the store takes further operations.
     pub may_park: bool,

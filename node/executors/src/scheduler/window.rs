@@ -55,6 +55,7 @@ impl Window {
         self.end
     }
 
+    /// Whether operations wait outside. A window that is exactly at its limit does not count as full until another operation arrives.
     pub(super) fn is_full(&self) -> bool {
         !self.outside.is_empty()
     }
