@@ -55,7 +55,8 @@ pub(crate) struct Consumer {
     /// It is the turn of a queue that is not open yet to get the next lease.
     opens_next: bool,
     retry_share: RetryShare,
-    /// The number of operations that were done in this generation.
+    /// The number of operations that were done since the consumer was created, loaded or reset. A new filter does not restart it. A drop
+    /// counts as one operation for each queue, even if it skips several that are gone.
     done: u64,
     /// The count of pending operations, once a client has asked for the status.
     tally: Option<Tally>,
@@ -69,10 +70,14 @@ pub(crate) struct Consumer {
     has_passed_match: bool,
     /// While the stored position is before this operation, each move of the position is stored.
     store_through: OperationIndex,
-    /// The state after the checkpoints so far. If it is `None`, the next checkpoint replaces the whole consumer.
+    /// The state after the checkpoints so far, including one that is not committed yet. If it is `None`, the next checkpoint replaces the
+    /// whole consumer.
     stored: Option<Stored>,
+    /// When a checkpoint last took a change of this consumer. Before the first, it is the time when the consumer was created, loaded or
+    /// reset.
     pub(crate) stored_at: Time,
     served_since: Time,
+    /// When the latest pull arrived, or 0 if none has in this epoch. Only the status uses it.
     last_pull: UnixMicros,
     /// `None` if the consumer is not active.
     active_until: Option<Time>,

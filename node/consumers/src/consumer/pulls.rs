@@ -50,6 +50,7 @@ pub(super) struct Pull {
     /// The commit index at its arrival.
     commit: OperationIndex,
     arrived: Time,
+    /// The end of the wait that the worker has asked for. The pull may wait longer for reads: see `FILL_WAIT` and `EMPTY_WAIT`.
     until: Time,
 }
 
@@ -63,7 +64,8 @@ impl Pull {
 /// The leased time of retries, compared with that of first attempts.
 #[derive(Debug, Default)]
 pub(super) struct RetryShare {
-    /// The leased time that first attempts have to get before the next retry.
+    /// The leased time that first attempts have to get before the next retry. It holds retries back only while a first attempt can be
+    /// leased.
     debt: Duration,
     /// The leased time up to this moment is included in `debt`.
     counted_at: Time,

@@ -19,6 +19,7 @@ use raftlog_time::{Time, UnixMicros};
 pub(super) struct Cached {
     pub(super) operation: LoggedOperation,
     pub(super) weight: usize,
+    /// The key of its queue: its subject, or the empty string if the order is `log`.
     pub(super) queue: Arc<str>,
 }
 
@@ -66,7 +67,8 @@ pub(super) struct Queue {
     pub(super) next: OperationIndex,
     /// The time of `next`, or of an earlier operation.
     pub(super) time: UnixMicros,
-    /// The queue has no operation between this index and the position.
+    /// The queue has no operation after this index, up to and including the position. The index need not belong to an operation of the
+    /// queue: a queue that is loaded from the table begins with the position here.
     pub(super) last: OperationIndex,
     /// The operations from `next` up to this index are leased or cached.
     pub(super) read_through: OperationIndex,
@@ -165,7 +167,7 @@ impl Queue {
         (0..count).filter_map(|_| Some(self.pop()?.operation)).collect()
     }
 
-    /// Counts the operations of the lease up to this index as done. Returns their number.
+    /// Counts the operations of the lease up to and including `through` as done. Returns their number. The lease itself does not end.
     pub(super) fn finish(&mut self, through: OperationIndex) -> usize {
         let Some(lease) = &mut self.lease else { return 0 };
         let count = lease.operations.partition_point(|(index, _)| *index <= through);

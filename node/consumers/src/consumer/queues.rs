@@ -74,6 +74,7 @@ impl Summary {
 /// The open queues of a consumer. A queue changes only through [`Queues::edit`], which updates the lists and totals.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
+    /// If the order is `log`, the only queue has the empty string as its subject, whatever subjects its operations have.
     by_subject: BTreeMap<Arc<str>, Queue>,
     lists: [BTreeSet<(u64, Arc<str>)>; List::Held as usize + 1],
     /// The subject of each lease's queue, by the number of the lease.
@@ -82,7 +83,7 @@ pub(super) struct Queues {
     rows_bytes: usize,
     cached_bytes: usize,
     last_turn: u64,
-    /// A queue was edited since the last checkpoint.
+    /// A queue was opened, edited or closed since the last checkpoint. Its stored row may still be the same.
     pub(super) is_edited: bool,
 }
 
@@ -149,7 +150,7 @@ impl Queues {
         }
     }
 
-    /// Changes a queue if it is open, and closes it if it has nothing left.
+    /// Changes a queue, and closes it if it has nothing left. Returns `None` without calling `change` if the queue is not open.
     pub(super) fn edit<T>(&mut self, subject: &Arc<str>, change: impl FnOnce(&mut Queue) -> T) -> Option<T> {
         let queue = self.by_subject.get_mut(subject)?;
         let before = Summary::of(queue);

@@ -73,8 +73,8 @@ pub(super) struct Gap {
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     scan: Option<Read>,
-    /// A pull, a status or a checkpoint needs to know the matches up to this committed index. A scan that begins after it has no end, and
-    /// waits for a match.
+    /// A pull, a status or a checkpoint needs to know the matches up to and including this committed index. A scan whose first index is
+    /// above it has no end, and waits for a match.
     pub(super) wanted_through: OperationIndex,
     /// An inactive consumer does not scan before this time.
     pub(super) idle_until: Time,
@@ -174,7 +174,8 @@ impl Consumer {
         });
     }
 
-    /// Whether ready queues wait for their operations.
+    /// Whether a ready queue waits for a refill of its next operation, which need not have begun. Queues whose next operation is gone do
+    /// not count.
     pub(super) fn is_refilling(&self) -> bool {
         self.queues
             .count(&[List::Unread, List::UnreadRetry, List::Reading])

@@ -197,7 +197,8 @@ impl Epoch {
         })
     }
 
-    /// Returns the number of the next command, or a refusal if the log has no room for a checkpoint.
+    /// Returns the number of the next command, or a refusal if the log has no room for a checkpoint. It does not use up the number: the
+    /// caller advances `last_command` if it changes a consumer.
     fn next_command(&self) -> Result<u64, Refusal> {
         let full = "the log or a disk is nearly full, so consumers cannot be changed; pulls and acks go on: see 'raftctl explain'";
         if self.is_full {

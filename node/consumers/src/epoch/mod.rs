@@ -146,6 +146,8 @@ impl Epoch {
         }
     }
 
+    /// Notes whether the log or a disk is too full for checkpoints. While it is, commands are refused, and acknowledgements are still
+    /// applied in memory.
     pub(crate) fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
     }
