@@ -14,7 +14,7 @@ use crate::probing::Probing;
 pub(crate) struct Gate {
     probing: Mutex<Probing>,
     concurrency: Concurrency,
-    /// The worker was paused.
+    /// Wakes `keep_time` when the limit falls to 0, so that it sets its timer for the next probe.
     paused: Notify,
     monitor: Arc<Monitor>,
 }
@@ -34,7 +34,8 @@ impl Gate {
         self.concurrency.clone()
     }
 
-    /// Calls the core. The limit changes under the same lock, so an older one never replaces a newer one.
+    /// Calls `call` with the current time, and then gives the resulting limit to the worker and the state of the endpoint to the monitor.
+    /// The limit changes under the same lock, so an older one never replaces a newer one.
     pub(crate) fn with<T>(&self, call: impl FnOnce(&mut Probing, Instant) -> T) -> T {
         let mut probing = self.probing.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();

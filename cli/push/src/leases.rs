@@ -13,7 +13,8 @@ use crate::gate::Gate;
 use crate::probing::Blame;
 use crate::{Monitor, Settings};
 
-/// After this time, the rest of a lease is given back. So other queues get a slot, and a crash repeats little.
+/// After this time, a lease begins no further request, and its remaining operations are released. So other queues get a slot, and a crash
+/// repeats little. A request in progress is not interrupted.
 const LEASE_USE_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Leases<E> {
@@ -24,7 +25,7 @@ pub(crate) struct Leases<E> {
 }
 
 struct Endpoints<E> {
-    /// It makes the others, and no attempt.
+    /// The template from which the other endpoints are made. No attempt uses it.
     first: E,
     /// The endpoints that no attempt uses now. Each keeps its connection. There are never more than the attempts that have run at one time.
     idle: Vec<E>,

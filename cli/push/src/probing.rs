@@ -28,16 +28,18 @@ pub(crate) enum Turn {
 /// The party that a failure counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Blame {
-    /// The failure counts as a failed attempt of the operation.
+    /// The failure counts as a failed attempt of the operation. That includes failures that point to the endpoint, up to and including the
+    /// one that makes it count as down.
     Queue,
-    /// The failure counts against the endpoint, and the lease is released.
+    /// The endpoint was already down, so the lease is released, and no attempt is counted.
     Endpoint,
 }
 
 #[derive(Debug)]
 enum State {
     Unknown,
-    /// With the queues that have failed since the last other answer: fewer than [`QUEUES_FAILED_MAX`].
+    /// The set has the queues whose failures have pointed to the endpoint since the last call of `answered`. They are fewer than
+    /// [`QUEUES_FAILED_MAX`].
     Up(BTreeSet<String>),
     /// No request begins before this time.
     Down(Instant),
