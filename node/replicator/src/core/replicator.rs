@@ -581,7 +581,7 @@ impl Replicator {
             let node = self.config.log.node;
             self.notice(Notice::Waiting { node, until });
         }
-        // The next step may close the stream, and this value with it.
+        // The agreed index belongs to the stream, so it is read before `check_executor_state`, which may close the stream.
         let agreed = self.link.agreed();
         self.check_executor_state();
         if let Some(agreed) = agreed {
@@ -590,7 +590,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Pairs the replicator with the connected node.
+    /// Pairs the replicator with the connected node. `is_node_behind` says that the node has told the replicator to wait, so the pairing
+    /// does not move to another cluster yet.
     fn pair(&mut self, is_node_behind: bool) {
         let Some((cluster, member)) = self.link.peer() else {
             return;
@@ -640,7 +641,8 @@ impl Replicator {
         self.read_indexes.committed(index, &mut self.effects);
     }
 
-    /// Drops the node's stream and everything that depends on it.
+    /// Drops the node's stream and everything that depends on it, and returns its ID. It does not tell the driver: unless the stream has
+    /// already ended, the caller has to push `Effect::Close`.
     fn take_stream(&mut self) -> Option<StreamId> {
         let stream = self.link.stream()?;
         self.read_indexes.node_disconnected(&mut self.effects);
@@ -713,6 +715,8 @@ impl Replicator {
         }
     }
 
+    /// Lets execution continue after the last operation in the state that the executor has reported, once the position of that operation is
+    /// known. Closes the stream if the log no longer has the operations after it.
     fn adopt_when_known(&mut self) {
         if !self.is_restoring()
             && let Err(needs_state) = self
@@ -831,6 +835,7 @@ impl Replicator {
         }
     }
 
+    /// The last operation that no replicator will execute again, even after a crash or a change of leader.
     fn final_executed(&self) -> OperationIndex {
         self.execution
             .final_executed(self.log.writing().durable_executed())

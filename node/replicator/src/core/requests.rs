@@ -34,6 +34,8 @@ impl Fetches {
         }
     }
 
+    /// Answers with committed operations from `from` up to and including `to`, at once or after a read from disk. The answer may end early.
+    /// It is empty if `from` is 0 or no operation of the range is committed; it does not wait for a commit.
     pub(super) fn fetch(
         &mut self,
         id: FetchId,

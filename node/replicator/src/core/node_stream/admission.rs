@@ -16,6 +16,8 @@ pub(in crate::core) struct Admission {
 }
 
 impl Admission {
+    /// Returns `None` if the node is admitted. A node of another cluster is admitted only if that cluster was recovered from this
+    /// replicator's cluster, at or after the commit index here.
     pub(in crate::core) fn refusal(&self, hello: &Hello) -> Option<Refusal> {
         let theirs = hello.cluster_id;
         let node = hello.node;
@@ -35,6 +37,8 @@ impl Admission {
             running_hash,
             ..
         } = self.commit;
+        // The operations that are committed here have to be part of the new cluster's past. If they end before the point of recovery, the
+        // hello has no hash to compare them with.
         let is_past = commit < parent.operation_index
             || commit == parent.operation_index && running_hash == parent.running_hash;
         (!is_past).then_some(Refusal::OtherPast {

@@ -224,7 +224,9 @@ impl IncomingSnapshot {
     }
 }
 
-/// Checks whether this replicator needs a snapshot at `position`. The error is a phrase.
+/// Checks whether this replicator needs a snapshot at `position`. A snapshot above `commit` is always accepted. Any other is accepted only
+/// if the executor wants a state. Then `snapshot_index_min` is the last index before the log, so that the log can continue the snapshot.
+/// The error is a phrase.
 pub(super) fn check_position(
     position: OperationPosition,
     commit: OperationIndex,

@@ -265,7 +265,7 @@ impl NodeLink {
         }
     }
 
-    /// Takes the executor's result of a restore. An error ends the stream.
+    /// Takes the executor's result of a restore, and ignores that of an aborted one. After an error, the caller has to close the stream.
     pub(super) fn restored(&mut self, restore: u64, result: anyhow::Result<()>) -> Result<(), Refusal> {
         let Some(incoming) = self.restoring(restore) else {
             return Ok(());

@@ -190,7 +190,8 @@ impl History {
         Ok(count)
     }
 
-    /// Waits until the range is committed here, and then answers for its beginning.
+    /// Waits until the whole range is committed here, and then answers one step of it. The answer may end before `question.to`: its
+    /// `through` says where.
     async fn answer(&self, question: &Question) -> Result<Part, Missing> {
         let mut commits = self.commits();
         let is_committed = commits.wait_for(|commit| *commit >= question.to).await.is_ok();
