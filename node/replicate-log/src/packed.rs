@@ -81,7 +81,8 @@ fn without_stamps(entry: &Entry) -> Entry {
     Entry { payload, ..*entry }
 }
 
-/// The operations of a `PackedFeed`. They share its buffer.
+/// The operations of a `PackedFeed` from `first` on. They share its buffer. The first entry is packed whole, so its operations before
+/// `first` are left out here.
 pub(crate) fn decode(mut entries: Bytes, first: OperationIndex) -> Result<Vec<Operation>, Malformed> {
     let mut operations = Vec::with_capacity(packed::count(&entries));
     let mut weight = 0;

@@ -93,11 +93,12 @@ pub enum StartAction {
     ResumeFrom(OperationIndex),
     /// The replicator truncates its log after this operation. The node sends the following operation next.
     CutTo(OperationIndex),
-    /// The node's log ends before the replicator's commit index. The node sends nothing until it has this
-    /// operation.
+    /// The node cannot feed the replicator yet, and waits for its leader. Its log ends before this index, which is the replicator's commit
+    /// index, or has another, uncommitted entry there, or its snapshot is too old for the executor. Another start message follows.
     WaitUntil(OperationIndex),
-    /// The node's log begins after the operations that the replicator needs. The replicator replaces its log
-    /// with this snapshot, which follows in chunks, and the node sends the operation after it next.
+    /// The replicator needs this snapshot, which follows in chunks. If the snapshot is above the replicator's commit index, it replaces the
+    /// log, and the node sends the operation after it next. Otherwise the log stays, at most the executor's state is replaced, and the
+    /// replicator sends its position again.
     Restore(StateSnapshot),
 }
 
