@@ -74,6 +74,7 @@ impl Client {
         let mut acknowledge: InFlight<Vec<String>> = None;
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // When the worker began to stop, because `stop` was ready or the cluster refused a call.
         let mut stopped = None;
         let mut failure = None;
         // When the stop came, a handler ended, or an answer arrived, whichever was last.

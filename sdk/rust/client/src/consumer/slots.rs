@@ -40,6 +40,7 @@ impl Running {
         self.renewed.is_some_and(|renewed| now - renewed >= time)
     }
 
+    /// Fills in the lease's token, and the progress that the handler has reported. The lease does not end by that.
     fn complete(&self, ack: Acknowledgement) -> Acknowledgement {
         Acknowledgement {
             token: self.token.clone(),
@@ -53,8 +54,10 @@ impl Running {
 pub(super) struct Slots {
     handlers: JoinSet<Outcome>,
     running: HashMap<Id, Running>,
-    /// The newest lease of each subject, and the lock that the handlers of that subject hold.
+    /// The task of the newest lease of each subject, and the lock that the handlers of that subject hold. A cancelled handler runs on until
+    /// its next `await`, so the lock keeps the next handler from overlapping with it.
     subjects: HashMap<String, (Id, Arc<Mutex<()>>)>,
+    /// The acknowledgements of leases that have ended, until they are in a request. Each still takes a slot.
     ended: Vec<Acknowledgement>,
     /// The leases that the request in flight extends, and when it was made.
     extending: Vec<(Id, Instant)>,
@@ -147,6 +150,8 @@ impl Slots {
         acks
     }
 
+    /// Takes the tokens that the answer reports as `lost`. Of the leases that the request has extended, the lost ones are cancelled. The
+    /// timeout of the others counts from when the request was made, because the cluster cannot have extended them earlier.
     pub(super) fn answered(&mut self, lost: Vec<String>) {
         let lost: HashSet<String> = lost.into_iter().collect();
         for (id, sent) in self.extending.drain(..) {
