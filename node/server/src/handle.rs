@@ -99,6 +99,7 @@ pub(crate) enum Command {
         taken: oneshot::Sender<()>,
     },
     Status(oneshot::Sender<Arc<Status>>),
+    /// Asks for the committed table of consumers. The answer is `None` while the node belongs to no cluster.
     Table(oneshot::Sender<Option<CommittedTable>>),
     LastSnapshotBefore(UnixMicros, oneshot::Sender<OperationIndex>),
 }
@@ -260,7 +261,7 @@ impl Handle {
         }
     }
 
-    /// Takes a snapshot of everything that is executed when this is called.
+    /// Takes a snapshot of everything that is executed when this is called. The request is refused if that takes longer than `within`.
     pub(crate) async fn take_snapshot(&self, within: Duration) -> Result<TakenSnapshot, SnapshotRefusal> {
         match self.ask(move |id| Input::TakeSnapshot { id, within }).await {
             Some(Output::SnapshotTaken { result, .. }) => result,

@@ -72,10 +72,12 @@ pub(crate) struct Core {
     number: NodeNumber,
     /// The node's outline after the last batch.
     outline: Outline,
+    /// The time at which a changed status was last published. `Command::Status` resets it, so that its batch publishes at once.
     published_at: Time,
     /// True if the last batch came too soon after `published_at` to be published, so that the published status may be out of date.
     unpublished: bool,
     wall_clock_due: Time,
+    /// The ID that was assigned last. The first ID is 1, so no request has `PLACEHOLDER_ID`.
     next_request: RequestId,
     /// The callers of [`Command::Ask`].
     waiters: BTreeMap<RequestId, oneshot::Sender<Output>>,
@@ -226,6 +228,7 @@ impl Core {
     fn take_all(&mut self, now: Time, commands: impl Iterator<Item = Command>) {
         let mut capacity = self.capacity();
         for command in commands {
+            // A submission counts as at most the whole capacity. A larger one would otherwise never fit, even with nothing uncommitted.
             match command.submitted_bytes().map(|bytes| bytes.min(capacity.max)) {
                 Some(bytes) if self.held.is_empty() && bytes <= capacity.left => {
                     capacity.left -= bytes;

@@ -15,6 +15,7 @@ pub(super) struct Requests(BTreeMap<RequestId, Pending>);
 struct Pending {
     first: RequestId,
     results: Answers,
+    /// The number of proposals that the core has not answered yet.
     missing: usize,
     answer: Recipient,
     _reservation: Reservation,

@@ -64,7 +64,8 @@ impl Credit {
         done.ok_or_else(refusal::backpressure)
     }
 
-    /// Waits for at least `patience`, and then for as long as nobody needs the memory.
+    /// Returns the output of `waiting` as soon as it is ready. Returns `None` instead once `patience` has passed and another message waits
+    /// for the memory. The caller then has to drop the credit.
     pub(crate) async fn kept_for<T>(
         &self,
         patience: Duration,

@@ -7,9 +7,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::telemetry::metrics::{Level, Metrics};
 
-/// Maximum bytes of client requests in progress, including forwarded requests.
+/// Maximum bytes of client requests in progress, including forwarded requests. Streams do not count here, but in `STREAM_BYTES_MAX`.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
-/// Added to the bytes of each request, so that [`BYTES_MAX`] also limits the number of requests.
+/// Added to the bytes of a request for each of its elements, such as submissions, so that [`BYTES_MAX`] also limits their number.
 pub(crate) const OVERHEAD_BYTES: usize = 512;
 /// Maximum bytes of operations in progress for all streams together, which wait instead of being refused. It is half of what the log may
 /// have uncommitted, which leaves memory for other requests.
@@ -94,6 +94,7 @@ impl Drop for Reservation {
     }
 }
 
+/// The bytes to reserve. They are at most the whole budget `max`, so that even a larger request fits once nothing else is reserved.
 fn weight(count: usize, bytes: usize, max: usize) -> u32 {
     let weight = bytes.saturating_add(OVERHEAD_BYTES.saturating_mul(count));
     u32::try_from(weight.min(max)).expect("a budget is below 4 GiB")

@@ -67,6 +67,7 @@ impl OperationsService {
         origin.inspect_err(|status| self.metrics.refused(status))
     }
 
+    /// Logs that this node has received a call of `method`.
     pub(crate) fn log(&self, method: &'static str) {
         self.stories.submit.say(Submit {
             node: self.config.node,

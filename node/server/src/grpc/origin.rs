@@ -44,9 +44,9 @@ pub(crate) struct Origin {
     pub(crate) limits: Option<Arc<Limits>>,
     /// The client, as its operations record it.
     pub(crate) submitter: Submitter,
-    /// The address from which the request came.
+    /// The remote address of the connection. For a forwarded request, that is the address of the forwarding node, not of the client.
     pub(crate) from: Option<SocketAddr>,
-    /// When the request arrived, and the time for it, if that is limited.
+    /// The time at which the request arrived, and its timeout less a margin for sending the answer. It is `None` without a timeout.
     pub(crate) time: Option<(Instant, Duration)>,
 }
 

@@ -120,7 +120,7 @@ impl Link {
     }
 
     /// Waits for the next message after a connection ended. If there is none for a while, nothing tries to reach the peer, so that it no
-    /// longer counts as unreachable.
+    /// longer counts as unreachable. Returns `None` only when the outbox has dropped the queue.
     async fn first(&self, queue: &mut mpsc::Receiver<Outgoing>) -> Option<Outgoing> {
         let soon = tokio::time::timeout(self.timeout * IDLE_TIMEOUTS, queue.recv()).await;
         if let Ok(message) = soon {

@@ -33,6 +33,7 @@ pub(crate) struct Permit<'a> {
 }
 
 impl<'a> Permit<'a> {
+    /// `client_id` is the ID of the session, or empty for none. Fails if this node already knows that the session is another client's.
     pub(super) fn new(
         service: &'a OperationsService,
         origin: &'a Origin,

@@ -436,8 +436,9 @@ impl LocalStream<'_> {
         Ok(())
     }
 
-    /// Waits until the operations of `ready` are executed. Reports meanwhile that they are committed, because the client may give up at
-    /// any time, and its deadline covers the whole stream.
+    /// Waits until the operations of `ready` are executed. Reports meanwhile that they are committed, because the client may give up at any
+    /// time, and its deadline covers the whole stream. Returns their outcomes only if the replicator was done with them before its executed
+    /// index reached them.
     async fn executed(
         &self,
         ready: &Ready,

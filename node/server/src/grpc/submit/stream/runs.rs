@@ -13,6 +13,7 @@ use crate::handle::{Answers, StreamResults};
 pub(crate) struct Reorder {
     /// Position in the stream of the next result to return.
     next: u64,
+    /// The results of each batch, by the position of its first operation in the stream.
     early: BTreeMap<u64, Answers>,
 }
 
@@ -20,13 +21,13 @@ pub(crate) struct Reorder {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ready {
     pub(crate) runs: Vec<IndexRun>,
-    /// The indexes in `runs` whose operations were not compared with those of the stream.
+    /// The indexes in `runs` that answer a repeated sequence, where the leader has not compared the repeated data with the original.
     pub(crate) not_compared: Vec<u64>,
     /// The highest index in `runs`.
     pub(crate) highest: OperationIndex,
     /// The term of the last result.
     pub(crate) term: Term,
-    /// Why the first operation failed; no results follow it.
+    /// The refusal of the operation that follows those in `runs`. The results after it are left out.
     pub(crate) failed: Option<Refusal>,
 }
 
