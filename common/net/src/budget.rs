@@ -81,7 +81,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Budget {
-    /// A budget of less than 4 GiB. Several budgets may add to the same metrics.
+    /// A budget of `max` bytes, which must be less than 4 GiB. Several budgets may add to the same metrics.
     pub fn new(max: usize, used: &Gauge, evictions: &Counter) -> Arc<Self> {
         Arc::new(Self {
             max,
@@ -157,7 +157,8 @@ impl Share {
         true
     }
 
-    /// Adds bytes as soon as they are free, and it is the turn of this share.
+    /// Adds bytes as soon as they are free, and it is the turn of this share. A share is at most the whole budget, so it may get fewer
+    /// bytes than it asks for.
     pub async fn grow(&mut self, bytes: usize) {
         if !self.try_grow(bytes) {
             let budget = &*self.budget;
@@ -177,7 +178,7 @@ impl Share {
         u32::try_from(bytes.min(self.budget.max - self.bytes)).expect("a budget is below 4 GiB")
     }
 
-    /// Returns the bytes above this number.
+    /// Keeps at most `bytes`, and gives the rest back to the budget.
     pub fn shrink_to(&mut self, bytes: usize) {
         let freed = self.bytes.saturating_sub(bytes);
         self.bytes -= freed;
@@ -185,7 +186,8 @@ impl Share {
         self.budget.free.add_permits(freed);
     }
 
-    /// Returns once the holder has to give up: `patient_until` has passed, and another task waits for bytes.
+    /// Returns once the holder has to give up: `patient_until` has passed, and another task waits for bytes. This frees nothing, so the
+    /// holder has to drop the share. For a share without bytes, it never returns.
     pub async fn evicted(&self, patient_until: Instant) {
         if self.bytes == 0 {
             return std::future::pending().await;

@@ -228,6 +228,7 @@ pub struct BoundedListener {
     name: &'static str,
     clients_max: usize,
     port: Arc<Port>,
+    /// Limits the rate of warnings in the log.
     lines: Bucket,
     pause: Option<Pin<Box<Sleep>>>,
     security: Option<PortSecurity>,

@@ -113,7 +113,8 @@ impl<S> Slots<S> {
         }
     }
 
-    /// Marks a connection as a client's, and returns whether there is a slot for it. If not, it frees a slot for the next connection.
+    /// Marks a connection as a client's, and returns whether there is a slot for it. If not, the connection stays on trial, but a new
+    /// connection may replace it at once.
     pub(super) fn admit(&mut self, id: Id) -> bool {
         let has_slot = self.trials.contains_key(&id) && (self.has_slot_for_client() || self.displace());
         match self.trials.get_mut(&id) {
@@ -149,7 +150,7 @@ impl<S> Slots<S> {
         self.holds(id)
     }
 
-    /// Whether the connection has a slot that it keeps.
+    /// Whether the connection has a slot that it keeps. A connection on trial has none.
     pub(super) fn holds(&self, id: Id) -> bool {
         self.clients.contains_key(&id) || self.internal.contains(&id)
     }

@@ -139,7 +139,8 @@ impl Slots {
         self.taken().common > 0
     }
 
-    /// Takes a slot for a response on the connection from `peer`: a reserved slot, or else a common slot.
+    /// Takes a slot for a response on the connection from `peer`: a reserved slot, or else a common slot. Without a `peer`, the limit on
+    /// connections does not apply. All slots that are taken in this way have the same `Client`.
     pub fn take(self: &Arc<Self>, kind: Kind, peer: Option<SocketAddr>) -> Result<Arc<Slot>, Full> {
         self.take_for(kind, peer, Client::default())
     }
@@ -162,6 +163,7 @@ impl Slots {
         }))
     }
 
+    /// Counts one more slot as taken, and returns the pool that it comes from.
     fn count(&self, kind: Kind, peer: Option<SocketAddr>) -> Result<Pool, Full> {
         let mut taken = self.taken();
         let reserved = taken.reserved.entry(kind).or_default();

@@ -94,7 +94,7 @@ impl<B: TailBatch> Kept<B> {
 }
 
 impl<B: TailBatch> Tail<B> {
-    /// A batch that covers the index after `after`. It may begin earlier.
+    /// A batch that covers the index `after + 1`. It may begin earlier, so the caller has to skip the operations up to `after`.
     pub fn find(&self, after: u64) -> Option<Arc<B>> {
         let kept = self.of.kept();
         let later = (self.id, after.checked_add(1)?)..=(self.id, u64::MAX);
