@@ -39,10 +39,12 @@ pub(super) struct Batch {
     starts: Vec<(u64, usize)>,
     /// The last operation is not the last of its submission.
     pub(super) submission_continues: bool,
+    /// The call has sent all its matching operations up to and including this index. With a filter, it may be above the last operation.
     pub(super) searched_through: u64,
     pub(super) commit_index: u64,
-    /// 0 unless the replicator has begun at a time.
+    /// For a call with `since_micros`, the index at which the replicator has begun. Otherwise it is 0.
     pub(super) since_index: u64,
+    /// The resume token of a message of a watch. A message of a read has the token from `Upstream::with_token`, or an empty one.
     pub(super) token: String,
     pub(super) share: Share,
 }
@@ -136,7 +138,7 @@ impl Batch {
             .map(|((index, start), end)| (*index, end - start))
     }
 
-    /// The text of at most `limit` operations above the index `after` and up to `to`, and their number.
+    /// The text of at most `limit` operations above the index `after` and up to and including `to`, and their number.
     pub(super) fn part(&self, after: u64, to: u64, limit: u64) -> (&[u8], u64) {
         let [first, end] = [after, to].map(|bound| self.starts.partition_point(|(index, _)| *index <= bound));
         let count = end

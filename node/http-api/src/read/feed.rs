@@ -144,7 +144,8 @@ impl Feed {
 }
 
 impl Subscription {
-    /// A batch that covers the index after `after`, or a keep-alive message. Batches that are waiting go into the same piece.
+    /// A batch that covers the index `after + 1`, or a keep-alive message. The outlet is flushed only before a wait, so batches that are
+    /// available at once share a piece of the response.
     pub(super) async fn next(
         &mut self,
         after: u64,

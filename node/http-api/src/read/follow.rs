@@ -23,6 +23,7 @@ pub(super) struct Follower {
     group: Arc<Group>,
     /// The client has, or does not want, the operations up to this index.
     after: u64,
+    /// The last index that the client wants, inclusive. It is `u64::MAX` if the client gives none.
     to: u64,
     /// The number of operations that the client still wants.
     limit: u64,
@@ -31,6 +32,7 @@ pub(super) struct Follower {
     /// The watch with which the response began, until it has the subscription instead.
     own: Option<Upstream>,
     subscription: Option<Subscription>,
+    /// The metric of responses that follow the log. It counts this response until it is dropped.
     following: Gauge,
 }
 

@@ -155,7 +155,7 @@ pub(crate) async fn operation(
     Ok(response)
 }
 
-/// The response to a read whose time is after its last operation.
+/// The empty response to a read whose `since` lies after the operation at its index `to`.
 fn nothing_through(to: u64, format: Format) -> Response {
     if format == Format::Page {
         let page = serde_json::json!({"operations": [], "next": null, "searched_through": to});
@@ -185,7 +185,7 @@ fn calls(
     })
 }
 
-/// Sends all messages of a read. The response is only complete if they have searched through the index `due`.
+/// Sends all messages of a read. The response is aborted unless they have searched through the index `due`, so 0 demands nothing.
 async fn send(
     mut next: Option<Batch>,
     mut upstream: Upstream,

@@ -20,10 +20,11 @@ const POLYFILL_PARAMETERS: [&str; 3] = ["evs_last_event_id", "lastEventId", "evs
 #[derive(Debug)]
 pub(super) struct Selection {
     pub(super) view: View,
-    /// At least 1.
+    /// The first index that the client wants. It is at least 1.
     pub(super) from: u64,
     /// Unix time in microseconds, until it is [turned into an index](super::since).
     pub(super) since: Option<u64>,
+    /// The last index that the client wants, inclusive.
     pub(super) to: Option<u64>,
     pub(super) limit: Option<u64>,
     /// The response begins with this many of the last operations. It can be 0 only if the response follows the log.
@@ -90,7 +91,8 @@ impl Selection {
         Ok(selection)
     }
 
-    /// Checks that the client may read these operations.
+    /// Checks that the client may read these operations, and records its sight in the view. If a client that is limited to prefixes reads
+    /// one index without a filter, its prefixes become the filter of the view.
     pub(super) fn check(&mut self, reader: &Reader) -> Result<Sight, Status> {
         self.view.sight = if self.follows {
             reader.check(&self.view.subjects, &self.view.prefixes)?
@@ -176,7 +178,8 @@ pub(crate) fn asked(uri: &Uri, headers: &HeaderMap) -> Asked {
 }
 
 impl View {
-    /// The request for operations that the replicator is known to have.
+    /// The request for the operations above `after` and up to and including `through`, which the replicator is known to have. If `through`
+    /// is 0, the request has no upper bound.
     pub(super) fn read(&self, after: u64, through: u64) -> v1::ReadRequest {
         v1::ReadRequest {
             from_index: after + 1,

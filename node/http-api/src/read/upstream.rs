@@ -260,6 +260,7 @@ fn budget_of_page(budgets: &Budgets, length: usize) -> &Arc<Budget> {
     }
 }
 
+/// The error for a response of the replicator that ends too early or cannot be used.
 pub(super) fn broken() -> Status {
     let message =
         "this node's replicator has sent an incomplete or invalid response: continue at another node";
