@@ -116,7 +116,7 @@ fn unseen_in(runs: &BTreeMap<u64, Coverage>) -> Vec<Seen> {
 
 /// Leaves out each seed that has seen nothing that the remaining ones have not.
 fn needed_seeds(mut runs: BTreeMap<u64, Coverage>) -> Vec<u64> {
-    for seed in Vec::from_iter(runs.keys().copied()) {
+    for seed in runs.keys().copied().collect::<Vec<_>>() {
         let coverage = runs.remove(&seed).expect("the seed is a key");
         if !unseen_in(&runs).is_empty() {
             runs.insert(seed, coverage);
