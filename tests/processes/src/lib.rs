@@ -50,7 +50,7 @@ mod real_time;
 pub mod reaper;
 pub mod relay;
 pub mod released;
-mod room;
+pub mod room;
 pub mod s3;
 pub mod seed;
 pub mod stateless;

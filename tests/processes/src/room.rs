@@ -7,7 +7,7 @@ use test_support::harness::cpus;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Each member has two processes. A larger cluster counts as this many members, so that it fits on one CPU.
-const MEMBERS_PER_CPU: u32 = 6;
+const MEMBERS_PER_CPU: u32 = 5;
 
 static MEMBERS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(MEMBERS_PER_CPU as usize * cpus()));
 
@@ -18,17 +18,28 @@ thread_local! {
 
 /// The permission to run a cluster, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub struct Room {
     _permit: Arc<SemaphorePermit<'static>>,
 }
 
 impl Room {
-    /// Waits for room. Further clusters of a test share the room of its first: tests that wait while they hold room could block each other.
+    /// Waits for the room of two CPUs, or of the only one. A test whose own load is heavy takes it before it starts its cluster.
+    pub async fn for_heavy_load() -> Self {
+        let cpus = if cpus() > 1 { 2 } else { 1 };
+        Self::take(cpus * MEMBERS_PER_CPU).await
+    }
+
+    /// Waits for the room of a cluster.
     pub(crate) async fn for_members(members: u32) -> Self {
+        Self::take(members.min(MEMBERS_PER_CPU)).await
+    }
+
+    /// Further clusters of a test share the room that it has: tests that wait while they hold room could block each other.
+    async fn take(members: u32) -> Self {
         if let Some(permit) = OF_THIS_TEST.with_borrow(Weak::upgrade) {
             return Self { _permit: permit };
         }
-        let permit = MEMBERS.acquire_many(members.min(MEMBERS_PER_CPU)).await;
+        let permit = MEMBERS.acquire_many(members).await;
         let permit = Arc::new(permit.expect("the semaphore is never closed"));
         OF_THIS_TEST.set(Arc::downgrade(&permit));
         Self { _permit: permit }

@@ -29,7 +29,7 @@ pub struct Test {
 
 inventory::collect!(Test);
 
-/// Defines `main`, which runs the tests of this target. `main!(mostly_waiting)` runs two tests at a time for each CPU.
+/// Defines `main`, which runs the tests of this target. `main!(mostly_waiting)` runs three tests at a time for every two CPUs.
 #[macro_export]
 macro_rules! main {
     () => {
@@ -39,7 +39,7 @@ macro_rules! main {
     };
     (mostly_waiting) => {
         fn main() -> std::process::ExitCode {
-            $crate::harness::run(file!(), Some(2 * $crate::harness::cpus()))
+            $crate::harness::run(file!(), Some((3 * $crate::harness::cpus()).div_ceil(2)))
         }
     };
 }

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use processes::address::Address;
 use processes::api;
 use processes::cluster::{Cluster, Host};
+use processes::room::Room;
 use processes::wait::eventually;
 use raftlog_net::listener::raise_descriptor_limit;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
@@ -28,6 +29,8 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
     if raise_descriptor_limit() < 16 * CONNECTIONS {
         requirements::skip("the limit of open files is below 16,384");
     }
+    // Beside other clusters, the leader can get too little CPU time to keep its term.
+    let _room = Room::for_heavy_load().await;
     let mut cluster = Cluster::start(stable(3)).await;
     let leader = cluster.leader().await;
     let at = cluster.address(leader);
