@@ -507,7 +507,13 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
     let directory = TempDir::new().unwrap();
     let log = Log::numbered(3);
     {
-        let unknown = start(&directory.path().join("first"), &serving.url(), &[]);
+        // This stands for the CAs of the system, which a minimal one does not have.
+        let others = directory.path().join("others.pem");
+        std::fs::write(&others, certified("127.0.0.1").1).unwrap();
+        let mut command = command(&directory.path().join("first"));
+        command.args(["--executor", "http", "--http-url", &serving.url()]);
+        command.env("SSL_CERT_FILE", &others);
+        let unknown = Program::spawn(command);
         let (mut node, _) = MockNode::start(unknown.clients, 3).await;
         node.feed(&log.0, 3).await;
         let status = node.executor(|status| status.failure.is_some()).await;
