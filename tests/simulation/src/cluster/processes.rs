@@ -165,8 +165,10 @@ impl Cluster {
     /// Whether `why` is the error of a node whose version is too old for its cluster or its directory.
     pub(super) fn is_too_old(&mut self, number: NodeNumber, why: &str) -> bool {
         let supports = self.pods[&number].supports;
-        let refusal = supports.check(FeatureLevel::LATEST).err();
-        let is_too_old = refusal.is_some_and(|refusal| why.contains(&refusal.to_string()));
+        // A cluster that keeps its history stays at the lower of these levels until a command raises it.
+        let levels = [FeatureLevel::AUTOMATIC_WITH_HISTORY, FeatureLevel::LATEST];
+        let mut refusals = levels.into_iter().filter_map(|level| supports.check(level).err());
+        let is_too_old = refusals.any(|refusal| why.contains(&refusal.to_string()));
         if is_too_old {
             self.count(Seen::VersionRefused);
         }
