@@ -143,16 +143,18 @@ impl Consumer {
         };
         let mut dropped = 0;
         let mut is_countable = true;
+        let is_one_queue = self.settings.order == Order::Log;
         let count = self.apply_command(now, command, fails, |queue| {
             dropped += 1;
-            is_countable &= queue.gone.is_none();
+            is_countable &= queue.gone.is_none() && !is_one_queue;
             let last = queue.gone.map_or(queue.next, |first| queue.last.min(first - 1));
             queue.lease = None;
             queue.skip_through(last);
         });
         self.done += dropped;
         if !is_countable {
-            // Nobody knows how many operations were gone, so the pending operations have to be counted again.
+            // The pending operations have to be counted again. Nobody knows how many were gone. And with the order `log`, the queue may
+            // have been parked at an operation that a later filter no longer selects, and that was not counted.
             self.tally = None;
         }
         Ok(count)

@@ -112,6 +112,21 @@ fn a_late_release_and_another_filter_leave_a_queue_parked() {
 }
 
 #[test]
+fn a_dropped_operation_outside_the_filter_was_not_pending() {
+    let settings = |subjects| raftlog_proto::v1::ConsumerSettings {
+        order: raftlog_proto::v1::ConsumerOrder::Log.into(),
+        ..filtered(subjects, &[])
+    };
+    let mut rig = Rig::with("a b b", settings(&["a", "b"]));
+    let lease = rig.pull(1, 1).remove(0);
+    rig.end(&lease, Park);
+    rig.ask(rig.updating(settings(&["b"]))).unwrap();
+    assert_eq!(rig.status().pending, Some(2));
+    assert_eq!(rig.affected(rig.dropping(&[1])), 1);
+    assert_eq!(rig.status().pending, Some(2));
+}
+
+#[test]
 fn retry_forgives_a_queue_whose_backoff_has_ended() {
     let mut rig = Rig::with("a", defaults());
     let lease = rig.lease(1, "a:1");
