@@ -34,7 +34,7 @@ suites=(
 parts=(
   'kubernetes_operator:operators                       7 operator/src/(controller/|lease|run)'
   'kubernetes_operator:life                            8 operator/src/(controller/plan|resources)/'
-  'kubernetes_operator:failover                        6 node/raft/src/raft/(election|transfer)'
+  'kubernetes_operator:failover                        8 node/raft/src/raft/(election|transfer)'
   'kubernetes_storage:majority,backups,archives        7 docs/operating/(backup|recovery)\.md|cli/raftctl/src/commands/(archive|snapshot)/'
   'kubernetes_storage:copies,rewinds                   6 docs/operating/copies\.md'
   'kubernetes_storage:storage,deletion                 9 node/storage/src/'
@@ -65,7 +65,7 @@ parts=(
 
 # Steps that only parts need, and their minutes. A run spends them once, before the first such part.
 # shellcheck disable=SC2034
-declare -A minutes_of_step=([more_images]=3 [simulator]=6 [fuzz_targets]=12 [shipped]=28 [release_tools]=3)
+declare -A minutes_of_step=([more_images]=4 [simulator]=8 [fuzz_targets]=12 [shipped]=28 [release_tools]=3)
 
 # Prints the parts of a suite, or the part of this name.
 parts_of() { # NAME
