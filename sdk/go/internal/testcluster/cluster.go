@@ -10,7 +10,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -28,6 +27,13 @@ import (
 
 // Patience is the time limit for anything that a test waits for.
 const Patience = time.Minute
+
+// The ports are below those that the kernel picks for port 0. It could otherwise give the port of a member that has not started yet to
+// another process, such as the metrics server of the member before.
+const (
+	firstNodePort       = 1101
+	firstReplicatorPort = 1201
+)
 
 // A Cluster is stopped at the end of its test. Members are numbered from 0.
 type Cluster struct {
@@ -61,30 +67,15 @@ func Binary(t *testing.T, name string) string {
 // New prepares a cluster, and starts nothing.
 func New(t *testing.T, members int) *Cluster {
 	c := &Cluster{
-		Host:           fmt.Sprintf("127.71.%d.%d", rand.N(256), 1+rand.N(254)),
+		Host:           fmt.Sprintf("127.%d.%d.%d", 128+rand.N(64), rand.N(256), 1+rand.N(254)),
 		t:              t,
 		directory:      t.TempDir(),
 		nodes:          make([]*exec.Cmd, members),
 		replicatorRuns: make([]*exec.Cmd, members),
 	}
-	free := func() string {
-		listener, err := net.Listen("tcp", c.Host+":0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer listener.Close()
-		return listener.Addr().String()
-	}
-	seen := map[string]bool{}
-	for len(seen) < 2*members {
-		seen[free()] = true
-	}
-	for address := range seen {
-		if len(c.Addresses) < members {
-			c.Addresses = append(c.Addresses, address)
-		} else {
-			c.replicators = append(c.replicators, address)
-		}
+	for member := range members {
+		c.Addresses = append(c.Addresses, fmt.Sprint(c.Host, ":", firstNodePort+member))
+		c.replicators = append(c.replicators, fmt.Sprint(c.Host, ":", firstReplicatorPort+member))
 	}
 	return c
 }

@@ -10,7 +10,13 @@ fn succeed(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?} failed:\n{text}{errors}");
+    // The lines about tests that pass would bury those about the failure.
+    let is_routine = |line: &&str| line.starts_with("=== ") || line.trim_start().starts_with("--- PASS");
+    let unusual = Vec::from_iter(text.lines().filter(|line| !is_routine(line))).join("\n");
+    assert!(
+        output.status.success(),
+        "{command:?} failed:\n{unusual}\n{errors}"
+    );
     text
 }
 
