@@ -43,6 +43,14 @@ impl UnixMicros {
     }
 }
 
+impl Add<Duration> for UnixMicros {
+    type Output = Self;
+
+    fn add(self, span: Duration) -> Self {
+        Self((Time(self.0) + span).0)
+    }
+}
+
 impl Sub for UnixMicros {
     type Output = Duration;
 

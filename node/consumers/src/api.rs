@@ -1,5 +1,7 @@
 //! The interface of the core: the calls of clients, the effects that the driver carries out, and the reasons to refuse a call.
 
+use std::sync::Arc;
+
 use raftlog_proto::{reason, v1};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
@@ -50,6 +52,7 @@ pub fn start_of(request: &Request) -> Option<v1::consumer_start::At> {
 
 /// An effect that the driver has to perform.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "most effects are answers")]
 pub enum Effect {
     /// Answer a call.
     Answer(CallId, Result<Response, Refusal>),
@@ -59,6 +62,13 @@ pub enum Effect {
     Forget(Generation),
     /// Send this checkpoint to the node, which appends it to the log.
     Checkpoint(Checkpoint),
+    /// Log that subjects or prefixes were removed from a filter.
+    Narrowed {
+        /// The name of the consumer.
+        consumer: Arc<str>,
+        /// The number of open queues that it has given up.
+        queues: usize,
+    },
 }
 
 /// Why a call fails. A message contains the name of a consumer only if that has passed [`check_name`](crate::check_name).
@@ -90,6 +100,11 @@ pub enum Refusal {
         "consumer {0} has other subjects or prefixes: declare it with update=true to change them, or use another name"
     )]
     OtherFilter(String),
+    /// The declaration has `attempt_timeout`, which the feature level does not permit.
+    #[error(
+        "attempt_timeout needs feature level 5: upgrade all members, and see 'raftctl feature-level', or leave the setting out"
+    )]
+    FeatureUnavailable,
     /// The cluster or the owner has this many consumers.
     #[error(
         "{0} has {1} consumers, which is the limit: if you can lose its position and pending work, delete one that is no longer \
@@ -126,6 +141,7 @@ impl Refusal {
             Self::Forbidden(_) | Self::OutsidePrefixes(_) => reason::FORBIDDEN,
             Self::NoSuchConsumer(_) => reason::NO_SUCH_CONSUMER,
             Self::OtherOrder(_) | Self::OtherFilter(_) => reason::CONSUMER_DIFFERS,
+            Self::FeatureUnavailable => reason::FEATURE_UNAVAILABLE,
             Self::TooManyConsumers(..) => reason::TOO_MANY_CONSUMERS,
             Self::Busy(_) => reason::BACKPRESSURE,
             Self::OutOfRange { .. } => reason::OUT_OF_RANGE,

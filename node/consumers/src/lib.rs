@@ -20,16 +20,20 @@
 //! | lease | the next operations of one queue, which one worker has for a limited time |
 //! | command | a call that changes a consumer: declare, delete, retry, drop or reset |
 //! | checkpoint | an entry of the node's log with the changes of the stored table |
+//! | handover | the end of an epoch before a planned stop, which stores the running leases for the next |
 //! | epoch | a period in which this replicator serves consumers; it begins from the committed table |
 
 mod access;
 mod api;
 mod consumer;
 mod epoch;
+mod filter;
+mod log_clock;
 mod owner;
 mod read;
 mod settings;
 pub mod stored;
+mod worker_name;
 
 use std::time::Duration;
 
@@ -44,11 +48,17 @@ use replicate_log::ConsumersControl;
 
 pub use api::{Call, CallId, Effect, Intake, Refusal, Request, Response, start_of};
 use epoch::Epoch;
+use log_clock::LogClock;
 pub use read::{Found, Generation, Purpose, Read, Selection, weight};
 pub use settings::{Order, Settings, check_name};
+pub use worker_name::WorkerName;
 
 /// The minimum time between two checkpoints.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// At this interval, positions move past the operations that do not match, and consumers review their workers. All do so at the same time,
+/// so that one checkpoint stores the changes.
+const POSITION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A deadline that has always passed, so that the next poll does the work.
 const AT_ONCE: Time = Time(0);
@@ -79,11 +89,18 @@ struct Context {
     planted: Planted,
     random: ChaCha8Rng,
     last_generation: u64,
+    /// `None` below feature level 5, where the node does not report the time of the log.
+    log_clock: Option<LogClock>,
     /// The effects that the next poll returns.
     effects: Vec<Effect>,
 }
 
 impl Context {
+    /// Whether the formats and settings of feature level 5 may be stored.
+    fn has_level_5(&self) -> bool {
+        self.log_clock.is_some()
+    }
+
     fn next_generation(&mut self) -> Generation {
         self.last_generation += 1;
         Generation(self.last_generation)
@@ -107,6 +124,8 @@ pub struct ConsumerCore {
     /// The parts of the table that the node has sent so far. The next epoch begins from them.
     loaded: Table,
     epoch: Option<Epoch>,
+    /// The process is about to end, so no further epoch begins.
+    is_stopping: bool,
 }
 
 impl ConsumerCore {
@@ -117,12 +136,14 @@ impl ConsumerCore {
             planted,
             random: ChaCha8Rng::seed_from_u64(seed),
             last_generation: 0,
+            log_clock: None,
             effects: Vec::new(),
         };
         Self {
             context,
             loaded: Table::default(),
             epoch: None,
+            is_stopping: false,
         }
     }
 
@@ -135,12 +156,23 @@ impl ConsumerCore {
             }
             (ConsumersControl::Begin(number), _) => {
                 let table = self.end_epoch();
-                self.epoch = Some(Epoch::begin(now, number, &table, &mut self.context)?);
+                if !self.is_stopping {
+                    self.epoch = Some(Epoch::begin(now, number, &table, &mut self.context)?);
+                }
             }
-            (ConsumersControl::End, _) => _ = self.end_epoch(),
+            (ConsumersControl::LogTime(reported), _) => {
+                self.context.log_clock = Some(LogClock {
+                    reported,
+                    reported_at: now,
+                });
+            }
+            (ConsumersControl::End, _) => {
+                self.end_epoch();
+                self.context.log_clock = None;
+            }
             (ConsumersControl::Committed, Some(epoch)) => epoch.checkpoint_committed(),
             (ConsumersControl::Full(is_full), Some(epoch)) => epoch.set_full(is_full),
-            (ConsumersControl::Handover, Some(epoch)) => epoch.hand_over(),
+            (ConsumersControl::Handover, Some(epoch)) => epoch.hand_over(&self.context),
             (_, None) => {}
         }
         Ok(())
@@ -152,6 +184,20 @@ impl ConsumerCore {
             epoch.end(&mut self.context);
         }
         std::mem::take(&mut self.loaded)
+    }
+
+    /// Prepares a clean stop of this process. From feature level 5 on, the epoch stores progress and leases as for a handover, although the
+    /// node has not asked for that. The driver goes on until [`Self::has_stopped`].
+    pub fn stop(&mut self) {
+        self.is_stopping = true;
+        if let Some(epoch) = self.epoch.as_mut().filter(|_| self.context.has_level_5()) {
+            epoch.stop(&self.context);
+        }
+    }
+
+    /// Whether [`Self::stop`] was called, and waiting would store nothing more.
+    pub fn has_stopped(&self) -> bool {
+        self.is_stopping && !self.epoch.as_ref().is_some_and(Epoch::is_storing_last_state)
     }
 
     /// Whether calls are served now.

@@ -6,6 +6,8 @@ use prost::Message as _;
 use raftlog_proto::v1::{ConsumerFilter, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
 
+use crate::filter;
+
 /// Identifies a consumer for as long as its start and its filter stay the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation(pub u64);
@@ -24,13 +26,7 @@ impl Selection {
     pub fn matches(&self, subject: &str) -> bool {
         match self {
             Self::Subject(own) => **own == *subject,
-            Self::Filter(filter) if filter.subjects.is_empty() && filter.prefixes.is_empty() => {
-                !subject.starts_with('$')
-            }
-            Self::Filter(filter) => {
-                filter.subjects.iter().any(|own| own == subject)
-                    || filter.prefixes.iter().any(|prefix| subject.starts_with(prefix))
-            }
+            Self::Filter(own) => filter::matches(own, subject),
         }
     }
 }

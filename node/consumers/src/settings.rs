@@ -4,18 +4,21 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::attributes::{SUBMITTER_BYTES_MAX, check_subject};
-use raftlog_proto::FILTERS_MAX;
+use raftlog_application::attributes::SUBMITTER_BYTES_MAX;
 use raftlog_proto::v1::consumer_start::At;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerOrder};
 use raftlog_time::Backoff;
 
 use crate::api::{Refusal, require};
+use crate::filter;
 use crate::read::Selection;
 
 const NAME_BYTES_MAX: usize = 128;
-const LEASE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
-const BACKOFFS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_hours(24);
+pub(crate) const LEASE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(1);
+/// No queue waits longer for its next attempt.
+pub(crate) const WAIT_MAX: Duration = Duration::from_hours(24);
+const BACKOFFS: RangeInclusive<Duration> = Duration::from_millis(1)..=WAIT_MAX;
+const ATTEMPT_TIMEOUT_MAX: Duration = Duration::from_hours(24);
 /// A backoff is shortened or lengthened at random by up to this share, so that queues that failed together are not retried together.
 const JITTER: f64 = 0.25;
 
@@ -38,7 +41,8 @@ pub struct Settings {
     pub(crate) lease_timeout: Duration,
     backoff_min: Duration,
     backoff_max: Duration,
-    pub(crate) max_attempts: u32,
+    max_attempts: u32,
+    pub(crate) attempt_timeout: Option<Duration>,
     pub(crate) owner: String,
 }
 
@@ -65,6 +69,7 @@ impl Settings {
             backoff_min: Duration::from_secs(1),
             backoff_max: Duration::from_mins(1),
             max_attempts: 0,
+            attempt_timeout: None,
             owner,
         }
     }
@@ -80,7 +85,8 @@ impl Settings {
         let duration = |milliseconds: Option<u64>| milliseconds.map(Duration::from_millis);
         let min = duration(given.backoff_min_milliseconds);
         let max = duration(given.backoff_max_milliseconds);
-        let filter = given.filter.as_ref().map(sorted).transpose()?;
+        let filter = given.filter.as_ref().map(filter::checked).transpose()?;
+        let attempt_timeout = duration(given.attempt_timeout_milliseconds).or(self.attempt_timeout);
         let settings = Self {
             filter: filter.unwrap_or_else(|| Arc::clone(&self.filter)),
             order,
@@ -90,11 +96,16 @@ impl Settings {
             backoff_min: min.unwrap_or(self.backoff_min.min(max.unwrap_or(Duration::MAX))),
             backoff_max: max.unwrap_or(self.backoff_max.max(min.unwrap_or_default())),
             max_attempts: given.max_attempts.unwrap_or(self.max_attempts),
+            attempt_timeout: attempt_timeout.filter(|timeout| !timeout.is_zero()),
             owner: given.owner.as_ref().unwrap_or(&self.owner).clone(),
         };
         require(
             LEASE_TIMEOUTS.contains(&settings.lease_timeout),
             "lease_timeout is 1 second to 1 hour",
+        )?;
+        require(
+            settings.attempt_timeout <= Some(ATTEMPT_TIMEOUT_MAX),
+            "attempt_timeout is at most 24 hours, or 0 for no limit",
         )?;
         let min = settings.backoff_min;
         let max = settings.backoff_max;
@@ -124,6 +135,7 @@ impl Settings {
             backoff_max_milliseconds: Some(milliseconds(self.backoff_max)),
             max_attempts: Some(self.max_attempts),
             owner: Some(self.owner.clone()),
+            attempt_timeout_milliseconds: Some(self.attempt_timeout.map_or(0, milliseconds)),
         }
     }
 
@@ -153,6 +165,11 @@ impl Settings {
         }
     }
 
+    /// Whether a queue is parked once this many failures count against its operation.
+    pub(crate) fn parks_after(&self, blamed: u32) -> bool {
+        self.max_attempts > 0 && blamed >= self.max_attempts
+    }
+
     /// The wait after this many failures. `random`, from 0 to 1, chooses the jitter. The wait stays within both bounds of the settings.
     pub(crate) fn backoff(&self, failures: u32, random: f64) -> Duration {
         let wait = Backoff::new(self.backoff_min, self.backoff_max).after(failures.into());
@@ -164,26 +181,4 @@ impl Settings {
 
 pub(crate) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Checks a filter, and returns it sorted and without duplicates.
-fn sorted(filter: &ConsumerFilter) -> Result<Arc<ConsumerFilter>, Refusal> {
-    require(
-        filter.subjects.len() + filter.prefixes.len() <= FILTERS_MAX,
-        "a consumer has at most 64 subjects and prefixes in all: give a common prefix",
-    )?;
-    let mut filter = filter.clone();
-    for texts in [&mut filter.subjects, &mut filter.prefixes] {
-        for text in &*texts {
-            require(
-                !text.is_empty(),
-                "a subject or prefix is empty: to get all operations, give neither subjects nor prefixes",
-            )?;
-            check_subject(text)
-                .map_err(|why| Refusal::Invalid(format!("a subject or prefix is invalid: {why}")))?;
-        }
-        texts.sort_unstable();
-        texts.dedup();
-    }
-    Ok(Arc::new(filter))
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_application::table::Changes;
 use raftlog_proto::v1::{self, consumers_control::Event};
+use raftlog_time::UnixMicros;
 
 use crate::Malformed;
 
@@ -24,6 +25,9 @@ pub enum ConsumersControl {
     Full(bool),
     /// The node is about to hand over its leadership, and waits briefly for the last checkpoint.
     Handover,
+    /// The time of the log. The node sends it only from feature level 5 on, so it also permits the formats of that level, until
+    /// [`End`](Self::End). It comes before [`Begin`](Self::Begin), or when the level is raised, and then every few seconds.
+    LogTime(UnixMicros),
     /// The epoch has ended, or will not begin. The end of the stream means the same.
     End,
 }
@@ -35,7 +39,7 @@ pub struct Checkpoint {
     pub epoch: u64,
     /// Empty only in the last checkpoint.
     pub changes: Arc<Changes>,
-    /// It is the answer to [`ConsumersControl::Handover`].
+    /// It ends the answer to [`ConsumersControl::Handover`]. From feature level 5 on, a replicator that stops sends it unasked.
     pub is_last: bool,
 }
 
@@ -47,6 +51,7 @@ impl ConsumersControl {
             Self::Committed => Event::Committed(true),
             Self::Full(is_full) => Event::Full(is_full),
             Self::Handover => Event::Handover(true),
+            Self::LogTime(time) => Event::LogTimeMicros(time.0),
             Self::End => Event::End(true),
         };
         v1::ConsumersControl { event: Some(event) }
@@ -63,6 +68,7 @@ impl ConsumersControl {
                 Event::Committed(_) => Self::Committed,
                 Event::Full(is_full) => Self::Full(is_full),
                 Event::Handover(_) => Self::Handover,
+                Event::LogTimeMicros(time) => Self::LogTime(UnixMicros(time)),
                 Event::End(_) => Self::End,
             },
         )

@@ -3438,6 +3438,10 @@ pub struct ConsumerSettings {
     /// If the access rules know a certificate by further names, the owner has those too: certificate:cn:workload,uri:spiffe://shop/billing.
     #[prost(string, optional, tag = "8")]
     pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// A lease that has made no progress for this long is not extended, and its attempt has failed. 0, the default: no limit. At most 24
+    /// hours. Needs feature level 5. Version 0.3.0 ignores it, and leaves it out of its answer.
+    #[prost(uint64, optional, tag = "9")]
+    pub attempt_timeout_milliseconds: ::core::option::Option<u64>,
 }
 /// Operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty. Without
 /// any: all operations whose subject does not begin with $.
@@ -3481,6 +3485,9 @@ pub struct Consumer {
     pub settings: ::core::option::Option<ConsumerSettings>,
     #[prost(message, optional, tag = "3")]
     pub status: ::core::option::Option<ConsumerStatus>,
+    /// Absent in the answers of version 0.3.0.
+    #[prost(message, optional, tag = "4")]
+    pub causes: ::core::option::Option<ConsumerCauses>,
 }
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct ConsumerStatus {
@@ -3522,6 +3529,28 @@ pub struct ConsumerStatus {
     /// Otherwise 0, and from version 0.3.0.
     #[prost(uint64, tag = "14")]
     pub next_kept_index: u64,
+    /// Like pending, without the operations of parked queues. More workers can only help with these, so it is the figure for autoscalers.
+    #[prost(uint64, optional, tag = "15")]
+    pub pending_unparked: ::core::option::Option<u64>,
+    /// Number of failing queues: those that are not parked, and have attempts, an error or waits_for.
+    #[prost(uint32, tag = "16")]
+    pub failing: u32,
+    /// Number of ready queues that none of the present workers has in its filter.
+    #[prost(uint32, tag = "17")]
+    pub unserved_queues: u32,
+}
+/// Why the work of a consumer may not get done.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConsumerCauses {
+    /// The failing queue with the lowest index.
+    #[prost(message, optional, tag = "1")]
+    pub oldest_failing: ::core::option::Option<Queue>,
+    /// The queue whose lease has run longest.
+    #[prost(message, optional, tag = "2")]
+    pub longest_leased: ::core::option::Option<Queue>,
+    /// The entries of the filter that none of the present workers has declared. Absent if there are none, or no workers.
+    #[prost(message, optional, tag = "3")]
+    pub unserved: ::core::option::Option<ConsumerFilter>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeclareConsumerRequest {
@@ -3529,9 +3558,16 @@ pub struct DeclareConsumerRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub settings: ::core::option::Option<ConsumerSettings>,
-    /// Another filter applies from the position on, and queues outside it are removed. Without this, it fails with CONSUMER_DIFFERS.
+    /// Permits another filter, which applies from the position on. Without this, another filter fails with CONSUMER_DIFFERS.
+    ///
+    /// The update of a worker with a name adds its subjects and prefixes at once. Those that it lacks are removed once no worker has had them
+    /// for ten minutes. Without a name, with CONSUMER_ORDER_LOG, or if no filter can hold both, the filter is replaced at once. Queues outside
+    /// the filter are given up.
     #[prost(bool, tag = "3")]
     pub update: bool,
+    /// The name of the worker that declares, as in its pulls.
+    #[prost(string, tag = "4")]
+    pub worker: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeclareConsumerResponse {
@@ -3579,12 +3615,25 @@ pub struct PullRequest {
     /// The answer ends before it exceeds this size, but has at least one operation. At most 4 MiB, which is also the meaning of 0.
     #[prost(uint32, tag = "5")]
     pub max_bytes: u32,
+    /// The name of the worker: up to 64 printable ASCII characters, which no other worker of the consumer has. Optional. With names, an
+    /// operation that kills its worker does not get other queues parked.
+    #[prost(string, tag = "6")]
+    pub worker: ::prost::alloc::string::String,
+    /// The filter that the worker has declared. It gets only operations within it.
+    #[prost(message, optional, tag = "7")]
+    pub filter: ::core::option::Option<ConsumerFilter>,
+    /// A named worker that has one pull at a time may number its pulls from 1, with a new number for each repeat. last_answered is the
+    /// number of the last pull whose answer it has taken. The leases of the pulls in between never arrived, and are released at once.
+    #[prost(uint64, tag = "8")]
+    pub number: u64,
+    #[prost(uint64, tag = "9")]
+    pub last_answered: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PullResponse {
     #[prost(message, repeated, tag = "1")]
     pub leases: ::prost::alloc::vec::Vec<Lease>,
-    /// The leases expire after this time, unless they are extended.
+    /// These leases expire after this time, unless they are extended. An extension never gives them less, even if the setting changes.
     #[prost(uint64, tag = "2")]
     pub lease_timeout_milliseconds: u64,
 }
@@ -3622,13 +3671,14 @@ pub struct Acknowledgement {
     /// With NACK: the wait instead of the backoff, at most 1 hour.
     #[prost(uint64, optional, tag = "4")]
     pub delay_milliseconds: ::core::option::Option<u64>,
-    /// With NACK or PARK: why, for people. The first 1,024 bytes are kept.
+    /// With NACK or PARK: why, for people. The first 1,024 bytes are kept. With RELEASE or EXTEND: what holds the worker up, which the queue
+    /// then shows without counting an attempt.
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AcknowledgeResponse {
-    /// Tokens whose leases have ended, for example with a change of leader. Their operations may come again. The other entries have taken
+    /// Tokens whose leases have ended, for example when the leader failed. Their operations may come again. The other entries have taken
     /// effect.
     #[prost(string, repeated, tag = "1")]
     pub lost: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -3646,6 +3696,9 @@ pub struct ListQueuesRequest {
     /// 1,000 by default, and at most 10,000.
     #[prost(uint32, tag = "4")]
     pub limit: u32,
+    /// Only failing queues, as ConsumerStatus counts them. Version 0.3.0 ignores this.
+    #[prost(bool, tag = "5")]
+    pub failing: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListQueuesResponse {
@@ -3664,7 +3717,7 @@ pub struct Queue {
     pub index: u64,
     #[prost(enumeration = "QueueState", tag = "3")]
     pub state: i32,
-    /// Failed attempts, and the error of the last. After a change of leader, only the oldest 256 parked queues have them.
+    /// Failed attempts, and the error of the last. A new leader knows them for the oldest 256 queues that are parked or have a long wait.
     #[prost(uint32, tag = "4")]
     pub attempts: u32,
     #[prost(string, tag = "5")]
@@ -3672,6 +3725,18 @@ pub struct Queue {
     /// The queue waits because no member has its next operation.
     #[prost(bool, tag = "6")]
     pub out_of_range: bool,
+    /// Of a leased queue: the name of its worker, if that has one, and when the lease began, as Unix time in microseconds.
+    #[prost(string, tag = "7")]
+    pub worker: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "8")]
+    pub leased_since_micros: u64,
+    /// A worker whose lease of this queue was ended by attempt_timeout or by force, and whose handler has not returned. Only other workers
+    /// get the queue until then.
+    #[prost(string, tag = "9")]
+    pub waits_for: ::prost::alloc::string::String,
+    /// Its leases have expired at least twice in a row, so its operation may be what kills workers.
+    #[prost(bool, tag = "10")]
+    pub suspect: bool,
 }
 /// Either subjects or all is set.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3683,10 +3748,13 @@ pub struct RetryQueuesRequest {
     pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "3")]
     pub all: bool,
+    /// Also ends the running leases of these queues.
+    #[prost(bool, tag = "4")]
+    pub force: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetryQueuesResponse {
-    /// Number of queues that were parked or waiting.
+    /// Number of queues that were parked or waiting, or whose lease was ended.
     #[prost(uint32, tag = "1")]
     pub queues: u32,
 }
@@ -3697,6 +3765,9 @@ pub struct DropOperationsRequest {
     /// Next indexes of queues, at most 10,000. Others are ignored, so a repeated call drops nothing more.
     #[prost(uint64, repeated, tag = "2")]
     pub indexes: ::prost::alloc::vec::Vec<u64>,
+    /// Also drops an operation that is leased and has not failed, and ends the lease. Without this, the queue waits for a running lease.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropOperationsResponse {
@@ -3753,7 +3824,7 @@ pub enum ConsumerStall {
     Unspecified = 0,
     /// No member has the operations that the position or a queue needs next.
     OutOfRange = 1,
-    /// No further queue can be opened, because the table is full of queues that fail.
+    /// No further queue can be opened, because the table is full of queues that fail, or that no worker has in its filter.
     TooManyQueues = 2,
 }
 impl ConsumerStall {
@@ -3789,7 +3860,7 @@ pub enum LeaseAction {
     Park = 2,
     /// Gives the lease back, and counts no attempt.
     Release = 3,
-    /// Begins the timeout of the lease again.
+    /// Begins the timeout of the lease again. After attempt_timeout without progress, the lease is lost instead.
     Extend = 4,
 }
 impl LeaseAction {
@@ -4071,7 +4142,8 @@ pub mod consumers_client {
             req.extensions_mut().insert(GrpcMethod::new("raftlog.v1.Consumers", "Pull"));
             self.inner.unary(req, path, codec).await
         }
-        /// Ends or extends leases. The effect is immediate, and survives a change of leader after about 100 ms.
+        /// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
+        /// leases and acknowledgements survive a planned change of leader.
         pub async fn acknowledge(
             &mut self,
             request: impl tonic::IntoRequest<super::AcknowledgeRequest>,
@@ -4248,7 +4320,8 @@ pub mod consumers_server {
             &self,
             request: tonic::Request<super::PullRequest>,
         ) -> std::result::Result<tonic::Response<super::PullResponse>, tonic::Status>;
-        /// Ends or extends leases. The effect is immediate, and survives a change of leader after about 100 ms.
+        /// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
+        /// leases and acknowledgements survive a planned change of leader.
         async fn acknowledge(
             &self,
             request: tonic::Request<super::AcknowledgeRequest>,
@@ -5387,7 +5460,7 @@ pub struct ParkingReport {
 /// Lets the leader's replicator serve consumers, from feature level 4 on. An epoch lasts from begin until end, or the end of the stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsumersControl {
-    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "consumers_control::Event", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub event: ::core::option::Option<consumers_control::Event>,
 }
 /// Nested message and enum types in `ConsumersControl`.
@@ -5411,6 +5484,10 @@ pub mod consumers_control {
         Handover(bool),
         #[prost(bool, tag = "6")]
         End(bool),
+        /// The time of the log, as Unix time in microseconds. Only from feature level 5 on, so it also permits the formats of that level. It
+        /// comes before begin, or when the level is raised, and then every few seconds.
+        #[prost(uint64, tag = "7")]
+        LogTimeMicros(u64),
     }
 }
 /// What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
@@ -5422,7 +5499,7 @@ pub struct ConsumersCheckpoint {
     /// At most 1 MiB, in the encoding of the log.
     #[prost(bytes = "bytes", tag = "2")]
     pub changes: ::prost::bytes::Bytes,
-    /// The answer to handover, which may have no changes.
+    /// The end of the answer to handover, which may have no changes. From feature level 5 on, a replicator that stops sends it unasked.
     #[prost(bool, tag = "3")]
     pub last: bool,
 }

@@ -78,7 +78,7 @@ const (
 	ConsumerStall_CONSUMER_STALL_UNSPECIFIED ConsumerStall = 0
 	// No member has the operations that the position or a queue needs next.
 	ConsumerStall_CONSUMER_STALL_OUT_OF_RANGE ConsumerStall = 1
-	// No further queue can be opened, because the table is full of queues that fail.
+	// No further queue can be opened, because the table is full of queues that fail, or that no worker has in its filter.
 	ConsumerStall_CONSUMER_STALL_TOO_MANY_QUEUES ConsumerStall = 2
 )
 
@@ -134,7 +134,7 @@ const (
 	LeaseAction_LEASE_ACTION_PARK LeaseAction = 2
 	// Gives the lease back, and counts no attempt.
 	LeaseAction_LEASE_ACTION_RELEASE LeaseAction = 3
-	// Begins the timeout of the lease again.
+	// Begins the timeout of the lease again. After attempt_timeout without progress, the lease is lost instead.
 	LeaseAction_LEASE_ACTION_EXTEND LeaseAction = 4
 )
 
@@ -256,9 +256,12 @@ type ConsumerSettings struct {
 	MaxAttempts *uint32 `protobuf:"varint,7,opt,name=max_attempts,json=maxAttempts,proto3,oneof" json:"max_attempts,omitempty"`
 	// The client that may use the consumer, in the form of LoggedOperation.submitter. By default its creator. Only admin may name another.
 	// If the access rules know a certificate by further names, the owner has those too: certificate:cn:workload,uri:spiffe://shop/billing.
-	Owner         *string `protobuf:"bytes,8,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Owner *string `protobuf:"bytes,8,opt,name=owner,proto3,oneof" json:"owner,omitempty"`
+	// A lease that has made no progress for this long is not extended, and its attempt has failed. 0, the default: no limit. At most 24
+	// hours. Needs feature level 5. Version 0.3.0 ignores it, and leaves it out of its answer.
+	AttemptTimeoutMilliseconds *uint64 `protobuf:"varint,9,opt,name=attempt_timeout_milliseconds,json=attemptTimeoutMilliseconds,proto3,oneof" json:"attempt_timeout_milliseconds,omitempty"`
+	unknownFields              protoimpl.UnknownFields
+	sizeCache                  protoimpl.SizeCache
 }
 
 func (x *ConsumerSettings) Reset() {
@@ -345,6 +348,13 @@ func (x *ConsumerSettings) GetOwner() string {
 		return *x.Owner
 	}
 	return ""
+}
+
+func (x *ConsumerSettings) GetAttemptTimeoutMilliseconds() uint64 {
+	if x != nil && x.AttemptTimeoutMilliseconds != nil {
+		return *x.AttemptTimeoutMilliseconds
+	}
+	return 0
 }
 
 // Operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty. Without
@@ -523,9 +533,11 @@ func (*ConsumerStart_TimeMicros) isConsumerStart_At() {}
 type Consumer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 128 of a-z, 0-9, dot, underscore and hyphen, beginning with a letter or digit.
-	Name          string            `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Settings      *ConsumerSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
-	Status        *ConsumerStatus   `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
+	Name     string            `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Settings *ConsumerSettings `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	Status   *ConsumerStatus   `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
+	// Absent in the answers of version 0.3.0.
+	Causes        *ConsumerCauses `protobuf:"bytes,4,opt,name=causes,proto3" json:"causes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -581,6 +593,13 @@ func (x *Consumer) GetStatus() *ConsumerStatus {
 	return nil
 }
 
+func (x *Consumer) GetCauses() *ConsumerCauses {
+	if x != nil {
+		return x.Causes
+	}
+	return nil
+}
+
 type ConsumerStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Operations up to this index are done, except those that are left in open queues.
@@ -607,8 +626,14 @@ type ConsumerStatus struct {
 	// If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
 	// Otherwise 0, and from version 0.3.0.
 	NextKeptIndex uint64 `protobuf:"varint,14,opt,name=next_kept_index,json=nextKeptIndex,proto3" json:"next_kept_index,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Like pending, without the operations of parked queues. More workers can only help with these, so it is the figure for autoscalers.
+	PendingUnparked *uint64 `protobuf:"varint,15,opt,name=pending_unparked,json=pendingUnparked,proto3,oneof" json:"pending_unparked,omitempty"`
+	// Number of failing queues: those that are not parked, and have attempts, an error or waits_for.
+	Failing uint32 `protobuf:"varint,16,opt,name=failing,proto3" json:"failing,omitempty"`
+	// Number of ready queues that none of the present workers has in its filter.
+	UnservedQueues uint32 `protobuf:"varint,17,opt,name=unserved_queues,json=unservedQueues,proto3" json:"unserved_queues,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ConsumerStatus) Reset() {
@@ -739,19 +764,110 @@ func (x *ConsumerStatus) GetNextKeptIndex() uint64 {
 	return 0
 }
 
+func (x *ConsumerStatus) GetPendingUnparked() uint64 {
+	if x != nil && x.PendingUnparked != nil {
+		return *x.PendingUnparked
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetFailing() uint32 {
+	if x != nil {
+		return x.Failing
+	}
+	return 0
+}
+
+func (x *ConsumerStatus) GetUnservedQueues() uint32 {
+	if x != nil {
+		return x.UnservedQueues
+	}
+	return 0
+}
+
+// Why the work of a consumer may not get done.
+type ConsumerCauses struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The failing queue with the lowest index.
+	OldestFailing *Queue `protobuf:"bytes,1,opt,name=oldest_failing,json=oldestFailing,proto3" json:"oldest_failing,omitempty"`
+	// The queue whose lease has run longest.
+	LongestLeased *Queue `protobuf:"bytes,2,opt,name=longest_leased,json=longestLeased,proto3" json:"longest_leased,omitempty"`
+	// The entries of the filter that none of the present workers has declared. Absent if there are none, or no workers.
+	Unserved      *ConsumerFilter `protobuf:"bytes,3,opt,name=unserved,proto3" json:"unserved,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConsumerCauses) Reset() {
+	*x = ConsumerCauses{}
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConsumerCauses) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConsumerCauses) ProtoMessage() {}
+
+func (x *ConsumerCauses) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConsumerCauses.ProtoReflect.Descriptor instead.
+func (*ConsumerCauses) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ConsumerCauses) GetOldestFailing() *Queue {
+	if x != nil {
+		return x.OldestFailing
+	}
+	return nil
+}
+
+func (x *ConsumerCauses) GetLongestLeased() *Queue {
+	if x != nil {
+		return x.LongestLeased
+	}
+	return nil
+}
+
+func (x *ConsumerCauses) GetUnserved() *ConsumerFilter {
+	if x != nil {
+		return x.Unserved
+	}
+	return nil
+}
+
 type DeclareConsumerRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Settings *ConsumerSettings      `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Another filter applies from the position on, and queues outside it are removed. Without this, it fails with CONSUMER_DIFFERS.
-	Update        bool `protobuf:"varint,3,opt,name=update,proto3" json:"update,omitempty"`
+	// Permits another filter, which applies from the position on. Without this, another filter fails with CONSUMER_DIFFERS.
+	//
+	// The update of a worker with a name adds its subjects and prefixes at once. Those that it lacks are removed once no worker has had them
+	// for ten minutes. Without a name, with CONSUMER_ORDER_LOG, or if no filter can hold both, the filter is replaced at once. Queues outside
+	// the filter are given up.
+	Update bool `protobuf:"varint,3,opt,name=update,proto3" json:"update,omitempty"`
+	// The name of the worker that declares, as in its pulls.
+	Worker        string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeclareConsumerRequest) Reset() {
 	*x = DeclareConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -763,7 +879,7 @@ func (x *DeclareConsumerRequest) String() string {
 func (*DeclareConsumerRequest) ProtoMessage() {}
 
 func (x *DeclareConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[5]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -776,7 +892,7 @@ func (x *DeclareConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareConsumerRequest.ProtoReflect.Descriptor instead.
 func (*DeclareConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeclareConsumerRequest) GetName() string {
@@ -800,6 +916,13 @@ func (x *DeclareConsumerRequest) GetUpdate() bool {
 	return false
 }
 
+func (x *DeclareConsumerRequest) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
 type DeclareConsumerResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Consumer      *Consumer              `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
@@ -810,7 +933,7 @@ type DeclareConsumerResponse struct {
 
 func (x *DeclareConsumerResponse) Reset() {
 	*x = DeclareConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -822,7 +945,7 @@ func (x *DeclareConsumerResponse) String() string {
 func (*DeclareConsumerResponse) ProtoMessage() {}
 
 func (x *DeclareConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[6]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -835,7 +958,7 @@ func (x *DeclareConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareConsumerResponse.ProtoReflect.Descriptor instead.
 func (*DeclareConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeclareConsumerResponse) GetConsumer() *Consumer {
@@ -861,7 +984,7 @@ type GetConsumerRequest struct {
 
 func (x *GetConsumerRequest) Reset() {
 	*x = GetConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +996,7 @@ func (x *GetConsumerRequest) String() string {
 func (*GetConsumerRequest) ProtoMessage() {}
 
 func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[7]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +1009,7 @@ func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerRequest.ProtoReflect.Descriptor instead.
 func (*GetConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetConsumerRequest) GetName() string {
@@ -905,7 +1028,7 @@ type GetConsumerResponse struct {
 
 func (x *GetConsumerResponse) Reset() {
 	*x = GetConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -917,7 +1040,7 @@ func (x *GetConsumerResponse) String() string {
 func (*GetConsumerResponse) ProtoMessage() {}
 
 func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[8]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -930,7 +1053,7 @@ func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerResponse.ProtoReflect.Descriptor instead.
 func (*GetConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetConsumerResponse) GetConsumer() *Consumer {
@@ -948,7 +1071,7 @@ type ListConsumersRequest struct {
 
 func (x *ListConsumersRequest) Reset() {
 	*x = ListConsumersRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -960,7 +1083,7 @@ func (x *ListConsumersRequest) String() string {
 func (*ListConsumersRequest) ProtoMessage() {}
 
 func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[9]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -973,7 +1096,7 @@ func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersRequest.ProtoReflect.Descriptor instead.
 func (*ListConsumersRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{10}
 }
 
 type ListConsumersResponse struct {
@@ -985,7 +1108,7 @@ type ListConsumersResponse struct {
 
 func (x *ListConsumersResponse) Reset() {
 	*x = ListConsumersResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -997,7 +1120,7 @@ func (x *ListConsumersResponse) String() string {
 func (*ListConsumersResponse) ProtoMessage() {}
 
 func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[10]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1010,7 +1133,7 @@ func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersResponse.ProtoReflect.Descriptor instead.
 func (*ListConsumersResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListConsumersResponse) GetConsumers() []*Consumer {
@@ -1029,7 +1152,7 @@ type DeleteConsumerRequest struct {
 
 func (x *DeleteConsumerRequest) Reset() {
 	*x = DeleteConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1164,7 @@ func (x *DeleteConsumerRequest) String() string {
 func (*DeleteConsumerRequest) ProtoMessage() {}
 
 func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[11]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1177,7 @@ func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteConsumerRequest) GetName() string {
@@ -1072,7 +1195,7 @@ type DeleteConsumerResponse struct {
 
 func (x *DeleteConsumerResponse) Reset() {
 	*x = DeleteConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1207,7 @@ func (x *DeleteConsumerResponse) String() string {
 func (*DeleteConsumerResponse) ProtoMessage() {}
 
 func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[12]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1220,7 @@ func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{13}
 }
 
 type PullRequest struct {
@@ -1109,14 +1232,23 @@ type PullRequest struct {
 	// 20 seconds by default, and at most a minute. 0 answers with what is there.
 	WaitMilliseconds *uint64 `protobuf:"varint,4,opt,name=wait_milliseconds,json=waitMilliseconds,proto3,oneof" json:"wait_milliseconds,omitempty"`
 	// The answer ends before it exceeds this size, but has at least one operation. At most 4 MiB, which is also the meaning of 0.
-	MaxBytes      uint32 `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxBytes uint32 `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// The name of the worker: up to 64 printable ASCII characters, which no other worker of the consumer has. Optional. With names, an
+	// operation that kills its worker does not get other queues parked.
+	Worker string `protobuf:"bytes,6,opt,name=worker,proto3" json:"worker,omitempty"`
+	// The filter that the worker has declared. It gets only operations within it.
+	Filter *ConsumerFilter `protobuf:"bytes,7,opt,name=filter,proto3" json:"filter,omitempty"`
+	// A named worker that has one pull at a time may number its pulls from 1, with a new number for each repeat. last_answered is the
+	// number of the last pull whose answer it has taken. The leases of the pulls in between never arrived, and are released at once.
+	Number        uint64 `protobuf:"varint,8,opt,name=number,proto3" json:"number,omitempty"`
+	LastAnswered  uint64 `protobuf:"varint,9,opt,name=last_answered,json=lastAnswered,proto3" json:"last_answered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PullRequest) Reset() {
 	*x = PullRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1260,7 @@ func (x *PullRequest) String() string {
 func (*PullRequest) ProtoMessage() {}
 
 func (x *PullRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[13]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1273,7 @@ func (x *PullRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullRequest.ProtoReflect.Descriptor instead.
 func (*PullRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PullRequest) GetName() string {
@@ -1179,10 +1311,38 @@ func (x *PullRequest) GetMaxBytes() uint32 {
 	return 0
 }
 
+func (x *PullRequest) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *PullRequest) GetFilter() *ConsumerFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+func (x *PullRequest) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *PullRequest) GetLastAnswered() uint64 {
+	if x != nil {
+		return x.LastAnswered
+	}
+	return 0
+}
+
 type PullResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Leases []*Lease               `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
-	// The leases expire after this time, unless they are extended.
+	// These leases expire after this time, unless they are extended. An extension never gives them less, even if the setting changes.
 	LeaseTimeoutMilliseconds uint64 `protobuf:"varint,2,opt,name=lease_timeout_milliseconds,json=leaseTimeoutMilliseconds,proto3" json:"lease_timeout_milliseconds,omitempty"`
 	unknownFields            protoimpl.UnknownFields
 	sizeCache                protoimpl.SizeCache
@@ -1190,7 +1350,7 @@ type PullResponse struct {
 
 func (x *PullResponse) Reset() {
 	*x = PullResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1362,7 @@ func (x *PullResponse) String() string {
 func (*PullResponse) ProtoMessage() {}
 
 func (x *PullResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[14]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1375,7 @@ func (x *PullResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullResponse.ProtoReflect.Descriptor instead.
 func (*PullResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PullResponse) GetLeases() []*Lease {
@@ -1247,7 +1407,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1259,7 +1419,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[15]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1272,7 +1432,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Lease) GetToken() string {
@@ -1314,7 +1474,7 @@ type AcknowledgeRequest struct {
 
 func (x *AcknowledgeRequest) Reset() {
 	*x = AcknowledgeRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1326,7 +1486,7 @@ func (x *AcknowledgeRequest) String() string {
 func (*AcknowledgeRequest) ProtoMessage() {}
 
 func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[16]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1339,7 +1499,7 @@ func (x *AcknowledgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AcknowledgeRequest) GetName() string {
@@ -1364,7 +1524,8 @@ type Acknowledgement struct {
 	DoneThrough uint64 `protobuf:"varint,3,opt,name=done_through,json=doneThrough,proto3" json:"done_through,omitempty"`
 	// With NACK: the wait instead of the backoff, at most 1 hour.
 	DelayMilliseconds *uint64 `protobuf:"varint,4,opt,name=delay_milliseconds,json=delayMilliseconds,proto3,oneof" json:"delay_milliseconds,omitempty"`
-	// With NACK or PARK: why, for people. The first 1,024 bytes are kept.
+	// With NACK or PARK: why, for people. The first 1,024 bytes are kept. With RELEASE or EXTEND: what holds the worker up, which the queue
+	// then shows without counting an attempt.
 	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1372,7 +1533,7 @@ type Acknowledgement struct {
 
 func (x *Acknowledgement) Reset() {
 	*x = Acknowledgement{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1545,7 @@ func (x *Acknowledgement) String() string {
 func (*Acknowledgement) ProtoMessage() {}
 
 func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[17]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1558,7 @@ func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledgement.ProtoReflect.Descriptor instead.
 func (*Acknowledgement) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Acknowledgement) GetToken() string {
@@ -1437,7 +1598,7 @@ func (x *Acknowledgement) GetError() string {
 
 type AcknowledgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Tokens whose leases have ended, for example with a change of leader. Their operations may come again. The other entries have taken
+	// Tokens whose leases have ended, for example when the leader failed. Their operations may come again. The other entries have taken
 	// effect.
 	Lost          []string `protobuf:"bytes,1,rep,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1446,7 +1607,7 @@ type AcknowledgeResponse struct {
 
 func (x *AcknowledgeResponse) Reset() {
 	*x = AcknowledgeResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1458,7 +1619,7 @@ func (x *AcknowledgeResponse) String() string {
 func (*AcknowledgeResponse) ProtoMessage() {}
 
 func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[18]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1471,7 +1632,7 @@ func (x *AcknowledgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AcknowledgeResponse) GetLost() []string {
@@ -1489,14 +1650,16 @@ type ListQueuesRequest struct {
 	// Only queues with a higher next index.
 	AfterIndex uint64 `protobuf:"varint,3,opt,name=after_index,json=afterIndex,proto3" json:"after_index,omitempty"`
 	// 1,000 by default, and at most 10,000.
-	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Only failing queues, as ConsumerStatus counts them. Version 0.3.0 ignores this.
+	Failing       bool `protobuf:"varint,5,opt,name=failing,proto3" json:"failing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1508,7 +1671,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[19]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1521,7 +1684,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListQueuesRequest) GetName() string {
@@ -1552,6 +1715,13 @@ func (x *ListQueuesRequest) GetLimit() uint32 {
 	return 0
 }
 
+func (x *ListQueuesRequest) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
 type ListQueuesResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Queues []*Queue               `protobuf:"bytes,1,rep,name=queues,proto3" json:"queues,omitempty"`
@@ -1563,7 +1733,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1575,7 +1745,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[20]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1588,7 +1758,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*Queue {
@@ -1611,18 +1781,26 @@ type Queue struct {
 	// Its next operation.
 	Index uint64     `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	State QueueState `protobuf:"varint,3,opt,name=state,proto3,enum=raftlog.v1.QueueState" json:"state,omitempty"`
-	// Failed attempts, and the error of the last. After a change of leader, only the oldest 256 parked queues have them.
+	// Failed attempts, and the error of the last. A new leader knows them for the oldest 256 queues that are parked or have a long wait.
 	Attempts uint32 `protobuf:"varint,4,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	Error    string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	// The queue waits because no member has its next operation.
-	OutOfRange    bool `protobuf:"varint,6,opt,name=out_of_range,json=outOfRange,proto3" json:"out_of_range,omitempty"`
+	OutOfRange bool `protobuf:"varint,6,opt,name=out_of_range,json=outOfRange,proto3" json:"out_of_range,omitempty"`
+	// Of a leased queue: the name of its worker, if that has one, and when the lease began, as Unix time in microseconds.
+	Worker            string `protobuf:"bytes,7,opt,name=worker,proto3" json:"worker,omitempty"`
+	LeasedSinceMicros uint64 `protobuf:"varint,8,opt,name=leased_since_micros,json=leasedSinceMicros,proto3" json:"leased_since_micros,omitempty"`
+	// A worker whose lease of this queue was ended by attempt_timeout or by force, and whose handler has not returned. Only other workers
+	// get the queue until then.
+	WaitsFor string `protobuf:"bytes,9,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	// Its leases have expired at least twice in a row, so its operation may be what kills workers.
+	Suspect       bool `protobuf:"varint,10,opt,name=suspect,proto3" json:"suspect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1634,7 +1812,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[21]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1647,7 +1825,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Queue) GetSubject() string {
@@ -1692,20 +1870,50 @@ func (x *Queue) GetOutOfRange() bool {
 	return false
 }
 
+func (x *Queue) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *Queue) GetLeasedSinceMicros() uint64 {
+	if x != nil {
+		return x.LeasedSinceMicros
+	}
+	return 0
+}
+
+func (x *Queue) GetWaitsFor() string {
+	if x != nil {
+		return x.WaitsFor
+	}
+	return ""
+}
+
+func (x *Queue) GetSuspect() bool {
+	if x != nil {
+		return x.Suspect
+	}
+	return false
+}
+
 // Either subjects or all is set.
 type RetryQueuesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// At most 10,000. An empty subject is the queue of the operations without one.
-	Subjects      []string `protobuf:"bytes,2,rep,name=subjects,proto3" json:"subjects,omitempty"`
-	All           bool     `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
+	Subjects []string `protobuf:"bytes,2,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	All      bool     `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
+	// Also ends the running leases of these queues.
+	Force         bool `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryQueuesRequest) Reset() {
 	*x = RetryQueuesRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1717,7 +1925,7 @@ func (x *RetryQueuesRequest) String() string {
 func (*RetryQueuesRequest) ProtoMessage() {}
 
 func (x *RetryQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[22]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1730,7 +1938,7 @@ func (x *RetryQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryQueuesRequest.ProtoReflect.Descriptor instead.
 func (*RetryQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RetryQueuesRequest) GetName() string {
@@ -1754,9 +1962,16 @@ func (x *RetryQueuesRequest) GetAll() bool {
 	return false
 }
 
+func (x *RetryQueuesRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type RetryQueuesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of queues that were parked or waiting.
+	// Number of queues that were parked or waiting, or whose lease was ended.
 	Queues        uint32 `protobuf:"varint,1,opt,name=queues,proto3" json:"queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1764,7 +1979,7 @@ type RetryQueuesResponse struct {
 
 func (x *RetryQueuesResponse) Reset() {
 	*x = RetryQueuesResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1991,7 @@ func (x *RetryQueuesResponse) String() string {
 func (*RetryQueuesResponse) ProtoMessage() {}
 
 func (x *RetryQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[23]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +2004,7 @@ func (x *RetryQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryQueuesResponse.ProtoReflect.Descriptor instead.
 func (*RetryQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RetryQueuesResponse) GetQueues() uint32 {
@@ -1803,14 +2018,16 @@ type DropOperationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Next indexes of queues, at most 10,000. Others are ignored, so a repeated call drops nothing more.
-	Indexes       []uint64 `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
+	Indexes []uint64 `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
+	// Also drops an operation that is leased and has not failed, and ends the lease. Without this, the queue waits for a running lease.
+	Force         bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DropOperationsRequest) Reset() {
 	*x = DropOperationsRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +2039,7 @@ func (x *DropOperationsRequest) String() string {
 func (*DropOperationsRequest) ProtoMessage() {}
 
 func (x *DropOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[24]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +2052,7 @@ func (x *DropOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropOperationsRequest.ProtoReflect.Descriptor instead.
 func (*DropOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DropOperationsRequest) GetName() string {
@@ -1852,6 +2069,13 @@ func (x *DropOperationsRequest) GetIndexes() []uint64 {
 	return nil
 }
 
+func (x *DropOperationsRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type DropOperationsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Queues        uint32                 `protobuf:"varint,1,opt,name=queues,proto3" json:"queues,omitempty"`
@@ -1861,7 +2085,7 @@ type DropOperationsResponse struct {
 
 func (x *DropOperationsResponse) Reset() {
 	*x = DropOperationsResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1873,7 +2097,7 @@ func (x *DropOperationsResponse) String() string {
 func (*DropOperationsResponse) ProtoMessage() {}
 
 func (x *DropOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[25]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1886,7 +2110,7 @@ func (x *DropOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropOperationsResponse.ProtoReflect.Descriptor instead.
 func (*DropOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DropOperationsResponse) GetQueues() uint32 {
@@ -1906,7 +2130,7 @@ type ResetConsumerRequest struct {
 
 func (x *ResetConsumerRequest) Reset() {
 	*x = ResetConsumerRequest{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2142,7 @@ func (x *ResetConsumerRequest) String() string {
 func (*ResetConsumerRequest) ProtoMessage() {}
 
 func (x *ResetConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[26]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2155,7 @@ func (x *ResetConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetConsumerRequest.ProtoReflect.Descriptor instead.
 func (*ResetConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ResetConsumerRequest) GetName() string {
@@ -1957,7 +2181,7 @@ type ResetConsumerResponse struct {
 
 func (x *ResetConsumerResponse) Reset() {
 	*x = ResetConsumerResponse{}
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2193,7 @@ func (x *ResetConsumerResponse) String() string {
 func (*ResetConsumerResponse) ProtoMessage() {}
 
 func (x *ResetConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_consumers_proto_msgTypes[27]
+	mi := &file_raftlog_v1_consumers_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2206,7 @@ func (x *ResetConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetConsumerResponse.ProtoReflect.Descriptor instead.
 func (*ResetConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_consumers_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ResetConsumerResponse) GetConsumer() *Consumer {
@@ -1997,7 +2221,7 @@ var File_raftlog_v1_consumers_proto protoreflect.FileDescriptor
 const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftlog/v1/consumers.proto\x12\n" +
-	"raftlog.v1\x1a\x1eraftlog/v1/operation_log.proto\"\xa0\x04\n" +
+	"raftlog.v1\x1a\x1eraftlog/v1/operation_log.proto\"\x88\x05\n" +
 	"\x10ConsumerSettings\x122\n" +
 	"\x06filter\x18\x01 \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\x06filter\x12/\n" +
 	"\x05order\x18\x02 \x01(\x0e2\x19.raftlog.v1.ConsumerOrderR\x05order\x12/\n" +
@@ -2006,12 +2230,14 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x18backoff_min_milliseconds\x18\x05 \x01(\x04H\x01R\x16backoffMinMilliseconds\x88\x01\x01\x12=\n" +
 	"\x18backoff_max_milliseconds\x18\x06 \x01(\x04H\x02R\x16backoffMaxMilliseconds\x88\x01\x01\x12&\n" +
 	"\fmax_attempts\x18\a \x01(\rH\x03R\vmaxAttempts\x88\x01\x01\x12\x19\n" +
-	"\x05owner\x18\b \x01(\tH\x04R\x05owner\x88\x01\x01B\x1d\n" +
+	"\x05owner\x18\b \x01(\tH\x04R\x05owner\x88\x01\x01\x12E\n" +
+	"\x1cattempt_timeout_milliseconds\x18\t \x01(\x04H\x05R\x1aattemptTimeoutMilliseconds\x88\x01\x01B\x1d\n" +
 	"\x1b_lease_timeout_millisecondsB\x1b\n" +
 	"\x19_backoff_min_millisecondsB\x1b\n" +
 	"\x19_backoff_max_millisecondsB\x0f\n" +
 	"\r_max_attemptsB\b\n" +
-	"\x06_owner\"H\n" +
+	"\x06_ownerB\x1f\n" +
+	"\x1d_attempt_timeout_milliseconds\"H\n" +
 	"\x0eConsumerFilter\x12\x1a\n" +
 	"\bsubjects\x18\x01 \x03(\tR\bsubjects\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\"|\n" +
@@ -2021,11 +2247,12 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x05index\x18\x03 \x01(\x04H\x00R\x05index\x12!\n" +
 	"\vtime_micros\x18\x04 \x01(\x04H\x00R\n" +
 	"timeMicrosB\x04\n" +
-	"\x02at\"\x8c\x01\n" +
+	"\x02at\"\xc0\x01\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.raftlog.v1.ConsumerSettingsR\bsettings\x122\n" +
-	"\x06status\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerStatusR\x06status\"\xb3\x04\n" +
+	"\x06status\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerStatusR\x06status\x122\n" +
+	"\x06causes\x18\x04 \x01(\v2\x1a.raftlog.v1.ConsumerCausesR\x06causes\"\xbb\x05\n" +
 	"\x0eConsumerStatus\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\x04R\bposition\x12\x1d\n" +
 	"\apending\x18\x02 \x01(\x04H\x00R\apending\x88\x01\x01\x120\n" +
@@ -2041,13 +2268,22 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\astalled\x18\v \x01(\x0e2\x19.raftlog.v1.ConsumerStallR\astalled\x12/\n" +
 	"\x13served_milliseconds\x18\f \x01(\x04R\x12servedMilliseconds\x12%\n" +
 	"\x0eretention_used\x18\r \x01(\x01R\rretentionUsed\x12&\n" +
-	"\x0fnext_kept_index\x18\x0e \x01(\x04R\rnextKeptIndexB\n" +
+	"\x0fnext_kept_index\x18\x0e \x01(\x04R\rnextKeptIndex\x12.\n" +
+	"\x10pending_unparked\x18\x0f \x01(\x04H\x01R\x0fpendingUnparked\x88\x01\x01\x12\x18\n" +
+	"\afailing\x18\x10 \x01(\rR\afailing\x12'\n" +
+	"\x0funserved_queues\x18\x11 \x01(\rR\x0eunservedQueuesB\n" +
 	"\n" +
-	"\b_pending\"~\n" +
+	"\b_pendingB\x13\n" +
+	"\x11_pending_unparked\"\xbc\x01\n" +
+	"\x0eConsumerCauses\x128\n" +
+	"\x0eoldest_failing\x18\x01 \x01(\v2\x11.raftlog.v1.QueueR\roldestFailing\x128\n" +
+	"\x0elongest_leased\x18\x02 \x01(\v2\x11.raftlog.v1.QueueR\rlongestLeased\x126\n" +
+	"\bunserved\x18\x03 \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\bunserved\"\x96\x01\n" +
 	"\x16DeclareConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1c.raftlog.v1.ConsumerSettingsR\bsettings\x12\x16\n" +
-	"\x06update\x18\x03 \x01(\bR\x06update\"e\n" +
+	"\x06update\x18\x03 \x01(\bR\x06update\x12\x16\n" +
+	"\x06worker\x18\x04 \x01(\tR\x06worker\"e\n" +
 	"\x17DeclareConsumerResponse\x120\n" +
 	"\bconsumer\x18\x01 \x01(\v2\x14.raftlog.v1.ConsumerR\bconsumer\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\bR\acreated\"(\n" +
@@ -2060,13 +2296,17 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\tconsumers\x18\x01 \x03(\v2\x14.raftlog.v1.ConsumerR\tconsumers\"+\n" +
 	"\x15DeleteConsumerRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x18\n" +
-	"\x16DeleteConsumerResponse\"\xc5\x01\n" +
+	"\x16DeleteConsumerResponse\"\xce\x02\n" +
 	"\vPullRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06leases\x18\x02 \x01(\rR\x06leases\x12%\n" +
 	"\x0emax_operations\x18\x03 \x01(\rR\rmaxOperations\x120\n" +
 	"\x11wait_milliseconds\x18\x04 \x01(\x04H\x00R\x10waitMilliseconds\x88\x01\x01\x12\x1b\n" +
-	"\tmax_bytes\x18\x05 \x01(\rR\bmaxBytesB\x14\n" +
+	"\tmax_bytes\x18\x05 \x01(\rR\bmaxBytes\x12\x16\n" +
+	"\x06worker\x18\x06 \x01(\tR\x06worker\x122\n" +
+	"\x06filter\x18\a \x01(\v2\x1a.raftlog.v1.ConsumerFilterR\x06filter\x12\x16\n" +
+	"\x06number\x18\b \x01(\x04R\x06number\x12#\n" +
+	"\rlast_answered\x18\t \x01(\x04R\flastAnsweredB\x14\n" +
 	"\x12_wait_milliseconds\"w\n" +
 	"\fPullResponse\x12)\n" +
 	"\x06leases\x18\x01 \x03(\v2\x11.raftlog.v1.LeaseR\x06leases\x12<\n" +
@@ -2089,16 +2329,17 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\x05error\x18\x05 \x01(\tR\x05errorB\x15\n" +
 	"\x13_delay_milliseconds\")\n" +
 	"\x13AcknowledgeResponse\x12\x12\n" +
-	"\x04lost\x18\x01 \x03(\tR\x04lost\"\x8c\x01\n" +
+	"\x04lost\x18\x01 \x03(\tR\x04lost\"\xa6\x01\n" +
 	"\x11ListQueuesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.raftlog.v1.QueueStateR\x05state\x12\x1f\n" +
 	"\vafter_index\x18\x03 \x01(\x04R\n" +
 	"afterIndex\x12\x14\n" +
-	"\x05limit\x18\x04 \x01(\rR\x05limit\"S\n" +
+	"\x05limit\x18\x04 \x01(\rR\x05limit\x12\x18\n" +
+	"\afailing\x18\x05 \x01(\bR\afailing\"S\n" +
 	"\x12ListQueuesResponse\x12)\n" +
 	"\x06queues\x18\x01 \x03(\v2\x11.raftlog.v1.QueueR\x06queues\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\xb9\x01\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xb8\x02\n" +
 	"\x05Queue\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12,\n" +
@@ -2106,16 +2347,23 @@ const file_raftlog_v1_consumers_proto_rawDesc = "" +
 	"\battempts\x18\x04 \x01(\rR\battempts\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12 \n" +
 	"\fout_of_range\x18\x06 \x01(\bR\n" +
-	"outOfRange\"V\n" +
+	"outOfRange\x12\x16\n" +
+	"\x06worker\x18\a \x01(\tR\x06worker\x12.\n" +
+	"\x13leased_since_micros\x18\b \x01(\x04R\x11leasedSinceMicros\x12\x1b\n" +
+	"\twaits_for\x18\t \x01(\tR\bwaitsFor\x12\x18\n" +
+	"\asuspect\x18\n" +
+	" \x01(\bR\asuspect\"l\n" +
 	"\x12RetryQueuesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bsubjects\x18\x02 \x03(\tR\bsubjects\x12\x10\n" +
-	"\x03all\x18\x03 \x01(\bR\x03all\"-\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12\x14\n" +
+	"\x05force\x18\x04 \x01(\bR\x05force\"-\n" +
 	"\x13RetryQueuesResponse\x12\x16\n" +
-	"\x06queues\x18\x01 \x01(\rR\x06queues\"E\n" +
+	"\x06queues\x18\x01 \x01(\rR\x06queues\"[\n" +
 	"\x15DropOperationsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\aindexes\x18\x02 \x03(\x04R\aindexes\"0\n" +
+	"\aindexes\x18\x02 \x03(\x04R\aindexes\x12\x14\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\"0\n" +
 	"\x16DropOperationsResponse\x12\x16\n" +
 	"\x06queues\x18\x01 \x01(\rR\x06queues\"[\n" +
 	"\x14ResetConsumerRequest\x12\x12\n" +
@@ -2171,7 +2419,7 @@ func file_raftlog_v1_consumers_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_consumers_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_raftlog_v1_consumers_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_raftlog_v1_consumers_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_raftlog_v1_consumers_proto_goTypes = []any{
 	(ConsumerOrder)(0),              // 0: raftlog.v1.ConsumerOrder
 	(ConsumerStall)(0),              // 1: raftlog.v1.ConsumerStall
@@ -2182,30 +2430,31 @@ var file_raftlog_v1_consumers_proto_goTypes = []any{
 	(*ConsumerStart)(nil),           // 6: raftlog.v1.ConsumerStart
 	(*Consumer)(nil),                // 7: raftlog.v1.Consumer
 	(*ConsumerStatus)(nil),          // 8: raftlog.v1.ConsumerStatus
-	(*DeclareConsumerRequest)(nil),  // 9: raftlog.v1.DeclareConsumerRequest
-	(*DeclareConsumerResponse)(nil), // 10: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerRequest)(nil),      // 11: raftlog.v1.GetConsumerRequest
-	(*GetConsumerResponse)(nil),     // 12: raftlog.v1.GetConsumerResponse
-	(*ListConsumersRequest)(nil),    // 13: raftlog.v1.ListConsumersRequest
-	(*ListConsumersResponse)(nil),   // 14: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerRequest)(nil),   // 15: raftlog.v1.DeleteConsumerRequest
-	(*DeleteConsumerResponse)(nil),  // 16: raftlog.v1.DeleteConsumerResponse
-	(*PullRequest)(nil),             // 17: raftlog.v1.PullRequest
-	(*PullResponse)(nil),            // 18: raftlog.v1.PullResponse
-	(*Lease)(nil),                   // 19: raftlog.v1.Lease
-	(*AcknowledgeRequest)(nil),      // 20: raftlog.v1.AcknowledgeRequest
-	(*Acknowledgement)(nil),         // 21: raftlog.v1.Acknowledgement
-	(*AcknowledgeResponse)(nil),     // 22: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesRequest)(nil),       // 23: raftlog.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),      // 24: raftlog.v1.ListQueuesResponse
-	(*Queue)(nil),                   // 25: raftlog.v1.Queue
-	(*RetryQueuesRequest)(nil),      // 26: raftlog.v1.RetryQueuesRequest
-	(*RetryQueuesResponse)(nil),     // 27: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsRequest)(nil),   // 28: raftlog.v1.DropOperationsRequest
-	(*DropOperationsResponse)(nil),  // 29: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerRequest)(nil),    // 30: raftlog.v1.ResetConsumerRequest
-	(*ResetConsumerResponse)(nil),   // 31: raftlog.v1.ResetConsumerResponse
-	(*LoggedOperation)(nil),         // 32: raftlog.v1.LoggedOperation
+	(*ConsumerCauses)(nil),          // 9: raftlog.v1.ConsumerCauses
+	(*DeclareConsumerRequest)(nil),  // 10: raftlog.v1.DeclareConsumerRequest
+	(*DeclareConsumerResponse)(nil), // 11: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerRequest)(nil),      // 12: raftlog.v1.GetConsumerRequest
+	(*GetConsumerResponse)(nil),     // 13: raftlog.v1.GetConsumerResponse
+	(*ListConsumersRequest)(nil),    // 14: raftlog.v1.ListConsumersRequest
+	(*ListConsumersResponse)(nil),   // 15: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerRequest)(nil),   // 16: raftlog.v1.DeleteConsumerRequest
+	(*DeleteConsumerResponse)(nil),  // 17: raftlog.v1.DeleteConsumerResponse
+	(*PullRequest)(nil),             // 18: raftlog.v1.PullRequest
+	(*PullResponse)(nil),            // 19: raftlog.v1.PullResponse
+	(*Lease)(nil),                   // 20: raftlog.v1.Lease
+	(*AcknowledgeRequest)(nil),      // 21: raftlog.v1.AcknowledgeRequest
+	(*Acknowledgement)(nil),         // 22: raftlog.v1.Acknowledgement
+	(*AcknowledgeResponse)(nil),     // 23: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesRequest)(nil),       // 24: raftlog.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),      // 25: raftlog.v1.ListQueuesResponse
+	(*Queue)(nil),                   // 26: raftlog.v1.Queue
+	(*RetryQueuesRequest)(nil),      // 27: raftlog.v1.RetryQueuesRequest
+	(*RetryQueuesResponse)(nil),     // 28: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsRequest)(nil),   // 29: raftlog.v1.DropOperationsRequest
+	(*DropOperationsResponse)(nil),  // 30: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerRequest)(nil),    // 31: raftlog.v1.ResetConsumerRequest
+	(*ResetConsumerResponse)(nil),   // 32: raftlog.v1.ResetConsumerResponse
+	(*LoggedOperation)(nil),         // 33: raftlog.v1.LoggedOperation
 }
 var file_raftlog_v1_consumers_proto_depIdxs = []int32{
 	5,  // 0: raftlog.v1.ConsumerSettings.filter:type_name -> raftlog.v1.ConsumerFilter
@@ -2213,45 +2462,50 @@ var file_raftlog_v1_consumers_proto_depIdxs = []int32{
 	6,  // 2: raftlog.v1.ConsumerSettings.start:type_name -> raftlog.v1.ConsumerStart
 	4,  // 3: raftlog.v1.Consumer.settings:type_name -> raftlog.v1.ConsumerSettings
 	8,  // 4: raftlog.v1.Consumer.status:type_name -> raftlog.v1.ConsumerStatus
-	1,  // 5: raftlog.v1.ConsumerStatus.stalled:type_name -> raftlog.v1.ConsumerStall
-	4,  // 6: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
-	7,  // 7: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	7,  // 8: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	7,  // 9: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
-	19, // 10: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
-	32, // 11: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
-	21, // 12: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
-	2,  // 13: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
-	3,  // 14: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
-	25, // 15: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
-	3,  // 16: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
-	6,  // 17: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
-	7,  // 18: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
-	9,  // 19: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
-	11, // 20: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
-	13, // 21: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
-	15, // 22: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
-	17, // 23: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
-	20, // 24: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
-	23, // 25: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
-	26, // 26: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
-	28, // 27: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
-	30, // 28: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
-	10, // 29: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
-	12, // 30: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
-	14, // 31: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
-	16, // 32: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
-	18, // 33: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
-	22, // 34: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
-	24, // 35: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
-	27, // 36: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
-	29, // 37: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
-	31, // 38: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
-	29, // [29:39] is the sub-list for method output_type
-	19, // [19:29] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	9,  // 5: raftlog.v1.Consumer.causes:type_name -> raftlog.v1.ConsumerCauses
+	1,  // 6: raftlog.v1.ConsumerStatus.stalled:type_name -> raftlog.v1.ConsumerStall
+	26, // 7: raftlog.v1.ConsumerCauses.oldest_failing:type_name -> raftlog.v1.Queue
+	26, // 8: raftlog.v1.ConsumerCauses.longest_leased:type_name -> raftlog.v1.Queue
+	5,  // 9: raftlog.v1.ConsumerCauses.unserved:type_name -> raftlog.v1.ConsumerFilter
+	4,  // 10: raftlog.v1.DeclareConsumerRequest.settings:type_name -> raftlog.v1.ConsumerSettings
+	7,  // 11: raftlog.v1.DeclareConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	7,  // 12: raftlog.v1.GetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	7,  // 13: raftlog.v1.ListConsumersResponse.consumers:type_name -> raftlog.v1.Consumer
+	5,  // 14: raftlog.v1.PullRequest.filter:type_name -> raftlog.v1.ConsumerFilter
+	20, // 15: raftlog.v1.PullResponse.leases:type_name -> raftlog.v1.Lease
+	33, // 16: raftlog.v1.Lease.operations:type_name -> raftlog.v1.LoggedOperation
+	22, // 17: raftlog.v1.AcknowledgeRequest.acks:type_name -> raftlog.v1.Acknowledgement
+	2,  // 18: raftlog.v1.Acknowledgement.action:type_name -> raftlog.v1.LeaseAction
+	3,  // 19: raftlog.v1.ListQueuesRequest.state:type_name -> raftlog.v1.QueueState
+	26, // 20: raftlog.v1.ListQueuesResponse.queues:type_name -> raftlog.v1.Queue
+	3,  // 21: raftlog.v1.Queue.state:type_name -> raftlog.v1.QueueState
+	6,  // 22: raftlog.v1.ResetConsumerRequest.start:type_name -> raftlog.v1.ConsumerStart
+	7,  // 23: raftlog.v1.ResetConsumerResponse.consumer:type_name -> raftlog.v1.Consumer
+	10, // 24: raftlog.v1.Consumers.DeclareConsumer:input_type -> raftlog.v1.DeclareConsumerRequest
+	12, // 25: raftlog.v1.Consumers.GetConsumer:input_type -> raftlog.v1.GetConsumerRequest
+	14, // 26: raftlog.v1.Consumers.ListConsumers:input_type -> raftlog.v1.ListConsumersRequest
+	16, // 27: raftlog.v1.Consumers.DeleteConsumer:input_type -> raftlog.v1.DeleteConsumerRequest
+	18, // 28: raftlog.v1.Consumers.Pull:input_type -> raftlog.v1.PullRequest
+	21, // 29: raftlog.v1.Consumers.Acknowledge:input_type -> raftlog.v1.AcknowledgeRequest
+	24, // 30: raftlog.v1.Consumers.ListQueues:input_type -> raftlog.v1.ListQueuesRequest
+	27, // 31: raftlog.v1.Consumers.RetryQueues:input_type -> raftlog.v1.RetryQueuesRequest
+	29, // 32: raftlog.v1.Consumers.DropOperations:input_type -> raftlog.v1.DropOperationsRequest
+	31, // 33: raftlog.v1.Consumers.ResetConsumer:input_type -> raftlog.v1.ResetConsumerRequest
+	11, // 34: raftlog.v1.Consumers.DeclareConsumer:output_type -> raftlog.v1.DeclareConsumerResponse
+	13, // 35: raftlog.v1.Consumers.GetConsumer:output_type -> raftlog.v1.GetConsumerResponse
+	15, // 36: raftlog.v1.Consumers.ListConsumers:output_type -> raftlog.v1.ListConsumersResponse
+	17, // 37: raftlog.v1.Consumers.DeleteConsumer:output_type -> raftlog.v1.DeleteConsumerResponse
+	19, // 38: raftlog.v1.Consumers.Pull:output_type -> raftlog.v1.PullResponse
+	23, // 39: raftlog.v1.Consumers.Acknowledge:output_type -> raftlog.v1.AcknowledgeResponse
+	25, // 40: raftlog.v1.Consumers.ListQueues:output_type -> raftlog.v1.ListQueuesResponse
+	28, // 41: raftlog.v1.Consumers.RetryQueues:output_type -> raftlog.v1.RetryQueuesResponse
+	30, // 42: raftlog.v1.Consumers.DropOperations:output_type -> raftlog.v1.DropOperationsResponse
+	32, // 43: raftlog.v1.Consumers.ResetConsumer:output_type -> raftlog.v1.ResetConsumerResponse
+	34, // [34:44] is the sub-list for method output_type
+	24, // [24:34] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_consumers_proto_init() }
@@ -2268,15 +2522,15 @@ func file_raftlog_v1_consumers_proto_init() {
 		(*ConsumerStart_TimeMicros)(nil),
 	}
 	file_raftlog_v1_consumers_proto_msgTypes[4].OneofWrappers = []any{}
-	file_raftlog_v1_consumers_proto_msgTypes[13].OneofWrappers = []any{}
-	file_raftlog_v1_consumers_proto_msgTypes[17].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[14].OneofWrappers = []any{}
+	file_raftlog_v1_consumers_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_consumers_proto_rawDesc), len(file_raftlog_v1_consumers_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -49,7 +49,8 @@ type ConsumersClient interface {
 	// Answers as soon as there is a lease, or without one after the wait. Fails with OUT_OF_RANGE instead of an empty answer if no member
 	// has the operations after the position, and with BACKPRESSURE if 256 pulls of the consumer wait.
 	Pull(ctx context.Context, in *PullRequest, opts ...grpc.CallOption) (*PullResponse, error)
-	// Ends or extends leases. The effect is immediate, and survives a change of leader after about 100 ms.
+	// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
+	// leases and acknowledgements survive a planned change of leader.
 	Acknowledge(ctx context.Context, in *AcknowledgeRequest, opts ...grpc.CallOption) (*AcknowledgeResponse, error)
 	// Lists the open queues by their next index.
 	ListQueues(ctx context.Context, in *ListQueuesRequest, opts ...grpc.CallOption) (*ListQueuesResponse, error)
@@ -188,7 +189,8 @@ type ConsumersServer interface {
 	// Answers as soon as there is a lease, or without one after the wait. Fails with OUT_OF_RANGE instead of an empty answer if no member
 	// has the operations after the position, and with BACKPRESSURE if 256 pulls of the consumer wait.
 	Pull(context.Context, *PullRequest) (*PullResponse, error)
-	// Ends or extends leases. The effect is immediate, and survives a change of leader after about 100 ms.
+	// Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
+	// leases and acknowledgements survive a planned change of leader.
 	Acknowledge(context.Context, *AcknowledgeRequest) (*AcknowledgeResponse, error)
 	// Lists the open queues by their next index.
 	ListQueues(context.Context, *ListQueuesRequest) (*ListQueuesResponse, error)

@@ -2900,6 +2900,7 @@ type ConsumersControl struct {
 	//	*ConsumersControl_Full
 	//	*ConsumersControl_Handover
 	//	*ConsumersControl_End
+	//	*ConsumersControl_LogTimeMicros
 	Event         isConsumersControl_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2996,6 +2997,15 @@ func (x *ConsumersControl) GetEnd() bool {
 	return false
 }
 
+func (x *ConsumersControl) GetLogTimeMicros() uint64 {
+	if x != nil {
+		if x, ok := x.Event.(*ConsumersControl_LogTimeMicros); ok {
+			return x.LogTimeMicros
+		}
+	}
+	return 0
+}
+
 type isConsumersControl_Event interface {
 	isConsumersControl_Event()
 }
@@ -3029,6 +3039,12 @@ type ConsumersControl_End struct {
 	End bool `protobuf:"varint,6,opt,name=end,proto3,oneof"`
 }
 
+type ConsumersControl_LogTimeMicros struct {
+	// The time of the log, as Unix time in microseconds. Only from feature level 5 on, so it also permits the formats of that level. It
+	// comes before begin, or when the level is raised, and then every few seconds.
+	LogTimeMicros uint64 `protobuf:"varint,7,opt,name=log_time_micros,json=logTimeMicros,proto3,oneof"`
+}
+
 func (*ConsumersControl_Load) isConsumersControl_Event() {}
 
 func (*ConsumersControl_Begin) isConsumersControl_Event() {}
@@ -3041,6 +3057,8 @@ func (*ConsumersControl_Handover) isConsumersControl_Event() {}
 
 func (*ConsumersControl_End) isConsumersControl_Event() {}
 
+func (*ConsumersControl_LogTimeMicros) isConsumersControl_Event() {}
+
 // What has changed in the table of consumers since the previous checkpoint of the epoch, or since its beginning.
 type ConsumersCheckpoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3048,7 +3066,7 @@ type ConsumersCheckpoint struct {
 	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// At most 1 MiB, in the encoding of the log.
 	Changes []byte `protobuf:"bytes,2,opt,name=changes,proto3" json:"changes,omitempty"`
-	// The answer to handover, which may have no changes.
+	// The end of the answer to handover, which may have no changes. From feature level 5 on, a replicator that stops sends it unasked.
 	Last          bool `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4306,14 +4324,15 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\rParkingReport\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\fR\x03set\x12\x12\n" +
 	"\x04turn\x18\x02 \x01(\x04R\x04turn\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xb1\x01\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xdb\x01\n" +
 	"\x10ConsumersControl\x12\x14\n" +
 	"\x04load\x18\x01 \x01(\fH\x00R\x04load\x12\x16\n" +
 	"\x05begin\x18\x02 \x01(\x04H\x00R\x05begin\x12\x1e\n" +
 	"\tcommitted\x18\x03 \x01(\bH\x00R\tcommitted\x12\x14\n" +
 	"\x04full\x18\x04 \x01(\bH\x00R\x04full\x12\x1c\n" +
 	"\bhandover\x18\x05 \x01(\bH\x00R\bhandover\x12\x12\n" +
-	"\x03end\x18\x06 \x01(\bH\x00R\x03endB\a\n" +
+	"\x03end\x18\x06 \x01(\bH\x00R\x03end\x12(\n" +
+	"\x0flog_time_micros\x18\a \x01(\x04H\x00R\rlogTimeMicrosB\a\n" +
 	"\x05event\"Y\n" +
 	"\x13ConsumersCheckpoint\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x18\n" +
@@ -4687,6 +4706,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumersControl_Full)(nil),
 		(*ConsumersControl_Handover)(nil),
 		(*ConsumersControl_End)(nil),
+		(*ConsumersControl_LogTimeMicros)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[37].OneofWrappers = []any{
 		(*ReplicateLogResponse_Position)(nil),

@@ -10,6 +10,7 @@ use raftlog_time::Time;
 use rand::RngExt as _;
 
 use super::Consumer;
+use super::lease::Lease;
 use super::queue::{Queue, State};
 use super::queues::List;
 use crate::Context;
@@ -22,6 +23,9 @@ const DELAY_MAX: Duration = Duration::from_hours(1);
 /// Only this much of an error is kept. A longer error is truncated and not refused, because a refusal would lose the report of the failure.
 const ERROR_BYTES_MAX: usize = 1_024;
 const EXPIRED: &str = "the lease has expired: the worker has stopped, or needs longer than lease_timeout";
+const TIMED_OUT: &str = "the attempt has made no progress within attempt_timeout: its handler may hang";
+/// A wait of at least this length is stored, so that it survives a change of leader.
+const LONG_WAIT: Duration = Duration::from_secs(10);
 
 /// The longest start of a text that has at most this many bytes.
 pub(super) fn truncated(text: &str, bytes_max: usize) -> String {
@@ -68,12 +72,75 @@ impl Consumer {
         let Some(number) = self.tokens.number_of(&ack.token) else {
             return false;
         };
+        if action != LeaseAction::Extend {
+            self.bars.lift(number);
+        }
         let Some(subject) = self.queues.of_lease(number) else {
             // The lease has ended. If it ended with an acknowledgement, a repeat of that succeeds.
             let acknowledges =
                 action == LeaseAction::Ack || (action == LeaseAction::Release && ack.done_through > 0);
             return acknowledges && self.tokens.is_acknowledged(number);
         };
+        if self
+            .queues
+            .all()
+            .get(&subject)
+            .is_some_and(|queue| queue.is_unchecked)
+        {
+            // The tally may not have counted the operations of this lease.
+            self.tally = None;
+        }
+        if action == LeaseAction::Extend {
+            return self.extend_lease(now, &subject, ack, context);
+        }
+        self.end_lease(now, number, &subject, ack, context);
+        true
+    }
+
+    /// Begins the timeout of a lease again. Returns false if its attempt has timed out instead.
+    fn extend_lease(
+        &mut self,
+        now: Time,
+        subject: &Arc<str>,
+        ack: &Acknowledgement,
+        context: &mut Context,
+    ) -> bool {
+        let ready = self.queues.next_turn();
+        let settings = &self.settings;
+        let is_extended = self.queues.edit(subject, |queue| {
+            self.done += queue.finish(now, OperationIndex(ack.done_through)) as u64;
+            let lease = queue.lease.as_ref()?;
+            let attempt_timeout = settings.attempt_timeout;
+            if attempt_timeout.is_none_or(|timeout| now < lease.progress_at + timeout) {
+                let until = now + settings.lease_timeout.max(lease.terms.timeout);
+                queue.state = State::Leased { until };
+                note_obstacle(queue, &ack.error);
+                return Some(true);
+            }
+            self.bars.add(lease.terms.number, subject, &lease.terms.worker);
+            if queue.is_leased() && queue.has_leased_operations() {
+                queue.fail();
+                queue.blame();
+                TIMED_OUT.clone_into(&mut queue.error);
+                await_retry(now, queue, None, settings, context);
+            } else if queue.is_leased() {
+                queue.state = ready;
+            }
+            Some(false)
+        });
+        is_extended.flatten().unwrap_or(false)
+    }
+
+    /// Ends a lease by any action but an extension.
+    fn end_lease(
+        &mut self,
+        now: Time,
+        number: u64,
+        subject: &Arc<str>,
+        ack: &Acknowledgement,
+        context: &mut Context,
+    ) {
+        let action = ack.action();
         let through = if action == LeaseAction::Ack {
             self.tokens.acknowledge(number);
             OperationIndex::MAX
@@ -84,40 +151,31 @@ impl Consumer {
         self.opens_next |= action == LeaseAction::Release;
         let ready = self.queues.next_turn();
         let settings = &self.settings;
-        let done = self.queues.edit(&subject, |queue| {
-            let done = queue.finish(through);
+        self.queues.edit(subject, |queue| {
+            let done = queue.finish(now, through);
+            self.done += done as u64;
             let has_operations = queue.has_leased_operations();
             // The HTTP API turns `done_through` without an action into a release. If that finishes all operations of the lease, the
             // worker may repeat it, like an `ack`.
             if action == LeaseAction::Release && done > 0 && !has_operations {
                 self.tokens.acknowledge(number);
             }
+            let was_emptied = queue
+                .lease
+                .as_ref()
+                .is_some_and(|lease| lease.emptied_at.is_some());
             let has_failed = match action {
-                LeaseAction::Extend => {
-                    queue.state = State::Leased {
-                        until: now + settings.lease_timeout,
-                    };
-                    return done;
-                }
                 LeaseAction::Nack => has_operations,
-                LeaseAction::Park => has_operations || !queue.cached.is_empty(),
-                LeaseAction::Ack | LeaseAction::Release => false,
+                LeaseAction::Park => has_operations || (!was_emptied && !queue.cached.is_empty()),
+                LeaseAction::Ack | LeaseAction::Release | LeaseAction::Extend => false,
             };
             // If the lease has expired, the queue waits or is parked for that failure. A release without progress leaves it so.
-            let keeps_failure =
-                action == LeaseAction::Release && done == 0 && !matches!(queue.state, State::Leased { .. });
-            if !keeps_failure {
-                queue.state = ready;
-            }
+            let keeps_failure = action == LeaseAction::Release && done == 0 && !queue.is_leased();
             if has_failed {
-                queue.fail();
-                queue.error = truncated(&ack.error, ERROR_BYTES_MAX);
-                let delay = ack.delay_milliseconds.map(Duration::from_millis);
-                queue.state = if action == LeaseAction::Park {
-                    State::Parked
-                } else {
-                    after_failure(now, queue, delay, settings, context)
-                };
+                fail_as_reported(now, queue, ack, settings, context);
+            } else if !keeps_failure {
+                queue.state = ready;
+                note_obstacle(queue, &ack.error);
             }
             let needs_reading_again = has_operations || has_failed;
             if needs_reading_again {
@@ -131,10 +189,7 @@ impl Consumer {
                 }
             );
             queue.lease = None;
-            done
         });
-        self.done += done.unwrap_or(0) as u64;
-        true
     }
 
     /// Ends the leases and the backoffs whose time has passed.
@@ -150,30 +205,80 @@ impl Consumer {
         let ready = self.queues.next_turn();
         let settings = &self.settings;
         self.queues.edit(subject, |queue| {
-            let was_leased = matches!(queue.state, State::Leased { .. });
+            let has_failed = queue.is_leased() && queue.has_leased_operations();
             queue.state = ready;
-            if was_leased && queue.has_leased_operations() {
-                queue.fail();
-                queue.rewind();
+            if has_failed {
+                count_expiry(queue, context);
                 EXPIRED.clone_into(&mut queue.error);
-                queue.state = after_failure(now, queue, None, settings, context);
+                await_retry(now, queue, None, settings, context);
             }
         });
     }
 }
 
-/// Returns the state of a queue after a failed attempt: parked if it has used up its attempts, and otherwise waiting for its retry.
-fn after_failure(
+/// Shows on a queue what holds its worker up, such as an endpoint that is down. That is no failed attempt.
+fn note_obstacle(queue: &mut Queue, error: &str) {
+    if !error.is_empty() && queue.has_leased_operations() {
+        queue.error = truncated(error, ERROR_BYTES_MAX);
+    }
+}
+
+/// Counts the failure that a worker reports with a nack or by parking.
+fn fail_as_reported(
     now: Time,
-    queue: &Queue,
+    queue: &mut Queue,
+    ack: &Acknowledgement,
+    settings: &Settings,
+    context: &mut Context,
+) {
+    queue.fail();
+    queue.blame();
+    queue.error = truncated(&ack.error, ERROR_BYTES_MAX);
+    if !queue.is_suspect() {
+        // The worker has survived this attempt.
+        queue.expiries = 0;
+    }
+    if ack.action() == LeaseAction::Park {
+        queue.state = State::Parked;
+    } else {
+        let delay = ack.delay_milliseconds.map(Duration::from_millis);
+        await_retry(now, queue, delay, settings, context);
+    }
+}
+
+/// Counts an expired lease as a failed attempt. Another operation may have killed a named worker, so only a suspect is blamed for that.
+fn count_expiry(queue: &mut Queue, context: &Context) {
+    let is_named = |lease: &Lease| lease.terms.worker.is_named();
+    let has_named_worker = queue.lease.as_ref().is_some_and(is_named);
+    let is_at_fault = !has_named_worker || queue.is_suspect();
+    plant!(context.planted, EveryExpiryBlamed, let is_at_fault = true);
+    if !queue.fail() {
+        return;
+    }
+    if is_at_fault {
+        queue.blame();
+    }
+    if has_named_worker {
+        queue.expiries = queue.expiries.saturating_add(1);
+    }
+}
+
+/// After a failed attempt, parks a queue if it has used up its attempts, and otherwise has it wait for its retry.
+fn await_retry(
+    now: Time,
+    queue: &mut Queue,
     delay: Option<Duration>,
     settings: &Settings,
     context: &mut Context,
-) -> State {
-    let has_limit = settings.max_attempts > 0;
-    if has_limit && queue.single_failures >= settings.max_attempts {
-        return State::Parked;
+) {
+    queue.rewind();
+    if settings.parks_after(queue.blamed) {
+        queue.state = State::Parked;
+        return;
     }
     let wait = delay.unwrap_or_else(|| settings.backoff(queue.failures, context.random.random()));
-    State::Waiting { until: now + wait }
+    let until = now + wait;
+    queue.state = State::Waiting { until };
+    let log_clock = context.log_clock.filter(|_| wait >= LONG_WAIT);
+    queue.long_wait_until = log_clock.map(|clock| clock.time_at(until));
 }

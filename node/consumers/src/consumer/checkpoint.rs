@@ -11,21 +11,59 @@ use raftlog_time::Time;
 
 use super::Consumer;
 use super::acks::truncated;
-use super::queue::State;
-use crate::stored::{Row, Stored};
+use super::queue::{Queue, State};
+use crate::stored::{self, Row, Stored, Wait};
 use crate::{AT_ONCE, Context};
 
 /// If a consumer has no workers and its position passes only operations that do not match, the position is stored at this interval.
 const IDLE_POSITION_INTERVAL: Duration = Duration::from_mins(1);
-/// The oldest parked queues, up to this number, are stored with their attempts and their error.
+/// The oldest queues that are parked or have a long wait, up to this number, are stored with their error.
 const EXPLAINED_MAX: usize = 256;
 /// This much of an error is stored.
 const ERROR_BYTES_MAX: usize = 200;
 
+/// What has happened to a consumer since its last checkpoint, besides edits of its queues.
+#[derive(Debug, Default)]
+pub(crate) struct Unstored {
+    /// A command has changed it.
+    pub(crate) has_command: bool,
+    /// The position has passed a match.
+    pub(super) has_passed_match: bool,
+    /// Its stored update or its stored leases may be outdated.
+    pub(super) concerns_workers: bool,
+}
+
+/// How far a consumer is with a handover that passes its leases on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Handover {
+    NotBegun,
+    /// No lease begins or ends any more, and the next checkpoint has to store those that run.
+    Due,
+    Stored,
+}
+
+/// Whether a queue's failure survives a change of leader.
+fn has_stored_failure(queue: &Queue) -> bool {
+    queue.state == State::Parked || queue.long_wait_until.is_some()
+}
+
 impl Consumer {
+    /// Has the next checkpoint store the running leases, so that the next epoch continues them.
+    pub(crate) fn hand_over_leases(&mut self) {
+        self.handover = Handover::Due;
+    }
+
+    pub(crate) fn is_handover_due(&self) -> bool {
+        self.handover == Handover::Due
+    }
+
     /// Whether the consumer may differ from its stored state, so that the next checkpoint has to compare them.
     pub(crate) fn may_have_changed(&self) -> bool {
-        self.has_command || self.queues.is_edited || self.is_position_due()
+        self.unstored.has_command
+            || self.unstored.concerns_workers
+            || self.queues.is_edited
+            || self.is_handover_due()
+            || self.is_position_due()
     }
 
     /// Scans up to `commit`, so that the position passes the operations that do not match. If the consumer has no workers, the new position
@@ -59,7 +97,7 @@ impl Consumer {
     fn is_position_due(&self) -> bool {
         self.stored.as_ref().is_some_and(|stored| {
             let has_moved = stored.position != self.ahead.position();
-            has_moved && (self.has_passed_match || stored.position < self.store_through)
+            has_moved && (self.unstored.has_passed_match || stored.position < self.store_through)
         })
     }
 
@@ -72,9 +110,15 @@ impl Consumer {
             rows.extend(current.rows);
             Stored { rows, ..current }
         });
-        let differs = |stored: &Stored| stored.rows != current.rows || stored.settings != current.settings;
+        let differs = |stored: &Stored| {
+            stored.rows != current.rows
+                || stored.settings != current.settings
+                || stored.leases != current.leases
+                || stored.update != current.update
+        };
         // A command waits for a checkpoint, even if it has changed nothing that is stored.
-        let is_due = self.has_command || self.is_position_due() || self.stored.as_ref().is_none_or(differs);
+        let is_due =
+            self.unstored.has_command || self.is_position_due() || self.stored.as_ref().is_none_or(differs);
         let change = is_due.then(|| current.change(&self.name, self.stored.as_ref()));
         if change.as_ref().is_some_and(|change| change.bytes() > bytes_left) {
             return None;
@@ -83,22 +127,24 @@ impl Consumer {
             self.stored = Some(current);
             self.stored_at = now;
         }
-        self.has_command = false;
-        self.has_passed_match = false;
+        self.unstored = Unstored::default();
+        if self.is_handover_due() {
+            self.handover = Handover::Stored;
+        }
         self.queues.is_edited = false;
         change
     }
 
     /// Returns the state that a checkpoint would store now.
     pub(crate) fn to_stored(&self, context: &Context) -> Stored {
-        let parked = self
+        let failed = self
             .queues
             .all()
             .values()
-            .filter(|queue| queue.state == State::Parked);
-        let mut parked: Vec<_> = parked.map(|queue| queue.next).collect();
-        parked.sort_unstable();
-        let first_unexplained = parked.get(EXPLAINED_MAX);
+            .filter(|queue| has_stored_failure(queue));
+        let mut failed: Vec<_> = failed.map(|queue| queue.next).collect();
+        failed.sort_unstable();
+        let first_unexplained = failed.get(EXPLAINED_MAX);
         let mut rows = BTreeMap::new();
         for (subject, queue) in self.queues.all() {
             // A queue stays open while it is leased, or held until a command is committed, even if all its operations are done.
@@ -118,18 +164,57 @@ impl Consumer {
                 time: queue.time,
                 is_parked: queue.state == State::Parked,
                 attempts: 0,
+                wait: None,
                 error: String::new(),
             };
-            if row.is_parked && first_unexplained.is_none_or(|first| queue.next < *first) {
+            if let Some(until) = queue.long_wait_until.filter(|_| !row.is_parked) {
+                row.attempts = queue.failures;
+                row.wait = Some(Wait {
+                    until,
+                    blamed: queue.blamed,
+                    expiries: queue.expiries,
+                });
+            }
+            if has_stored_failure(queue) && first_unexplained.is_none_or(|first| queue.next < *first) {
                 row.attempts = queue.failures;
                 row.error = truncated(&queue.error, ERROR_BYTES_MAX);
             }
             rows.insert(Arc::clone(subject), row);
         }
-        Stored {
+        let mut stored = Stored {
             settings: self.settings.clone(),
             position: self.ahead.position(),
             rows,
+            leases: BTreeMap::new(),
+            update: self.update.clone().filter(|_| context.has_level_5()),
+        };
+        if self.handover != Handover::NotBegun {
+            stored.leases = self.running_leases(stored.room_for_leases(&self.name));
         }
+        stored
+    }
+
+    /// Returns as many of the running leases as fit into `bytes_left`.
+    fn running_leases(&self, mut bytes_left: usize) -> BTreeMap<Arc<str>, stored::Lease> {
+        let mut leases = BTreeMap::new();
+        for (subject, queue) in self.queues.all() {
+            let Some(running) = queue.running_lease() else {
+                continue;
+            };
+            let lease = stored::Lease {
+                token: self.tokens.token_of(running.terms.number),
+                worker: running.terms.worker.clone(),
+                pull: running.terms.pull,
+                since: running.terms.since,
+                timeout: running.terms.timeout,
+                emptied_at: running.emptied_at,
+                operations: running.operations.iter().map(|(index, _)| *index).collect(),
+            };
+            if let Some(left) = bytes_left.checked_sub(stored::lease_bytes(subject, &lease)) {
+                bytes_left = left;
+                leases.insert(Arc::clone(subject), lease);
+            }
+        }
+        leases
     }
 }

@@ -3,7 +3,9 @@
 //! If it never is, the epoch ends, and the change is discarded with the rest of the memory.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use raftlog_planted::plant;
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
@@ -15,7 +17,7 @@ use super::queues::List;
 use super::reading::Reads;
 use crate::api::{Effect, Refusal, require};
 use crate::settings::{Order, Settings};
-use crate::{AT_ONCE, Context};
+use crate::{AT_ONCE, Context, filter};
 
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;
@@ -24,7 +26,7 @@ impl Consumer {
     /// Holds the whole consumer until this command is committed.
     pub(crate) fn hold(&mut self, command: u64) {
         self.held_by = Some(command);
-        self.has_command = true;
+        self.unstored.has_command = true;
         self.deadline = AT_ONCE;
     }
 
@@ -41,8 +43,9 @@ impl Consumer {
     }
 
     /// Takes new settings, which have the same order. If the filter differs, it applies to the operations after the position. With the
-    /// order `subject`, open queues that it no longer selects are closed. With the order `log`, the open queue is read again.
-    pub(crate) fn configure(&mut self, settings: Settings, context: &mut Context) {
+    /// order `subject`, open queues that it no longer selects are given up. With the order `log`, the open queue is read again. Running
+    /// leases go on, so that no second worker gets their queues.
+    pub(crate) fn configure(&mut self, now: Time, settings: Settings, context: &mut Context) {
         let before = std::mem::replace(&mut self.settings, settings);
         if before.filter == self.settings.filter {
             return;
@@ -51,32 +54,69 @@ impl Consumer {
         self.generation = context.next_generation();
         self.reads = Reads::default();
         self.tally = None;
-        let position = self.ahead.position();
-        let selection = self.settings.selection();
-        self.ahead = Ahead::after(position);
+        self.is_review_due = true;
+        self.update
+            .take_if(|update| update.filter == self.settings.filter);
+        self.ahead = Ahead::after(self.ahead.position());
+        let mut given_up = 0;
+        match self.settings.order {
+            Order::Subject => given_up = self.give_up_queues_outside_filter(context),
+            Order::Log => self.read_only_queue_again(now),
+        }
+        if !filter::covers(&self.settings.filter, &before.filter) {
+            context.effects.push(Effect::Narrowed {
+                consumer: Arc::clone(&self.name),
+                queues: given_up,
+            });
+        }
+    }
+
+    /// Returns the number of queues that it has given up.
+    fn give_up_queues_outside_filter(&mut self, context: &Context) -> usize {
+        let mut given_up = 0;
         for subject in self.queues.select(|_, _| true) {
-            if self.settings.order == Order::Log {
-                // The new filter selects other operations for the only queue, so it is read again. If it is parked, it stays so.
-                let ready = self.queues.next_turn();
-                self.queues.edit(&subject, |queue| {
-                    let next = if queue.next <= queue.last {
-                        queue.next
-                    } else {
-                        position + 1
-                    };
-                    let old = std::mem::replace(queue, Queue::new(ready, next, queue.time, position));
-                    if old.state == State::Parked {
-                        queue.state = old.state;
-                        queue.failures = old.failures;
-                        queue.error = old.error;
-                    }
-                });
-            } else if selection.matches(&subject) {
+            let is_outside = !filter::matches(&self.settings.filter, &subject);
+            let closes = self.queues.edit(&subject, |queue| {
                 // The result of a refill that is in progress will be ignored, because it is of the old generation.
-                self.queues.edit(&subject, |queue| queue.is_reading = false);
-            } else {
+                queue.is_reading = false;
+                if !is_outside {
+                    return false;
+                }
+                given_up += usize::from(queue.next <= queue.last);
+                plant!(context.planted, UpdateEndsLease, return true);
+                queue.empty_lease();
+                queue.skip_through(queue.last);
+                !queue.is_leased()
+            });
+            if closes == Some(true) {
                 self.queues.close(&subject);
             }
+        }
+        given_up
+    }
+
+    /// With the order `log`, a new filter selects other operations for the only queue. If that has failed, a read has to tell whether the
+    /// operation at fault still matches.
+    fn read_only_queue_again(&mut self, now: Time) {
+        let position = self.ahead.position();
+        let has_failed = self.queues.edit(&Arc::default(), |queue| {
+            if !queue.is_leased() {
+                queue.lease = None;
+            }
+            queue.rewind();
+            if queue.next > queue.last {
+                queue.read_through = position;
+                queue.find_next();
+            }
+            queue.last = position;
+            queue.gone = None;
+            queue.is_reading = false;
+            queue.is_unchecked = true;
+            queue.has_failed()
+        });
+        if has_failed == Some(true) {
+            // Only an active consumer reads for its queues.
+            self.activate(now);
         }
     }
 
@@ -91,18 +131,23 @@ impl Consumer {
         context.effects.push(Effect::Forget(self.generation));
         *self = Self {
             pulls: std::mem::take(&mut self.pulls),
+            workers: std::mem::take(&mut self.workers),
+            is_review_due: true,
+            update: self.update.take(),
             last_pull: self.last_pull,
             served_since: self.served_since,
             ..Self::new(now, self.name.clone(), settings, position, context)
         };
     }
 
-    /// Makes the selected queues that have failed ready again, and clears their failures. Returns their number.
+    /// Makes the selected queues that have failed ready again, and clears their failures. With `force`, it also ends the running leases
+    /// of the selected queues. Returns the number of queues that have changed.
     pub(crate) fn retry(
         &mut self,
         now: Time,
         command: u64,
         request: &v1::RetryQueuesRequest,
+        context: &Context,
     ) -> Result<u32, Refusal> {
         require(
             request.all == request.subjects.is_empty(),
@@ -117,69 +162,102 @@ impl Consumer {
             let has_failed = match queue.state {
                 State::Parked | State::Waiting { .. } => true,
                 State::Ready { .. } => queue.failures > 0,
-                State::Leased { .. } | State::Held { .. } => false,
+                State::Leased { .. } => request.force,
+                State::Held { .. } => false,
             };
             has_failed && (request.all || subjects.contains(subject))
         };
-        Ok(self.apply_command(now, command, waits, Queue::clear_failures))
+        let selected = self.queues.select(waits);
+        self.account_retries(now, context);
+        for subject in &selected {
+            self.hold_queue(command, subject, context);
+            self.queues.edit(subject, Queue::clear_failures);
+        }
+        Ok(self.queues_commanded(now, &selected))
     }
 
     /// Counts the next operation of a failing queue as done if it has one of these indexes. If the members no longer keep that operation,
-    /// all operations of the queue that are gone are dropped with it. Returns the number of queues that have changed.
+    /// all operations of the queue that are gone are dropped with it. A running lease goes on without its operations. With `force`, it ends
+    /// instead, and its queue need not have failed. Returns the number of queues that have changed.
     pub(crate) fn drop_operations(
         &mut self,
         now: Time,
         command: u64,
-        indexes: &[u64],
+        request: &v1::DropOperationsRequest,
+        context: &Context,
     ) -> Result<u32, Refusal> {
         require(
-            (1..=SELECTED_MAX).contains(&indexes.len()),
+            (1..=SELECTED_MAX).contains(&request.indexes.len()),
             "give 1 to 10,000 indexes",
         )?;
-        let indexes: BTreeSet<_> = indexes.iter().copied().map(OperationIndex).collect();
-        let fails = |_: &str, queue: &Queue| {
-            (queue.failures > 0 || queue.state == State::Parked || queue.gone.is_some())
-                && indexes.contains(&queue.next)
+        let indexes: BTreeSet<_> = request.indexes.iter().copied().map(OperationIndex).collect();
+        let has_operation = |queue: &Queue| {
+            let is_forced = request.force && queue.is_leased() && queue.has_leased_operations();
+            (queue.has_failed() || queue.gone.is_some() || is_forced) && indexes.contains(&queue.next)
         };
-        let mut dropped = 0;
-        let mut is_countable = true;
-        let is_one_queue = self.settings.order == Order::Log;
-        let count = self.apply_command(now, command, fails, |queue| {
-            dropped += 1;
-            is_countable &= queue.gone.is_none() && !is_one_queue;
-            let last = queue.gone.map_or(queue.next, |first| queue.last.min(first - 1));
-            queue.lease = None;
-            queue.skip_through(last);
-        });
-        self.done += dropped;
-        if !is_countable {
-            // The pending operations have to be counted again. Nobody knows how many were gone. And with the order `log`, the queue may
-            // have been parked at an operation that a later filter no longer selects, and that was not counted.
-            self.tally = None;
+        // An earlier drop has taken the operation, and has left the lease running.
+        let has_emptied_lease = |queue: &Queue| {
+            let emptied_at = queue.running_lease().and_then(|lease| lease.emptied_at);
+            request.force && emptied_at.is_some_and(|index| indexes.contains(&index))
+        };
+        let selected = self
+            .queues
+            .select(|_, queue| has_operation(queue) || has_emptied_lease(queue));
+        self.account_retries(now, context);
+        for subject in &selected {
+            let queue = self.queues.all().get(subject);
+            let drops = queue.is_some_and(has_operation);
+            let keeps_lease = queue.is_some_and(Queue::is_leased) && !request.force;
+            plant!(context.planted, DropEndsLease, let keeps_lease = false);
+            if keeps_lease {
+                // The lease may end before the command is committed, and its queue cannot be both leased and held.
+                self.hold(command);
+            } else {
+                self.hold_queue(command, subject, context);
+            }
+            if drops {
+                self.drop_next_operation(subject);
+            }
         }
-        Ok(count)
+        Ok(self.queues_commanded(now, &selected))
     }
 
-    /// Changes the queues that a command `applies` to, and holds them until it is committed. Returns their number.
-    fn apply_command(
-        &mut self,
-        now: Time,
-        command: u64,
-        applies: impl Fn(&str, &Queue) -> bool,
-        mut change: impl FnMut(&mut Queue),
-    ) -> u32 {
-        let mut count = 0;
-        for subject in self.queues.select(applies) {
-            self.queues.edit(&subject, |queue| {
-                queue.rewind();
-                queue.state = State::Held { command };
-                change(queue);
-            });
-            count += 1;
+    fn drop_next_operation(&mut self, subject: &Arc<str>) {
+        let was_gone = self.queues.edit(subject, |queue| {
+            let gone = queue.gone;
+            let last = gone.map_or(queue.next, |first| queue.last.min(first - 1));
+            queue.empty_lease();
+            queue.skip_through(last);
+            queue.size.count -= 1;
+            gone.is_some()
+        });
+        self.done += 1;
+        if was_gone == Some(true) || self.settings.order == Order::Log {
+            // The pending operations have to be counted again. Nobody knows how many were gone. And with the order `log`, the queue may
+            // have failed at an operation that a later filter no longer selects, and that was not counted.
+            self.tally = None;
         }
-        self.has_command |= count > 0;
+    }
+
+    /// Holds a queue until the command is committed. A running lease ends, and its worker is [barred](super::bars) from the queue.
+    fn hold_queue(&mut self, command: u64, subject: &Arc<str>, context: &Context) {
+        self.queues.edit(subject, |queue| {
+            let is_leased = queue.is_leased();
+            let ended = queue.lease.take_if(|_| is_leased);
+            plant!(context.planted, HungWorkerNotBarred, let ended = None);
+            if let Some(lease) = ended {
+                self.bars.add(lease.terms.number, subject, &lease.terms.worker);
+            }
+            queue.rewind();
+            queue.state = State::Held { command };
+        });
+    }
+
+    /// Notes that a command has changed these queues. Returns their number.
+    fn queues_commanded(&mut self, now: Time, subjects: &[Arc<str>]) -> u32 {
+        self.unstored.has_command |= !subjects.is_empty();
         // Only an active consumer refills its queues, and they have to find their next operations even if there is no worker.
         self.activate(now);
-        count
+        u32::try_from(subjects.len()).unwrap_or(u32::MAX)
     }
 }

@@ -1,40 +1,54 @@
-//! One consumer. `reading` brings operations from the log and moves the position, `pulls` leases them, `acks` ends the leases, and
-//! `commands` changes the consumer for its owner. `status` describes it, and `checkpoint` stores it.
+//! One consumer. `reading` brings operations from the log and moves the position. `pulls` has the calls of workers wait, `choosing` leases
+//! queues to them, and `acks` ends the leases. `commands` changes the consumer for its owner, and `deployment` for workers with other
+//! filters. `status` describes the consumer, `checkpoint` stores it, and `loading` restores it.
 //!
 //! An operation moves from the log into `ahead`, from there into the cache of its `queue` when the position passes it, and then into a lease.
 
 mod acks;
 mod ahead;
+mod bars;
 mod budget;
 mod checkpoint;
+mod choosing;
 mod commands;
+mod deployment;
+mod lease;
+mod loading;
 mod pulls;
 mod queue;
 mod queues;
 mod reading;
 mod status;
+mod suspects;
 mod tokens;
+mod workers;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftlog_proto::v1::ConsumerFilter;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{Time, UnixMicros};
 
 use crate::api::{CallId, Effect, Refusal};
 use crate::read::{Generation, Purpose, Read, Selection};
 use crate::settings::Settings;
-use crate::stored::Stored;
+use crate::stored::{Stored, Update};
 use crate::{AT_ONCE, Context};
 use ahead::Ahead;
-use pulls::{Pull, RetryShare};
-use queue::{Queue, State};
+use bars::Bars;
+use checkpoint::{Handover, Unstored};
+use choosing::RetryShare;
+use pulls::Pull;
+use queue::Queue;
 use queues::{List, Queues};
 use reading::{Reads, WhenFull};
 use status::Tally;
 pub(crate) use status::check_listing;
+use suspects::Reservation;
 use tokens::Tokens;
+use workers::Workers;
 
 /// A consumer is **active** for this long after the last call of a worker, or after a retry or a drop. Only an active consumer caches
 /// operations.
@@ -52,6 +66,15 @@ pub(crate) struct Consumer {
     /// The pulls that wait, in the order of their arrival.
     pulls: VecDeque<Pull>,
     tokens: Tokens,
+    workers: Workers,
+    /// The filters of the present workers at the last review. Empty if there is no worker, or one that takes everything.
+    served: Vec<Arc<ConsumerFilter>>,
+    /// The next poll has to review the workers.
+    is_review_due: bool,
+    /// The latest update, if it lacks entries that the filter still has.
+    update: Option<Update>,
+    bars: Bars,
+    reservation: Option<Reservation>,
     /// It is the turn of a queue that is not open yet to get the next lease.
     opens_next: bool,
     retry_share: RetryShare,
@@ -64,10 +87,8 @@ pub(crate) struct Consumer {
     last_tally: u64,
     /// The consumer gives no lease until the command with this number is committed.
     held_by: Option<u64>,
-    /// A command has changed it since the last checkpoint.
-    pub(crate) has_command: bool,
-    /// The position has passed a match since the last checkpoint.
-    has_passed_match: bool,
+    pub(crate) unstored: Unstored,
+    handover: Handover,
     /// While the stored position is before this operation, each move of the position is stored.
     store_through: OperationIndex,
     /// The state after the checkpoints so far, including one that is not committed yet. If it is `None`, the next checkpoint replaces the
@@ -103,14 +124,20 @@ impl Consumer {
             reads: Reads::default(),
             pulls: VecDeque::new(),
             tokens: Tokens::new(context.token_prefix()),
+            workers: Workers::default(),
+            served: Vec::new(),
+            is_review_due: false,
+            update: None,
+            bars: Bars::default(),
+            reservation: None,
             opens_next: true,
             retry_share: RetryShare::default(),
             done: 0,
             tally: None,
             last_tally: 0,
             held_by: None,
-            has_command: false,
-            has_passed_match: false,
+            unstored: Unstored::default(),
+            handover: Handover::NotBegun,
             store_through: OperationIndex(0),
             stored: None,
             stored_at: now,
@@ -119,29 +146,6 @@ impl Consumer {
             active_until: None,
             deadline: AT_ONCE,
         }
-    }
-
-    /// Restores a consumer from the committed table, at the beginning of an epoch.
-    pub(crate) fn load(now: Time, name: Arc<str>, stored: Stored, context: &mut Context) -> Self {
-        let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
-        let mut rows: Vec<_> = stored
-            .rows
-            .iter()
-            .filter(|(_, row)| row.next <= stored.position)
-            .collect();
-        rows.sort_by_key(|(_, row)| row.next);
-        for (subject, row) in rows {
-            let mut queue = Queue::new(consumer.queues.next_turn(), row.next, row.time, stored.position);
-            if row.is_parked {
-                queue.state = State::Parked;
-                queue.single_through = row.next;
-                queue.failures = row.attempts;
-                queue.error.clone_from(&row.error);
-            }
-            consumer.queues.open(subject, queue);
-        }
-        consumer.stored = Some(stored);
-        consumer
     }
 
     pub(crate) fn is_active(&self) -> bool {
@@ -201,8 +205,14 @@ impl Consumer {
             }
         }
         let budget = if self.is_active() { budget } else { 0 };
+        if self.is_review_due {
+            self.review_workers(now);
+        }
         self.account_retries(now, context);
-        self.expire(now, context);
+        // During a handover, workers cannot extend their leases.
+        if self.handover == Handover::NotBegun {
+            self.expire(now, context);
+        }
         self.pass_open_queues(budget, WhenFull::Wait);
         self.serve_pulls(now, budget, context);
         self.begin_reads(now, budget, context);
@@ -211,6 +221,7 @@ impl Consumer {
         let timers = timers.filter_map(|list| Some(Time(self.queues.list(list).first()?.0)));
         let times = timers.chain(self.pulls.iter().flat_map(Pull::times));
         let times = times.chain(self.reads.times()).chain(self.active_until);
+        let times = times.chain(self.reservation.as_ref().map(|reservation| reservation.until));
         self.deadline = times.filter(|time| *time > now).min().unwrap_or(Time::NEVER);
     }
 

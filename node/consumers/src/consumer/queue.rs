@@ -14,6 +14,11 @@ use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::{Time, UnixMicros};
 
+use super::lease::{Lease, Terms};
+
+/// A queue is a [suspect](super::suspects) after this many expiries in a row.
+const SUSPECT_EXPIRIES: u8 = 2;
+
 /// An operation that was read, and is not leased.
 #[derive(Debug)]
 pub(super) struct Cached {
@@ -47,16 +52,13 @@ pub(super) enum State {
     Held { command: u64 },
 }
 
-/// A lease whose token is still accepted. It has expired unless the queue is [`State::Leased`].
-#[derive(Debug)]
-pub(super) struct Lease {
-    pub(super) number: u64,
-    /// Its operations that are not done.
-    pub(super) operations: VecDeque<(OperationIndex, UnixMicros)>,
-    /// It began with one operation, so a failure is the fault of that operation.
-    pub(super) is_single: bool,
-    /// Its failure was counted when it expired. It stays one attempt, whatever the worker says later.
-    has_failed: bool,
+/// The number of a queue's operations that are not done. It is valid only while the consumer has a tally.
+#[derive(Debug, Default)]
+pub(super) struct Size {
+    /// It may be negative while the size is partial.
+    pub(super) count: i64,
+    /// The tally has yet to add the operations that the queue had when the tally began.
+    pub(super) is_partial: bool,
 }
 
 #[derive(Debug)]
@@ -77,9 +79,13 @@ pub(super) struct Queue {
     pub(super) lease: Option<Lease>,
     /// Failed attempts since the last progress or retry.
     pub(super) failures: u32,
-    /// The number of those `failures` whose lease had a single operation. Only they count towards `max_attempts`.
-    pub(super) single_failures: u32,
-    /// Why the last attempt has failed.
+    /// The number of those `failures` that are the fault of the next operation. Only they count towards `max_attempts`.
+    pub(super) blamed: u32,
+    /// The number of leases of named workers that have expired in a row.
+    pub(super) expiries: u8,
+    /// If the last failure began a long wait: the time of the log at which that ends.
+    pub(super) long_wait_until: Option<UnixMicros>,
+    /// Why the last attempt has failed, or what holds its worker up.
     pub(super) error: String,
     /// The operations up to this index were in a lease that failed, so each gets a lease of its own. That finds the one at fault.
     pub(super) single_through: OperationIndex,
@@ -87,6 +93,11 @@ pub(super) struct Queue {
     pub(super) gone: Option<OperationIndex>,
     /// A read for this queue alone is in progress.
     pub(super) is_reading: bool,
+    /// No present worker has its subject in its filter.
+    pub(super) is_unserved: bool,
+    /// Only with the order `log`: the lease or the failures may date from another filter, and belong to operations that no longer match.
+    pub(super) is_unchecked: bool,
+    pub(super) size: Size,
 }
 
 impl Queue {
@@ -102,11 +113,16 @@ impl Queue {
             cached_bytes: 0,
             lease: None,
             failures: 0,
-            single_failures: 0,
+            blamed: 0,
+            expiries: 0,
+            long_wait_until: None,
             error: String::new(),
             single_through: OperationIndex(0),
             gone: None,
             is_reading: false,
+            is_unserved: false,
+            is_unchecked: false,
+            size: Size::default(),
         }
     }
 
@@ -124,7 +140,32 @@ impl Queue {
 
     /// Whether its operations are likely to be leased soon, so that it pays to cache them.
     pub(super) fn is_healthy(&self) -> bool {
-        self.failures == 0 && matches!(self.state, State::Ready { .. } | State::Leased { .. })
+        self.failures == 0
+            && !self.is_unserved
+            && matches!(self.state, State::Ready { .. } | State::Leased { .. })
+    }
+
+    pub(super) fn is_leased(&self) -> bool {
+        matches!(self.state, State::Leased { .. })
+    }
+
+    pub(super) fn running_lease(&self) -> Option<&Lease> {
+        self.lease.as_ref().filter(|_| self.is_leased())
+    }
+
+    /// The index by which clients know the queue: its next operation, or the one that its worker still runs after a drop or an update.
+    pub(super) fn shown_index(&self) -> OperationIndex {
+        let emptied_at = self.running_lease().and_then(|lease| lease.emptied_at);
+        emptied_at.unwrap_or(self.next)
+    }
+
+    pub(super) fn is_suspect(&self) -> bool {
+        self.expiries >= SUSPECT_EXPIRIES
+    }
+
+    /// Whether an attempt of its next operation has failed.
+    pub(super) fn has_failed(&self) -> bool {
+        self.failures > 0 || self.state == State::Parked
     }
 
     /// Caches the first operation of the queue after `read_through`.
@@ -146,7 +187,7 @@ impl Queue {
     }
 
     /// Leases the first `count` cached operations, and no longer keeps their data.
-    pub(super) fn lease(&mut self, number: u64, count: usize, until: Time) -> Vec<LoggedOperation> {
+    pub(super) fn lease(&mut self, now: Time, terms: Terms, count: usize) -> Vec<LoggedOperation> {
         assert!(
             matches!(self.state, State::Ready { .. }),
             "a queue has one lease at a time"
@@ -157,25 +198,26 @@ impl Queue {
             .take(count)
             .map(Cached::index_and_time)
             .collect();
-        self.lease = Some(Lease {
-            number,
-            operations,
-            is_single: count == 1,
-            has_failed: false,
-        });
-        self.state = State::Leased { until };
+        self.state = State::Leased {
+            until: now + terms.timeout,
+        };
+        self.lease = Some(Lease::new(now, terms, operations));
+        self.is_unchecked = false;
         (0..count).filter_map(|_| Some(self.pop()?.operation)).collect()
     }
 
     /// Counts the operations of the lease up to and including `through` as done. Returns their number. The lease itself does not end.
-    pub(super) fn finish(&mut self, through: OperationIndex) -> usize {
+    pub(super) fn finish(&mut self, now: Time, through: OperationIndex) -> usize {
         let Some(lease) = &mut self.lease else { return 0 };
         let count = lease.operations.partition_point(|(index, _)| *index <= through);
         let last = lease.operations.drain(..count).next_back();
         if count > 0 {
             // After progress, another failure is a new one.
             lease.has_failed = false;
+            lease.is_blamed = false;
+            lease.progress_at = now;
         }
+        self.size.count = self.size.count.saturating_sub_unsigned(count as u64);
         if let Some((last, _)) = last {
             self.skip_through(last);
         }
@@ -196,7 +238,9 @@ impl Queue {
 
     pub(super) fn clear_failures(&mut self) {
         self.failures = 0;
-        self.single_failures = 0;
+        self.blamed = 0;
+        self.expiries = 0;
+        self.long_wait_until = None;
         self.error = String::new();
     }
 
@@ -226,7 +270,8 @@ impl Queue {
                 .operations
                 .partition_point(|(index, _)| *index < first_cached)
         });
-        self.is_complete().then_some(leased + self.cached.len())
+        let is_known = self.is_complete() && !(self.is_unchecked && self.has_leased_operations());
+        is_known.then_some(leased + self.cached.len())
     }
 
     /// Frees the cache. The operations from `next` on are read again, whether they are leased or not.
@@ -236,15 +281,37 @@ impl Queue {
         self.read_through = self.next - 1;
     }
 
-    /// Counts the lease as a failed attempt, unless it was already counted.
-    pub(super) fn fail(&mut self) {
-        if let Some(lease) = self.lease.as_mut().filter(|lease| !lease.has_failed) {
-            let last = lease.operations.back().map_or(self.next, |(index, _)| *index);
-            self.single_through = self.single_through.max(last);
-            self.single_failures = self.single_failures.saturating_add(lease.is_single.into());
-            self.failures = self.failures.saturating_add(1);
-            lease.has_failed = true;
+    /// Counts the lease as a failed attempt. Returns false if it was already counted.
+    pub(super) fn fail(&mut self) -> bool {
+        let Some(lease) = self.lease.as_mut().filter(|lease| !lease.has_failed) else {
+            return false;
+        };
+        let last = lease.operations.back().map_or(self.next, |(index, _)| *index);
+        self.single_through = self.single_through.max(last);
+        self.failures = self.failures.saturating_add(1);
+        lease.has_failed = true;
+        true
+    }
+
+    /// Counts the failure of the lease towards `max_attempts`, if the lease had a single operation. It is counted at most once.
+    pub(super) fn blame(&mut self) {
+        if let Some(lease) = self.lease.as_mut().filter(|it| it.is_single && !it.is_blamed) {
+            lease.is_blamed = true;
+            self.blamed = self.blamed.saturating_add(1);
         }
+    }
+
+    /// Takes the operations from a running lease, and lets it run on. An expired lease is forgotten. Either way, the operations from
+    /// `next` on are read again.
+    pub(super) fn empty_lease(&mut self) {
+        if !self.is_leased() {
+            self.lease = None;
+        }
+        if let Some(lease) = &mut self.lease {
+            lease.operations.clear();
+            lease.emptied_at.get_or_insert(self.next);
+        }
+        self.rewind();
     }
 
     /// Whether the lease has operations that are not done.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::queue::{Queue, State};
 use crate::stored::ROW_BYTES;
+use crate::worker_name::WorkerName;
 
 /// Maximum size of the rows of a consumer, so that it fits into one checkpoint.
 const ROWS_BYTES_MAX: usize = 512 << 10;
@@ -16,6 +17,8 @@ pub(super) enum List {
     First,
     /// The queue can be leased again after a failure.
     Retry,
+    /// Like `Retry`, for a suspect.
+    Suspect,
     /// The queue is ready for a first attempt, but its next operation has to be read.
     Unread,
     /// The queue is ready for a retry, but its next operation has to be read.
@@ -35,18 +38,29 @@ pub(super) enum List {
 }
 
 /// The facts about a queue that [`Queues`] keeps in its lists and totals. An edit compares them before and after.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 struct Summary {
     /// Its list, and its key in that list.
     listed: Option<(List, u64)>,
     lease: Option<u64>,
+    /// The worker of its running lease, and what that lease adds to the worker's load.
+    holder: Option<(WorkerName, Load)>,
     cached_bytes: usize,
+}
+
+/// The running leases of one worker.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Load {
+    pub(super) leases: usize,
+    /// The number of those whose queues are suspects.
+    pub(super) suspects: usize,
 }
 
 impl Summary {
     fn of(queue: &Queue) -> Self {
         let has_failed = queue.failures > 0;
         let listed = match (queue.state, has_failed) {
+            (State::Ready { .. }, _) if queue.is_unserved => None,
             (State::Ready { turn }, _) if queue.gone.is_some() => {
                 (!queue.is_reading).then_some((List::Gone, turn))
             }
@@ -56,6 +70,7 @@ impl Summary {
             (State::Ready { turn }, false) if queue.cached.is_empty() => Some((List::Unread, turn)),
             (State::Ready { turn }, true) if queue.cached.is_empty() => Some((List::UnreadRetry, turn)),
             (State::Ready { turn }, false) => Some((List::First, turn)),
+            (State::Ready { turn }, true) if queue.is_suspect() => Some((List::Suspect, turn)),
             (State::Ready { turn }, true) => Some((List::Retry, turn)),
             (State::Leased { until }, false) => Some((List::LeasedFirst, until.0)),
             (State::Leased { until }, true) => Some((List::LeasedRetry, until.0)),
@@ -63,9 +78,16 @@ impl Summary {
             (State::Held { command }, _) => Some((List::Held, command)),
             (State::Parked, _) => None,
         };
+        let load = Load {
+            leases: 1,
+            suspects: queue.is_suspect().into(),
+        };
         Self {
             listed,
-            lease: queue.lease.as_ref().map(|lease| lease.number),
+            lease: queue.lease.as_ref().map(|lease| lease.terms.number),
+            holder: queue
+                .running_lease()
+                .map(|lease| (lease.terms.worker.clone(), load)),
             cached_bytes: queue.cached_bytes,
         }
     }
@@ -79,7 +101,9 @@ pub(super) struct Queues {
     lists: [BTreeSet<(u64, Arc<str>)>; List::Held as usize + 1],
     /// The subject of each lease's queue, by the number of the lease.
     by_lease: BTreeMap<u64, Arc<str>>,
-    /// The size of the queues in a checkpoint, without their errors.
+    /// Has only workers with running leases.
+    loads: BTreeMap<WorkerName, Load>,
+    /// The size of the queues in a checkpoint, without their errors and waits.
     rows_bytes: usize,
     cached_bytes: usize,
     last_turn: u64,
@@ -119,6 +143,15 @@ impl Queues {
     /// The subject of the queue whose lease has this number.
     pub(super) fn of_lease(&self, number: u64) -> Option<Arc<str>> {
         self.by_lease.get(&number).cloned()
+    }
+
+    pub(super) fn load_of(&self, worker: &WorkerName) -> Load {
+        self.loads.get(worker).copied().unwrap_or_default()
+    }
+
+    /// The workers that have running leases.
+    pub(super) fn workers(&self) -> impl Iterator<Item = &WorkerName> {
+        self.loads.keys()
     }
 
     pub(super) fn cached_bytes(&self) -> usize {
@@ -182,6 +215,26 @@ impl Queues {
             }
             self.by_lease
                 .extend(after.lease.map(|number| (number, Arc::clone(subject))));
+        }
+        if before.holder != after.holder {
+            self.update_loads(before.holder, after.holder);
+        }
+    }
+
+    fn update_loads(&mut self, ended: Option<(WorkerName, Load)>, begun: Option<(WorkerName, Load)>) {
+        if let Some((worker, ended)) = ended
+            && let Some(load) = self.loads.get_mut(&worker)
+        {
+            load.leases -= ended.leases;
+            load.suspects -= ended.suspects;
+            if load.leases == 0 {
+                self.loads.remove(&worker);
+            }
+        }
+        if let Some((worker, begun)) = begun {
+            let load = self.loads.entry(worker).or_default();
+            load.leases += begun.leases;
+            load.suspects += begun.suspects;
         }
     }
 }

@@ -5,6 +5,7 @@
 //! long or failing queue costs no memory.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -150,20 +151,21 @@ impl Consumer {
         let subject = Arc::clone(&first.queue);
         let index = first.index();
         if !self.queues.all().contains_key(&subject) {
-            let queue = Queue::new(
+            let mut queue = Queue::new(
                 self.queues.next_turn(),
                 index,
                 UnixMicros(first.operation.time_micros),
                 index - 1,
             );
+            queue.is_unserved = self.is_unserved(&subject);
             self.queues.open(&subject, queue);
         }
-        self.has_passed_match = true;
+        self.unstored.has_passed_match = true;
         self.queues.edit(&subject, |queue| {
             if queue.is_complete() {
                 match keep {
-                    Keep::InCache => queue.push(first),
-                    Keep::OnlyInLog => {
+                    Keep::InCache if !queue.is_unserved => queue.push(first),
+                    Keep::InCache | Keep::OnlyInLog => {
                         // The queue has no unread operation before this one, so its refill can begin here.
                         queue.read_through = index - 1;
                         queue.find_next();
@@ -171,6 +173,7 @@ impl Consumer {
                 }
             }
             queue.last = index;
+            queue.size.count += 1;
         });
     }
 
@@ -180,6 +183,13 @@ impl Consumer {
         self.queues
             .count(&[List::Unread, List::UnreadRetry, List::Reading])
             > 0
+    }
+
+    /// With the order `log`: the only queue, if a read has to tell whether the operation at which it has failed still matches.
+    pub(super) fn queue_to_check(&self) -> Option<&Queue> {
+        let queue = self.queues.all().get("")?;
+        let has_operation = queue.next <= queue.last;
+        (queue.is_unchecked && queue.has_failed() && !queue.is_leased() && has_operation).then_some(queue)
     }
 
     /// Begins the reads that are needed.
@@ -231,19 +241,27 @@ impl Consumer {
         if self.reads.is_refilling_all || self.reads.refills >= REFILLS_MAX {
             return None;
         }
+        if let Some(queue) = self.queue_to_check().filter(|queue| !queue.is_reading) {
+            let range = queue.next..=queue.last;
+            return Some(self.refill(Arc::default(), range, ONE_OPERATION_BYTES));
+        }
         let queues = &self.queues;
         let cached = self.queues.cached_bytes();
-        // Returns the first queue of the list `unread`. If more than `share` is cached, it does so only if no queue of the list `leasable`
+        // Returns the first queue of the list `unread`. If more than `share` is cached, it does so only if no queue of the lists `leasable`
         // is left.
-        let first = |unread, leasable, share| {
-            let has_room = cached < share || queues.list(leasable).is_empty();
+        let first = |unread, leasable: &[List], share| {
+            let has_room = cached < share || queues.count(leasable) == 0;
             queues.list(unread).first().filter(|_| has_room)
         };
         let candidates = [
-            first(List::Unread, List::First, budget),
-            first(List::UnreadRetry, List::Retry, budget / RETRIES_DIVISOR),
+            first(List::Unread, &[List::First], budget),
+            first(
+                List::UnreadRetry,
+                &[List::Retry, List::Suspect],
+                budget / RETRIES_DIVISOR,
+            ),
             // A search for operations that are gone may take long, so it begins only while no other refill is in progress.
-            first(List::Gone, List::First, budget).filter(|_| self.reads.refills == 0),
+            first(List::Gone, &[List::First], budget).filter(|_| self.reads.refills == 0),
         ];
         let subject = Arc::clone(&candidates.into_iter().flatten().min()?.1);
         let queue = queues.all().get(&subject)?;
@@ -264,16 +282,22 @@ impl Consumer {
                 budget / REFILL_ALL_DIVISOR,
             ));
         }
-        self.reads.refills += 1;
         self.reads.single_refills_left = self.reads.single_refills_left.saturating_sub(1);
-        self.queues.edit(&subject, |queue| queue.is_reading = true);
         let bytes = if reads_ahead {
             budget / sharing.max(ONE_QUEUE_DIVISOR)
         } else {
             ONE_OPERATION_BYTES
         };
+        Some(self.refill(subject, from..=last, bytes))
+    }
+
+    /// Returns the refill of a single queue, and counts it as in progress.
+    fn refill(&mut self, subject: Arc<str>, range: RangeInclusive<OperationIndex>, bytes: usize) -> Read {
+        self.reads.refills += 1;
+        self.queues.edit(&subject, |queue| queue.is_reading = true);
         let selection = self.settings.selection_of(&subject);
-        Some(self.read_of(Purpose::Refill(subject), selection, from, Some(last), bytes))
+        let (from, to) = range.into_inner();
+        self.read_of(Purpose::Refill(subject), selection, from, Some(to), bytes)
     }
 
     /// Takes the result of a read. The consumer may have changed since the read began, but the result is still true of its part of the log.
@@ -329,8 +353,12 @@ impl Consumer {
 
     fn refilled(&mut self, now: Time, subject: &Arc<str>, from: OperationIndex, found: Found) {
         self.reads.refills -= 1;
+        let ready = self.queues.next_turn();
         self.queues.edit(subject, |queue| {
             queue.is_reading = false;
+            if queue.is_unchecked && queue.next == from && !queue.is_leased() {
+                check_next_operation(queue, &found, ready);
+            }
             // The result is of no use if the queue has moved on meanwhile.
             if !matches!(queue.state, State::Ready { .. }) || queue.read_through + 1 != from {
                 return;
@@ -397,6 +425,25 @@ impl Consumer {
         }
         if used > count / USEFUL_REFILL_DIVISOR {
             self.reads.single_refills_left = 0;
+        }
+    }
+}
+
+/// Takes the result of a read that began at the next operation of an unchecked queue. If that operation no longer matches, the queue
+/// forgets its failures.
+fn check_next_operation(queue: &mut Queue, found: &Found, ready: State) {
+    let still_matches = match found {
+        Found::Operations { operations, .. } => operations.first().is_some_and(|it| it.index == queue.next.0),
+        Found::Gone { .. } => true,
+        Found::Count(_) | Found::Failed => return,
+    };
+    queue.is_unchecked = false;
+    // An expired lease may have other operations that no longer match.
+    queue.lease = None;
+    if !still_matches {
+        queue.clear_failures();
+        if matches!(queue.state, State::Parked | State::Waiting { .. }) {
+            queue.state = ready;
         }
     }
 }

@@ -7,15 +7,16 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
 use super::Consumer;
-use super::queue::{Queue, State};
+use super::queue::{Queue, Size, State};
 use crate::api::{Effect, Refusal, require};
 use crate::read::{Found, Purpose, Read};
-use crate::settings::milliseconds;
+use crate::settings::{Order, milliseconds};
+use crate::worker_name::WorkerName;
 use crate::{AT_ONCE, Context};
 
 const LISTED_DEFAULT: usize = 1_000;
 const LISTED_MAX: usize = 10_000;
-/// A list of queues ends after this many bytes of subjects and errors.
+/// A list of queues ends after this many bytes of subjects, errors and names.
 const LIST_BYTES_MAX: usize = 2 << 20;
 
 /// A running count of pending operations. It begins with the operations that were pending when it was created, adds later matches, and
@@ -68,38 +69,50 @@ impl Consumer {
         self.reads.idle_until = AT_ONCE;
         self.deadline = AT_ONCE;
         self.forget_idle_scan();
-        let tally = self.tally.get_or_insert_with(|| {
-            self.last_tally += 1;
-            let mut uncounted = Vec::new();
-            let mut in_queues = 0;
-            for (subject, queue) in self.queues.all() {
-                match queue.count() {
-                    Some(count) => in_queues += count as u64,
-                    None => uncounted.push((Arc::clone(subject), queue.next, queue.last)),
-                }
-            }
-            Tally {
-                number: self.last_tally,
-                uncounted,
-                in_queues,
-                done_before: self.done,
-                passed_before: self.ahead.seen - self.ahead.count(),
-                seen: self.ahead.seen,
-                through: self.ahead.scanned,
-                wanted: commit,
-                is_reading: false,
-            }
-        });
+        let mut tally = self.tally.take().unwrap_or_else(|| self.new_tally());
         tally.wanted = tally.wanted.max(commit);
+        self.tally = Some(tally);
+    }
+
+    /// Begins a tally, and with it the sizes of the queues.
+    fn new_tally(&mut self) -> Tally {
+        self.last_tally += 1;
+        let mut uncounted = Vec::new();
+        let mut in_queues = 0;
+        for subject in self.queues.select(|_, _| true) {
+            self.queues.edit(&subject, |queue| {
+                let count = queue.count().map(|count| count as u64);
+                match count {
+                    Some(count) => in_queues += count,
+                    None => uncounted.push((Arc::clone(&subject), queue.next, queue.last)),
+                }
+                queue.size = Size {
+                    count: count.unwrap_or(0).cast_signed(),
+                    is_partial: count.is_none(),
+                };
+            });
+        }
+        Tally {
+            number: self.last_tally,
+            uncounted,
+            in_queues,
+            done_before: self.done,
+            passed_before: self.ahead.seen - self.ahead.count(),
+            seen: self.ahead.seen,
+            through: self.ahead.scanned,
+            wanted: OperationIndex(0),
+            is_reading: false,
+        }
     }
 
     /// Whether waiting would not improve the status.
     pub(crate) fn is_status_ready(&self, commit: OperationIndex) -> bool {
         let is_scanned =
             self.ahead.scanned >= commit || self.ahead.first().is_some() || !self.reads.is_scanning();
+        let awaits_queues = self.is_refilling() || self.queue_to_check().is_some();
         is_scanned
             && (self.tally.is_none() || self.pending(commit).is_some())
-            && !(self.is_active() && self.is_refilling())
+            && !(self.is_active() && awaits_queues)
     }
 
     /// Begins the next read of the tally: first one for each uncounted queue, and then one for the matches that were not scanned.
@@ -135,7 +148,15 @@ impl Consumer {
         };
         tally.is_reading = false;
         match (found, tally.uncounted.pop(), read.to) {
-            (Found::Count(count), Some(_), _) => tally.in_queues += count,
+            (Found::Count(count), Some((subject, ..)), _) => {
+                tally.in_queues += count;
+                self.queues.edit(&subject, |queue| {
+                    // A queue that was closed and opened again meanwhile knows its size.
+                    if std::mem::take(&mut queue.size.is_partial) {
+                        queue.size.count += count.cast_signed();
+                    }
+                });
+            }
             (Found::Count(count), None, Some(to)) => {
                 tally.seen += count;
                 tally.through = to;
@@ -154,6 +175,61 @@ impl Consumer {
             .filter(|_| through >= commit)
     }
 
+    /// The number of pending operations that are not in parked queues. The matches after the position count even if their queues are
+    /// parked, until the position has passed them.
+    fn unparked(&self, pending: u64) -> u64 {
+        let mut parked = self
+            .queues
+            .all()
+            .values()
+            .filter(|queue| queue.state == State::Parked);
+        match self.settings.order {
+            Order::Subject => pending.saturating_sub_signed(parked.map(|queue| queue.size.count).sum()),
+            Order::Log if parked.next().is_some() => 0,
+            Order::Log => pending,
+        }
+    }
+
+    /// Whether a queue that is not parked has failed, has a worker that is held up, or waits for a hung worker.
+    fn is_failing(&self, subject: &str, queue: &Queue) -> bool {
+        let waits_for_worker = !queue.is_leased() && self.bars.worker_of(subject).is_some();
+        queue.state != State::Parked && (queue.failures > 0 || !queue.error.is_empty() || waits_for_worker)
+    }
+
+    fn failing_queues(&self) -> impl Iterator<Item = (&Arc<str>, &Queue)> {
+        let queues = self.queues.all().iter();
+        queues.filter(|(subject, queue)| self.is_failing(subject, queue))
+    }
+
+    fn causes(&self) -> v1::ConsumerCauses {
+        let oldest_failing = self.failing_queues().min_by_key(|(_, queue)| queue.next);
+        let leased = self.queues.all().iter().filter(|(_, queue)| queue.is_leased());
+        let longest_leased =
+            leased.min_by_key(|(_, queue)| queue.running_lease().map(|lease| lease.terms.since));
+        v1::ConsumerCauses {
+            oldest_failing: oldest_failing.map(|(subject, queue)| self.describe_queue(subject, queue)),
+            longest_leased: longest_leased.map(|(subject, queue)| self.describe_queue(subject, queue)),
+            unserved: self.unserved_entries(),
+        }
+    }
+
+    fn describe_queue(&self, subject: &str, queue: &Queue) -> v1::Queue {
+        let terms = queue.running_lease().map(|lease| &lease.terms);
+        let waits_for = self.bars.worker_of(subject).filter(|_| !queue.is_leased());
+        v1::Queue {
+            subject: subject.to_owned(),
+            index: queue.shown_index().0,
+            state: state_of(queue).into(),
+            attempts: queue.failures,
+            error: queue.error.clone(),
+            out_of_range: queue.gone.is_some(),
+            worker: terms.map_or("", |terms| terms.worker.as_str()).to_owned(),
+            leased_since_micros: terms.map_or(0, |terms| terms.since.0),
+            waits_for: waits_for.map_or("", WorkerName::as_str).to_owned(),
+            suspect: queue.is_suspect(),
+        }
+    }
+
     /// Returns the settings and the status, as clients get them.
     pub(crate) fn describe(&self, now: Time, commit: OperationIndex, context: &Context) -> v1::Consumer {
         let mut status = v1::ConsumerStatus {
@@ -164,8 +240,11 @@ impl Consumer {
             served_milliseconds: milliseconds(now - self.served_since),
             ..Default::default()
         };
+        status.pending_unparked = status.pending.map(|pending| self.unparked(pending));
+        status.failing = u32::try_from(self.failing_queues().count()).unwrap_or(u32::MAX);
         let queues = || self.queues.all().values();
         for queue in queues() {
+            status.unserved_queues += u32::from(queue.is_unserved && state_of(queue) == QueueState::Ready);
             match state_of(queue) {
                 QueueState::Leased => status.leased += 1,
                 QueueState::Waiting => status.waiting += 1,
@@ -205,24 +284,26 @@ impl Consumer {
             name: self.name.to_string(),
             settings: Some(self.settings.to_wire()),
             status: Some(status),
+            causes: Some(self.causes()),
         }
     }
 
     /// Returns one page of the open queues, in the order of their next operations.
     pub(crate) fn list_queues(&self, request: &v1::ListQueuesRequest) -> v1::ListQueuesResponse {
-        let is_selected = |queue: &Queue| {
+        let is_selected = |subject: &str, queue: &Queue| {
             // A held queue may have nothing left.
-            queue.next.0 > request.after_index
+            queue.shown_index().0 > request.after_index
                 && (queue.next <= queue.last || queue.lease.is_some())
                 && [QueueState::Unspecified, state_of(queue)].contains(&request.state())
+                && (!request.failing || self.is_failing(subject, queue))
         };
         let mut selected: Vec<_> = self
             .queues
             .all()
             .iter()
-            .filter(|(_, queue)| is_selected(queue))
+            .filter(|(subject, queue)| is_selected(subject, queue))
             .collect();
-        selected.sort_by_key(|(_, queue)| queue.next);
+        selected.sort_by_key(|(_, queue)| queue.shown_index());
         let limit = if request.limit == 0 {
             LISTED_DEFAULT
         } else {
@@ -234,15 +315,9 @@ impl Consumer {
             if bytes > LIST_BYTES_MAX {
                 break;
             }
-            bytes += subject.len() + queue.error.len();
-            queues.push(v1::Queue {
-                subject: subject.to_string(),
-                index: queue.next.0,
-                state: state_of(queue).into(),
-                attempts: queue.failures,
-                error: queue.error.clone(),
-                out_of_range: queue.gone.is_some(),
-            });
+            let queue = self.describe_queue(subject, queue);
+            bytes += queue.subject.len() + queue.error.len() + queue.worker.len() + queue.waits_for.len();
+            queues.push(queue);
         }
         v1::ListQueuesResponse {
             more: queues.len() < selected.len(),

@@ -1,4 +1,6 @@
 //! The tokens of leases. A token is a random prefix, followed by the number of the lease. Leases are numbered consecutively.
+//!
+//! A lease that is **inherited** from the previous leader keeps its token, and gets one of the first numbers.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +12,9 @@ pub(super) struct Tokens {
     /// Random, so that a token of another leader, or from before a reset, never matches.
     prefix: String,
     last: u64,
+    /// The tokens of the inherited leases, whose numbers begin with 1.
+    inherited: Vec<String>,
+    inherited_numbers: BTreeMap<String, u64>,
     /// The first and the last number of each run of acknowledged leases, so that a repeated acknowledgement succeeds.
     acknowledged: BTreeMap<u64, u64>,
 }
@@ -19,19 +24,45 @@ impl Tokens {
         Self {
             prefix: format!("{random:016x}-"),
             last: 0,
+            inherited: Vec::new(),
+            inherited_numbers: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
         }
     }
 
-    /// The number and the token of a new lease.
-    pub(super) fn issue(&mut self) -> (u64, String) {
+    /// The number of a new lease.
+    pub(super) fn issue(&mut self) -> u64 {
         self.last += 1;
-        (self.last, format!("{}{}", self.prefix, self.last))
+        self.last
+    }
+
+    /// The number of an inherited lease.
+    pub(super) fn inherit(&mut self, token: &str) -> u64 {
+        assert_eq!(
+            self.last,
+            self.inherited.len() as u64,
+            "inherited leases come first"
+        );
+        let number = self.issue();
+        self.inherited.push(token.to_owned());
+        self.inherited_numbers.insert(token.to_owned(), number);
+        number
+    }
+
+    pub(super) fn token_of(&self, number: u64) -> String {
+        let inherited = usize::try_from(number - 1)
+            .ok()
+            .and_then(|at| self.inherited.get(at));
+        inherited.map_or_else(|| format!("{}{number}", self.prefix), String::clone)
     }
 
     /// The number of a token's lease, or `None` if the token has another prefix or is malformed.
     pub(super) fn number_of(&self, token: &str) -> Option<u64> {
-        token.strip_prefix(&self.prefix)?.parse().ok()
+        if let Some(number) = self.inherited_numbers.get(token) {
+            return Some(*number);
+        }
+        let number = token.strip_prefix(&self.prefix)?.parse().ok()?;
+        (number > self.inherited.len() as u64).then_some(number)
     }
 
     /// Remembers that a lease was acknowledged, and joins it with the runs before and after it.

@@ -15,6 +15,7 @@ use crate::api::{Call, CallId, Intake, Refusal, Request, Response, require, star
 use crate::consumer::{Consumer, check_listing};
 use crate::owner;
 use crate::settings::{Settings, check_name};
+use crate::worker_name::WorkerName;
 use crate::{Context, access};
 
 /// Maximum number of consumers of an owner without the permission `admin`.
@@ -74,6 +75,14 @@ fn position_of(call: &Call) -> Result<Option<OperationIndex>, Refusal> {
         }
     };
     Ok(Some(first.saturating_sub(1)))
+}
+
+/// Refuses settings that version 0.3.0 would drop, unless the feature level rules that version out.
+fn check_level(settings: &Settings, context: &Context) -> Result<(), Refusal> {
+    if settings.attempt_timeout.is_some() && !context.has_level_5() {
+        return Err(Refusal::FeatureUnavailable);
+    }
+    Ok(())
 }
 
 /// The name of the consumer that a request may change, if the request is a command.
@@ -143,7 +152,7 @@ impl Epoch {
         Ok(match &call.request {
             Request::Pull(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
-                consumer.pull(now, id, request, call.commit, call.time)?;
+                consumer.pull(now, id, request, call.commit, call.time, context)?;
                 Next::AwaitLease
             }
             Request::Declare(request) => self.declare(now, request, call, context)?,
@@ -167,7 +176,7 @@ impl Epoch {
             }
             Request::Retry(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
-                let queues = consumer.retry(now, command?, request)?;
+                let queues = consumer.retry(now, command?, request, context)?;
                 if queues > 0 {
                     self.last_command += 1;
                 }
@@ -175,7 +184,7 @@ impl Epoch {
             }
             Request::Drop(request) => {
                 let consumer = usable(&mut self.consumers, caller, &request.name)?;
-                let queues = consumer.drop_operations(now, command?, &request.indexes)?;
+                let queues = consumer.drop_operations(now, command?, request, context)?;
                 if queues > 0 {
                     self.last_command += 1;
                 }
@@ -220,25 +229,36 @@ impl Epoch {
         let caller = &call.caller;
         let command = self.next_command();
         let given = request.settings.clone().unwrap_or_default();
+        let worker = WorkerName::parse(&request.worker)?;
         let consumer = match usable(&mut self.consumers, caller, name) {
-            Err(Refusal::NoSuchConsumer(_)) => return self.create(now, name, &given, call, context),
+            Err(Refusal::NoSuchConsumer(_)) => return self.create(now, name, &given, &worker, call, context),
             existing => existing?,
         };
-        let settings = access::declared(caller, &consumer.settings, &given)?;
+        let mut settings = access::declared(caller, &consumer.settings, &given)?;
+        check_level(&settings, context)?;
         if settings.order != consumer.settings.order {
             return Err(Refusal::OtherOrder(name.clone()));
         }
-        if settings.filter != consumer.settings.filter && !request.update {
-            return Err(Refusal::OtherFilter(name.clone()));
-        }
+        let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
+        settings.filter = match &declared_filter {
+            Some(declared) if request.update => consumer.filter_after_update(&worker, declared, context),
+            Some(declared) if !consumer.accepts_filter(declared) => {
+                return Err(Refusal::OtherFilter(name.clone()));
+            }
+            _ => Arc::clone(&consumer.settings.filter),
+        };
         if settings != consumer.settings {
             self.last_command = command?;
             if settings.owner != consumer.settings.owner || settings.filter != consumer.settings.filter {
-                // The permissions of the waiting pulls were checked against the earlier settings.
+                // The permissions and filters of the waiting pulls were checked against the earlier settings.
                 consumer.answer_pulls_without_leases(context);
             }
-            consumer.configure(settings, context);
+            consumer.configure(now, settings, context);
             consumer.hold(self.last_command);
+        }
+        consumer.note_declaration(now, &worker, declared_filter.clone());
+        if let Some(declared) = declared_filter.filter(|_| request.update) {
+            consumer.note_update(worker, declared);
         }
         Ok(Next::AwaitView(View::Declared {
             name: name.clone(),
@@ -251,12 +271,14 @@ impl Epoch {
         now: Time,
         name: &str,
         given: &v1::ConsumerSettings,
+        worker: &WorkerName,
         call: &Call,
         context: &mut Context,
     ) -> Result<Next, Refusal> {
         let caller = &call.caller;
         access::may_name(caller, name)?;
         let settings = access::declared(caller, &Settings::new(owner::of(caller)), given)?;
+        check_level(&settings, context)?;
         let Some(position) = position_of(call)? else {
             return Ok(Next::LookUpStart);
         };
@@ -272,7 +294,9 @@ impl Epoch {
         }
         self.last_command = self.next_command()?;
         self.deleted.remove(name);
+        let declared_filter = given.filter.is_some().then(|| Arc::clone(&settings.filter));
         let mut consumer = Consumer::new(now, name.into(), settings, position, context);
+        consumer.note_declaration(now, worker, declared_filter);
         consumer.hold(self.last_command);
         self.consumers.insert(name.into(), consumer);
         Ok(Next::AwaitView(View::Declared {

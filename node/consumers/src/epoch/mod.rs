@@ -8,7 +8,6 @@ mod views;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use raftlog_application::codec::DecodeError;
 use raftlog_application::table::{CHANGES_BYTES_MAX, Change, Changes, Group, Table};
@@ -20,18 +19,16 @@ use replicate_log::Checkpoint;
 use crate::api::{CallId, Effect, Refusal, Response};
 use crate::consumer::Consumer;
 use crate::read::{Found, Read};
-use crate::{AT_ONCE, CHECKPOINT_INTERVAL, Context, stored};
+use crate::{AT_ONCE, CHECKPOINT_INTERVAL, Context, POSITION_INTERVAL, stored};
 use views::Viewer;
 
 /// This many consumers get a whole [`Limits::cache_bytes`](crate::Limits::cache_bytes) each.
 const FULL_CACHES: usize = 8;
-/// At this interval, positions move past the operations that do not match. All move at the same time, so that one checkpoint stores them.
-const POSITION_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Serving,
-    /// The node is about to transfer its leadership, and waits for the last checkpoint.
+    /// Calls are refused, and the last checkpoints are being sent, because leadership is about to move or this process to stop.
     HandingOver,
     /// The last checkpoint was sent.
     HandedOver,
@@ -152,9 +149,29 @@ impl Epoch {
         self.is_full = is_full;
     }
 
-    pub(crate) fn hand_over(&mut self) {
-        if self.is_serving() {
-            self.phase = Phase::HandingOver;
+    pub(crate) fn hand_over(&mut self, context: &Context) {
+        if !self.is_serving() {
+            return;
+        }
+        self.phase = Phase::HandingOver;
+        if context.has_level_5() {
+            self.consumers.values_mut().for_each(Consumer::hand_over_leases);
+        }
+    }
+
+    /// Hands over without a request of the node, if there is anything to store and space for it.
+    pub(crate) fn stop(&mut self, context: &Context) {
+        if !self.consumers.is_empty() && !self.is_full {
+            self.hand_over(context);
+        }
+    }
+
+    /// Whether a handover has begun, and its last checkpoint may still be committed.
+    pub(crate) fn is_storing_last_state(&self) -> bool {
+        match self.phase {
+            Phase::Serving => false,
+            Phase::HandingOver => !self.is_full,
+            Phase::HandedOver => !self.is_full && self.in_flight.is_some(),
         }
     }
 
@@ -198,6 +215,10 @@ impl Epoch {
             self.next_positions = now + POSITION_INTERVAL;
             for consumer in self.consumers.values_mut() {
                 consumer.follow_commit(now, commit);
+                consumer.review_workers(now);
+            }
+            if self.is_serving() && !self.is_full {
+                self.remove_old_entries(now, context);
             }
         }
         let active = self
@@ -227,6 +248,19 @@ impl Epoch {
             .pop_front_if(|held| held.command <= answer_through)
         {
             context.answer(held.id, held.answer);
+        }
+    }
+
+    /// Removes the entries of filters that no worker has had for long. That is a command, like the update that has asked for it.
+    fn remove_old_entries(&mut self, now: Time, context: &mut Context) {
+        for (name, consumer) in &mut self.consumers {
+            if let Some(settings) = consumer.settings_without_old_entries(now, context) {
+                self.last_command += 1;
+                self.uncommitted_commands
+                    .insert(name.to_string(), self.last_command);
+                consumer.configure(now, settings, context);
+                consumer.hold(self.last_command);
+            }
         }
     }
 
@@ -267,7 +301,7 @@ impl Epoch {
             .values_mut()
             .filter(|consumer| consumer.may_have_changed())
             .collect();
-        changed.sort_by_key(|consumer| (!consumer.has_command, consumer.stored_at));
+        changed.sort_by_key(|consumer| (!consumer.unstored.has_command, consumer.stored_at));
         for consumer in changed {
             let change = consumer.checkpoint(now, CHANGES_BYTES_MAX.saturating_sub(bytes), context);
             if consumer.may_have_changed() {
@@ -279,11 +313,15 @@ impl Epoch {
         }
         self.wants_checkpoint = self.consumers.values().any(Consumer::may_have_changed);
         self.next_checkpoint = now + CHECKPOINT_INTERVAL;
-        let is_last = self.phase == Phase::HandingOver;
+        let is_last =
+            self.phase == Phase::HandingOver && !self.consumers.values().any(Consumer::is_handover_due);
         if changes.0.is_empty() && !is_last {
             return;
         }
-        let has_all_commands = !self.consumers.values().any(|consumer| consumer.has_command);
+        let has_all_commands = !self
+            .consumers
+            .values()
+            .any(|consumer| consumer.unstored.has_command);
         self.in_flight = Some(if has_all_commands {
             self.last_command
         } else {

@@ -5,29 +5,37 @@
 //! | --- | --- |
 //! | `s` | the settings, as `raftlog.v1.ConsumerSettings` |
 //! | `p` | `position u64` |
-//! | `q` and the subject of an open queue | `next u64, time u64, is_parked u8, attempts u32`, and the error |
+//! | `q` and the subject of an open queue | a [`Row`] without a wait |
+//! | `w` and the subject of an open queue | a [`Row`] with a [`Wait`] |
+//! | `l` and the subject of a queue | a [`Lease`], from a planned stop until the first checkpoint of the next epoch |
+//! | `u` | an [`Update`] |
 //!
-//! Numbers are little-endian.
+//! Numbers are little-endian. The last three keys need feature level 5, and version 0.3.0 refuses them.
+
+mod values;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::Bytes;
 use prost::Message as _;
 use raftlog_application::attributes::check_subject;
 use raftlog_application::codec::DecodeError;
 use raftlog_application::table::{CHANGES_BYTES_MAX, Change, GROUPS_MAX, Group, Table};
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::UnixMicros;
 
 use crate::settings::{Settings, check_name};
+pub use values::{Lease, Row, Update, Wait};
 
 const SETTINGS: &[u8] = b"s";
 const POSITION: &[u8] = b"p";
+const UPDATE: &[u8] = b"u";
 const QUEUE: u8 = b'q';
+const WAITING_QUEUE: u8 = b'w';
+const LEASE: u8 = b'l';
 
-/// The size of a row in a checkpoint, without subject and error.
+/// The size of a row in a checkpoint, without subject, wait and error.
 pub(crate) const ROW_BYTES: usize = 27;
 /// The bytes that a checkpoint needs for the lengths of a key and its value.
 const LENGTHS_BYTES: usize = 5;
@@ -43,21 +51,10 @@ pub struct Stored {
     pub position: OperationIndex,
     /// Its open queues by subject.
     pub rows: BTreeMap<Arc<str>, Row>,
-}
-
-/// The stored state of an open queue.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Row {
-    /// The operations of the queue before this index are done. The index is at least 1, and need not belong to an operation of the queue.
-    pub next: OperationIndex,
-    /// None of the queue's remaining operations is older than this.
-    pub time: UnixMicros,
-    /// The queue gets no lease until its owner retries it or drops its operation.
-    pub is_parked: bool,
-    /// The number of failed attempts. It is stored only for the oldest parked queues, and is 0 for all others.
-    pub attempts: u32,
-    /// Why the last attempt has failed. It is stored for the same queues as `attempts`.
-    pub error: String,
+    /// The leases that the next epoch continues, by subject. A lease without operations may have no row.
+    pub leases: BTreeMap<Arc<str>, Lease>,
+    /// The latest update, if it lacks entries that the filter still has.
+    pub update: Option<Update>,
 }
 
 /// The consumers of a table, by name.
@@ -103,14 +100,34 @@ impl Stored {
         self.rows.retain(|_, row| row.next <= self.position);
     }
 
+    /// Forgets what concerns only the workers of the running cluster: leases, waits, and the update. Version 0.3.0 can read the rest.
+    pub fn forget_workers(&mut self) {
+        self.leases.clear();
+        self.update = None;
+        for row in self.rows.values_mut() {
+            if row.wait.take().is_some() {
+                row.attempts = 0;
+                row.error.clear();
+            }
+        }
+    }
+
+    /// The bytes that leases may add to the consumer, so that it still fits into one checkpoint.
+    pub(crate) fn room_for_leases(&self, name: &Arc<str>) -> usize {
+        let bytes = self.change(name, None).bytes();
+        CHANGES_BYTES_MAX.saturating_sub(bytes + 2 * GROUP_HEADER_BYTES)
+    }
+
     /// Returns the change of the table that turns `before` into this consumer. Without `before`, the change replaces the whole group.
     pub fn change(&self, name: &Arc<str>, before: Option<&Self>) -> Change {
         let mut values = BTreeMap::new();
         if before.is_none_or(|before| before.settings != self.settings) {
-            values.insert(
-                SETTINGS.into(),
-                Some(self.settings.to_wire().encode_to_vec().into()),
-            );
+            let mut settings = self.settings.to_wire();
+            // Without this setting, the value stays as version 0.3.0 writes it.
+            settings
+                .attempt_timeout_milliseconds
+                .take_if(|timeout| *timeout == 0);
+            values.insert(SETTINGS.into(), Some(settings.encode_to_vec().into()));
         }
         if before.is_none_or(|before| before.position != self.position) {
             values.insert(
@@ -118,18 +135,30 @@ impl Stored {
                 Some(Bytes::copy_from_slice(&self.position.0.to_le_bytes())),
             );
         }
-        let key = |subject: &str| Bytes::from([&[QUEUE], subject.as_bytes()].concat());
-        for (subject, row) in &self.rows {
-            if before.is_none_or(|before| before.rows.get(subject) != Some(row)) {
-                values.insert(key(subject), Some(row.encode()));
+        if before.and_then(|before| before.update.as_ref()) != self.update.as_ref() {
+            values.insert(UPDATE.into(), self.update.as_ref().map(Update::encode));
+        }
+        for (subject, earlier) in before.iter().flat_map(|before| &before.rows) {
+            let keeps_key = |row: &Row| row.wait.is_some() == earlier.wait.is_some();
+            if !self.rows.get(subject).is_some_and(keeps_key) {
+                values.insert(row_key(subject, earlier), None);
             }
         }
-        let earlier = before.iter().flat_map(|before| before.rows.keys());
-        values.extend(
-            earlier
-                .filter(|subject| !self.rows.contains_key(*subject))
-                .map(|subject| (key(subject), None)),
-        );
+        for (subject, row) in &self.rows {
+            if before.is_none_or(|before| before.rows.get(subject) != Some(row)) {
+                values.insert(row_key(subject, row), Some(row.encode()));
+            }
+        }
+        for subject in before.iter().flat_map(|before| before.leases.keys()) {
+            if !self.leases.contains_key(subject) {
+                values.insert(key(LEASE, subject), None);
+            }
+        }
+        for (subject, lease) in &self.leases {
+            if before.is_none_or(|before| before.leases.get(subject) != Some(lease)) {
+                values.insert(key(LEASE, subject), Some(lease.encode()));
+            }
+        }
         let change = Change {
             name: Arc::clone(name),
             clears: before.is_none(),
@@ -151,46 +180,54 @@ impl Stored {
         let position = group
             .get(POSITION)
             .and_then(|value| Some(u64::from_le_bytes((**value).try_into().ok()?)));
-        let rows = group
-            .iter()
-            .filter(|(key, _)| **key != SETTINGS && **key != POSITION)
-            .map(|(key, value)| {
-                let subject = str::from_utf8(key.strip_prefix(&[QUEUE])?).ok()?;
-                check_subject(subject).ok()?;
-                Some((subject.into(), Row::decode(value)?))
-            });
-        Ok(Self {
+        let update = group.get(UPDATE).map(|value| Update::decode(value));
+        let update = update.map(|update| update.ok_or(DecodeError::Field("update of a consumer")));
+        let mut stored = Self {
             settings: settings.ok_or(DecodeError::Field("settings of a consumer"))?,
             position: OperationIndex(
                 position
                     .filter(|it| *it < u64::MAX)
                     .ok_or(DecodeError::Field("position of a consumer"))?,
             ),
-            rows: rows
-                .collect::<Option<_>>()
-                .ok_or(DecodeError::Field("queue of a consumer"))?,
-        })
+            rows: BTreeMap::new(),
+            leases: BTreeMap::new(),
+            update: update.transpose()?,
+        };
+        for (key, value) in group {
+            if ![SETTINGS, POSITION, UPDATE].contains(&&**key) {
+                let added = stored.add_value_of_queue(key, value);
+                added.ok_or(DecodeError::Field("queue of a consumer"))?;
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Adds a row or a lease. Returns `None` if it is invalid, or if the queue already has one.
+    fn add_value_of_queue(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        let (kind, subject) = key.split_first()?;
+        let subject = str::from_utf8(subject).ok()?;
+        check_subject(subject).ok()?;
+        let subject = subject.into();
+        let is_new = match *kind {
+            QUEUE => self.rows.insert(subject, Row::decode(value)?).is_none(),
+            WAITING_QUEUE => self.rows.insert(subject, Row::decode_with_wait(value)?).is_none(),
+            LEASE => self.leases.insert(subject, Lease::decode(value)?).is_none(),
+            _ => false,
+        };
+        is_new.then_some(())
     }
 }
 
-impl Row {
-    fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(ROW_BYTES + self.error.len());
-        out.put_u64_le(self.next.0);
-        out.put_u64_le(self.time.0);
-        out.put_u8(self.is_parked.into());
-        out.put_u32_le(self.attempts);
-        out.put_slice(self.error.as_bytes());
-        out.into()
-    }
+/// The key of a queue's row or lease.
+fn key(kind: u8, subject: &str) -> Bytes {
+    [&[kind], subject.as_bytes()].concat().into()
+}
 
-    fn decode(mut from: &[u8]) -> Option<Self> {
-        Some(Self {
-            next: OperationIndex(from.try_get_u64_le().ok().filter(|next| *next > 0)?),
-            time: UnixMicros(from.try_get_u64_le().ok()?),
-            is_parked: from.try_get_u8().ok()? != 0,
-            attempts: from.try_get_u32_le().ok()?,
-            error: str::from_utf8(from).ok()?.to_owned(),
-        })
-    }
+fn row_key(subject: &str, row: &Row) -> Bytes {
+    key(if row.wait.is_some() { WAITING_QUEUE } else { QUEUE }, subject)
+}
+
+/// The size of a lease in a checkpoint.
+pub(crate) fn lease_bytes(subject: &str, lease: &Lease) -> usize {
+    LENGTHS_BYTES + key(LEASE, subject).len() + lease.encode().len()
 }

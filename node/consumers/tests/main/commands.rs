@@ -1,13 +1,10 @@
 //! Commands take effect when they are committed.
 
-use raftlog_consumers::Request;
 use raftlog_proto::v1::LeaseAction::{Ack, Nack, Park};
 use raftlog_proto::v1::consumer_start::At;
 use replicate_log::ConsumersControl;
 
-use crate::rig::{Rig, SECOND, defaults, filtered, leases_of, outcome, shown};
-
-type Command = fn(&Rig) -> Request;
+use crate::rig::{Command, Rig, SECOND, defaults, filtered, leases_of, outcome, shown};
 
 /// Each kind of command, with the leases after it.
 const COMMANDS: [(Command, &str); 5] = [
@@ -112,18 +109,19 @@ fn a_late_release_and_another_filter_leave_a_queue_parked() {
 }
 
 #[test]
-fn a_dropped_operation_outside_the_filter_was_not_pending() {
-    let settings = |subjects| raftlog_proto::v1::ConsumerSettings {
-        order: raftlog_proto::v1::ConsumerOrder::Log.into(),
-        ..filtered(subjects, &[])
-    };
-    let mut rig = Rig::with("a b b", settings(&["a", "b"]));
-    let lease = rig.pull(1, 1).remove(0);
-    rig.end(&lease, Park);
-    rig.ask(rig.updating(settings(&["b"]))).unwrap();
-    assert_eq!(rig.status().pending, Some(2));
-    assert_eq!(rig.affected(rig.dropping(&[1])), 1);
-    assert_eq!(rig.status().pending, Some(2));
+fn a_drop_gives_the_queue_to_nobody_while_its_lease_runs() {
+    for action in [Ack, Nack, Park] {
+        let mut rig = Rig::with("a a", defaults());
+        let first = rig.lease(1, "a:1");
+        rig.end(&first, Nack);
+        rig.wait(2 * SECOND);
+        let running = rig.lease(1, "a:1#2");
+        assert_eq!(rig.affected(rig.dropping(&[1])), 1);
+        assert_eq!(rig.progress(), (2, 1));
+        assert_eq!(pulled(&mut rig), "");
+        assert!(rig.end(&running, action));
+        assert_eq!(pulled(&mut rig), "a:2");
+    }
 }
 
 #[test]

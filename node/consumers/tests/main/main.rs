@@ -4,6 +4,9 @@
 mod checkpoints;
 mod commands;
 mod cost;
+mod deployments;
+mod handlers;
+mod handover;
 mod leases;
 mod permissions;
 mod position;

@@ -20,6 +20,8 @@ use replicate_log::{Checkpoint, ConsumersControl};
 
 pub(crate) type CallResult = Result<Response, Refusal>;
 
+pub(crate) type Command = fn(&Rig) -> Request;
+
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -36,6 +38,14 @@ pub(crate) struct Rig {
     pub(crate) caller: ConsumerCaller,
     /// The consumer that calls are about.
     pub(crate) name: String,
+    /// The worker that declares and pulls.
+    pub(crate) worker: String,
+    /// The filter in its pulls.
+    pub(crate) filter: Option<v1::ConsumerFilter>,
+    /// How far the time of the log is ahead of `now`, or `None` below feature level 5.
+    pub(crate) log_time_offset: Option<Duration>,
+    /// The number of queues that each narrower filter has given up.
+    pub(crate) given_up: Vec<usize>,
     /// The data of the next operations.
     pub(crate) data: Bytes,
     pub(crate) log: Vec<LoggedOperation>,
@@ -98,6 +108,16 @@ pub(crate) fn shown(leases: &[v1::Lease]) -> String {
     leases.iter().map(show).collect::<Vec<_>>().join(" ")
 }
 
+/// A retry or a drop with `force`.
+pub(crate) fn forced(mut request: Request) -> Request {
+    match &mut request {
+        Request::Retry(retry) => retry.force = true,
+        Request::Drop(drop) => drop.force = true,
+        other => panic!("{other:?}"),
+    }
+    request
+}
+
 pub(crate) fn leases_of(answer: CallResult) -> Vec<v1::Lease> {
     let Ok(Response::Pull(response)) = answer else {
         panic!("{answer:?}")
@@ -122,6 +142,10 @@ impl Rig {
                 ..Default::default()
             },
             name: "c".into(),
+            worker: String::new(),
+            filter: None,
+            log_time_offset: Some(Duration::ZERO),
+            given_up: Vec::new(),
             data: Bytes::from_static(b"data"),
             log: Vec::new(),
             by_subject: BTreeMap::new(),
@@ -177,6 +201,10 @@ impl Rig {
     pub(crate) fn fail_over(&mut self) {
         self.uncommitted = None;
         self.commits = true;
+        self.control(ConsumersControl::End);
+        if let Some(offset) = self.log_time_offset {
+            self.control(ConsumersControl::LogTime(UnixMicros(self.now.0) + offset));
+        }
         let groups = self.table.groups();
         let parts: Vec<_> = groups
             .map(|(name, group)| Change::replacing(name, group))
@@ -185,6 +213,20 @@ impl Rig {
             self.control(ConsumersControl::Load(Arc::new(Changes(vec![part]))));
         }
         self.control(ConsumersControl::Begin(self.now.0));
+    }
+
+    /// Changes the leader as planned.
+    pub(crate) fn hand_over(&mut self) {
+        self.control(ConsumersControl::Handover);
+        assert!(self.checkpoints.last().unwrap().is_last);
+        self.fail_over();
+    }
+
+    /// Has the next calls come from this worker, which has these prefixes, or has declared no filter if there are none.
+    pub(crate) fn be(&mut self, worker: &str, prefixes: &[&str]) -> &mut Self {
+        worker.clone_into(&mut self.worker);
+        self.filter = filtered(&[], prefixes).filter.filter(|_| !prefixes.is_empty());
+        self
     }
 
     pub(crate) fn stored(&self) -> Option<Stored> {
@@ -206,6 +248,7 @@ impl Rig {
                         self.cost.reads += 1;
                     }
                     Effect::Forget(generation) => self.reads.retain(|read| read.generation != generation),
+                    Effect::Narrowed { queues, .. } => self.given_up.push(queues),
                     Effect::Checkpoint(checkpoint) => {
                         assert!(self.uncommitted.replace(checkpoint.clone()).is_none());
                         self.checkpoints.push(checkpoint);
@@ -328,6 +371,7 @@ impl Rig {
             name: self.name.clone(),
             settings: Some(settings),
             update: false,
+            worker: self.worker.clone(),
         }
     }
 
@@ -347,7 +391,9 @@ impl Rig {
             leases,
             max_operations,
             wait_milliseconds: Some(wait_milliseconds),
-            max_bytes: 0,
+            worker: self.worker.clone(),
+            filter: self.filter.clone(),
+            ..Default::default()
         })
     }
 
@@ -417,6 +463,13 @@ impl Rig {
         response.consumer.unwrap().status.unwrap()
     }
 
+    pub(crate) fn causes(&mut self) -> v1::ConsumerCauses {
+        let Ok(Response::Get(response)) = self.ask(self.getting()) else {
+            panic!()
+        };
+        response.consumer.unwrap().causes.unwrap()
+    }
+
     /// The position, and the number of pending operations.
     pub(crate) fn progress(&mut self) -> (u64, u64) {
         let status = self.status();
@@ -450,6 +503,7 @@ impl Rig {
             name: self.name.clone(),
             subjects: subjects.iter().map(ToString::to_string).collect(),
             all: subjects.is_empty(),
+            force: false,
         })
     }
 
@@ -457,6 +511,7 @@ impl Rig {
         Request::Drop(v1::DropOperationsRequest {
             name: self.name.clone(),
             indexes: indexes.to_vec(),
+            force: false,
         })
     }
 

@@ -98,6 +98,7 @@ fn a_second_declaration_keeps_the_start_and_what_it_omits() {
         backoff_max_milliseconds: Some(60_000),
         max_attempts: Some(3),
         owner: Some("root".into()),
+        attempt_timeout_milliseconds: Some(0),
         ..filtered(&["a", "b"], &[])
     };
     for settings in [
@@ -132,8 +133,9 @@ fn another_filter_applies_from_the_position_on() {
     let mut rig = Rig::with("c a b", filtered(&["a", "b"], &[]));
     let leases = rig.pull(2, 1);
     rig.ask(rig.updating(filtered(&["b", "c"], &[]))).unwrap();
+    assert_eq!(rig.queues(), "a:2 Leased 0, b:3 Leased 0");
+    assert!(rig.end(&leases[0], LeaseAction::Nack));
     assert_eq!(rig.queues(), "b:3 Leased 0");
-    assert!(!rig.end(&leases[0], LeaseAction::Ack));
     assert!(rig.end(&leases[1], LeaseAction::Ack));
     rig.append("a b c");
     assert_eq!(shown(&rig.pull(10, 10)), "b:5 c:6");

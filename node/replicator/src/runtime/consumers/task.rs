@@ -195,6 +195,13 @@ impl Task {
                 self.reads.insert(id, (read, task));
             }
             Effect::Forget(generation) => self.abort_reads(generation, |_| true),
+            Effect::Narrowed { consumer, queues } => warn!(
+                %consumer,
+                queues,
+                "Node {}: consumer {consumer} has lost subjects or prefixes by an update, and has given up {queues} queues with pending \
+                 operations; to deliver those, widen the filter again and reset the consumer",
+                self.node
+            ),
             Effect::Checkpoint(checkpoint) => {
                 if let Some(stream) = &self.stream {
                     stream.checkpoint.send_replace(Some(checkpoint));

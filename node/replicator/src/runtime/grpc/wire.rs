@@ -65,9 +65,10 @@ pub(in crate::runtime) fn consumer_refused(refusal: &raftlog_consumers::Refusal)
             return refused;
         }
         Refusal::NoSuchConsumer(_) => Code::NotFound,
-        Refusal::OtherOrder(_) | Refusal::OtherFilter(_) | Refusal::TooManyConsumers(..) => {
-            Code::FailedPrecondition
-        }
+        Refusal::OtherOrder(_)
+        | Refusal::OtherFilter(_)
+        | Refusal::TooManyConsumers(..)
+        | Refusal::FeatureUnavailable => Code::FailedPrecondition,
         Refusal::Busy(_) => Code::ResourceExhausted,
         Refusal::OutOfRange { first, .. } => return no_longer_held(first.0, refusal.to_string()),
         Refusal::NotLeading => Code::Unavailable,

@@ -52,7 +52,7 @@ class _ConsumerStallEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Consume
     CONSUMER_STALL_OUT_OF_RANGE: _ConsumerStall.ValueType  # 1
     """No member has the operations that the position or a queue needs next."""
     CONSUMER_STALL_TOO_MANY_QUEUES: _ConsumerStall.ValueType  # 2
-    """No further queue can be opened, because the table is full of queues that fail."""
+    """No further queue can be opened, because the table is full of queues that fail, or that no worker has in its filter."""
 
 class ConsumerStall(_ConsumerStall, metaclass=_ConsumerStallEnumTypeWrapper): ...
 
@@ -61,7 +61,7 @@ CONSUMER_STALL_UNSPECIFIED: ConsumerStall.ValueType  # 0
 CONSUMER_STALL_OUT_OF_RANGE: ConsumerStall.ValueType  # 1
 """No member has the operations that the position or a queue needs next."""
 CONSUMER_STALL_TOO_MANY_QUEUES: ConsumerStall.ValueType  # 2
-"""No further queue can be opened, because the table is full of queues that fail."""
+"""No further queue can be opened, because the table is full of queues that fail, or that no worker has in its filter."""
 Global___ConsumerStall: _TypeAlias = ConsumerStall  # noqa: Y015
 
 class _LeaseAction:
@@ -79,7 +79,7 @@ class _LeaseActionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_LeaseActi
     LEASE_ACTION_RELEASE: _LeaseAction.ValueType  # 3
     """Gives the lease back, and counts no attempt."""
     LEASE_ACTION_EXTEND: _LeaseAction.ValueType  # 4
-    """Begins the timeout of the lease again."""
+    """Begins the timeout of the lease again. After attempt_timeout without progress, the lease is lost instead."""
 
 class LeaseAction(_LeaseAction, metaclass=_LeaseActionEnumTypeWrapper): ...
 
@@ -92,7 +92,7 @@ LEASE_ACTION_PARK: LeaseAction.ValueType  # 2
 LEASE_ACTION_RELEASE: LeaseAction.ValueType  # 3
 """Gives the lease back, and counts no attempt."""
 LEASE_ACTION_EXTEND: LeaseAction.ValueType  # 4
-"""Begins the timeout of the lease again."""
+"""Begins the timeout of the lease again. After attempt_timeout without progress, the lease is lost instead."""
 Global___LeaseAction: _TypeAlias = LeaseAction  # noqa: Y015
 
 class _QueueState:
@@ -132,6 +132,7 @@ class ConsumerSettings(_message.Message):
     BACKOFF_MAX_MILLISECONDS_FIELD_NUMBER: _builtins.int
     MAX_ATTEMPTS_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
+    ATTEMPT_TIMEOUT_MILLISECONDS_FIELD_NUMBER: _builtins.int
     order: Global___ConsumerOrder.ValueType
     """Cannot be changed."""
     lease_timeout_milliseconds: _builtins.int
@@ -144,6 +145,10 @@ class ConsumerSettings(_message.Message):
     owner: _builtins.str
     """The client that may use the consumer, in the form of LoggedOperation.submitter. By default its creator. Only admin may name another.
     If the access rules know a certificate by further names, the owner has those too: certificate:cn:workload,uri:spiffe://shop/billing.
+    """
+    attempt_timeout_milliseconds: _builtins.int
+    """A lease that has made no progress for this long is not extended, and its attempt has failed. 0, the default: no limit. At most 24
+    hours. Needs feature level 5. Version 0.3.0 ignores it, and leaves it out of its answer.
     """
     @_builtins.property
     def filter(self) -> Global___ConsumerFilter: ...
@@ -162,11 +167,14 @@ class ConsumerSettings(_message.Message):
         backoff_max_milliseconds: _builtins.int | None = ...,
         max_attempts: _builtins.int | None = ...,
         owner: _builtins.str | None = ...,
+        attempt_timeout_milliseconds: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "owner", b"owner", "start", b"start"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "owner", b"owner", "start", b"start"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "order", b"order", "owner", b"owner", "start", b"start"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds", "_backoff_max_milliseconds", b"_backoff_max_milliseconds", "_backoff_min_milliseconds", b"_backoff_min_milliseconds", "_lease_timeout_milliseconds", b"_lease_timeout_milliseconds", "_max_attempts", b"_max_attempts", "_owner", b"_owner", "attempt_timeout_milliseconds", b"attempt_timeout_milliseconds", "backoff_max_milliseconds", b"backoff_max_milliseconds", "backoff_min_milliseconds", b"backoff_min_milliseconds", "filter", b"filter", "lease_timeout_milliseconds", b"lease_timeout_milliseconds", "max_attempts", b"max_attempts", "order", b"order", "owner", b"owner", "start", b"start"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__attempt_timeout_milliseconds: _TypeAlias = _typing.Literal["attempt_timeout_milliseconds"]  # noqa: Y015
+    _WhichOneofArgType__attempt_timeout_milliseconds: _TypeAlias = _typing.Literal["_attempt_timeout_milliseconds", b"_attempt_timeout_milliseconds"]  # noqa: Y015
     _WhichOneofReturnType__backoff_max_milliseconds: _TypeAlias = _typing.Literal["backoff_max_milliseconds"]  # noqa: Y015
     _WhichOneofArgType__backoff_max_milliseconds: _TypeAlias = _typing.Literal["_backoff_max_milliseconds", b"_backoff_max_milliseconds"]  # noqa: Y015
     _WhichOneofReturnType__backoff_min_milliseconds: _TypeAlias = _typing.Literal["backoff_min_milliseconds"]  # noqa: Y015
@@ -177,6 +185,8 @@ class ConsumerSettings(_message.Message):
     _WhichOneofArgType__max_attempts: _TypeAlias = _typing.Literal["_max_attempts", b"_max_attempts"]  # noqa: Y015
     _WhichOneofReturnType__owner: _TypeAlias = _typing.Literal["owner"]  # noqa: Y015
     _WhichOneofArgType__owner: _TypeAlias = _typing.Literal["_owner", b"_owner"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__attempt_timeout_milliseconds) -> _WhichOneofReturnType__attempt_timeout_milliseconds | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__backoff_max_milliseconds) -> _WhichOneofReturnType__backoff_max_milliseconds | None: ...
     @_typing.overload
@@ -261,22 +271,28 @@ class Consumer(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     STATUS_FIELD_NUMBER: _builtins.int
+    CAUSES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """1 to 128 of a-z, 0-9, dot, underscore and hyphen, beginning with a letter or digit."""
     @_builtins.property
     def settings(self) -> Global___ConsumerSettings: ...
     @_builtins.property
     def status(self) -> Global___ConsumerStatus: ...
+    @_builtins.property
+    def causes(self) -> Global___ConsumerCauses:
+        """Absent in the answers of version 0.3.0."""
+
     def __init__(
         self,
         *,
         name: _builtins.str = ...,
         settings: Global___ConsumerSettings | None = ...,
         status: Global___ConsumerStatus | None = ...,
+        causes: Global___ConsumerCauses | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["settings", b"settings", "status", b"status"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "settings", b"settings", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "settings", b"settings", "status", b"status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "name", b"name", "settings", b"settings", "status", b"status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -300,6 +316,9 @@ class ConsumerStatus(_message.Message):
     SERVED_MILLISECONDS_FIELD_NUMBER: _builtins.int
     RETENTION_USED_FIELD_NUMBER: _builtins.int
     NEXT_KEPT_INDEX_FIELD_NUMBER: _builtins.int
+    PENDING_UNPARKED_FIELD_NUMBER: _builtins.int
+    FAILING_FIELD_NUMBER: _builtins.int
+    UNSERVED_QUEUES_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     """Operations up to this index are done, except those that are left in open queues."""
     pending: _builtins.int
@@ -326,6 +345,15 @@ class ConsumerStatus(_message.Message):
     """If the operations after the position are gone: the first one after them that a member keeps, to which the consumer can be reset.
     Otherwise 0, and from version 0.3.0.
     """
+    pending_unparked: _builtins.int
+    """Version 0.3.0 has none of the following fields.
+
+    Like pending, without the operations of parked queues. More workers can only help with these, so it is the figure for autoscalers.
+    """
+    failing: _builtins.int
+    """Number of failing queues: those that are not parked, and have attempts, an error or waits_for."""
+    unserved_queues: _builtins.int
+    """Number of ready queues that none of the present workers has in its filter."""
     def __init__(
         self,
         *,
@@ -343,16 +371,60 @@ class ConsumerStatus(_message.Message):
         served_milliseconds: _builtins.int = ...,
         retention_used: _builtins.float = ...,
         next_kept_index: _builtins.int = ...,
+        pending_unparked: _builtins.int | None = ...,
+        failing: _builtins.int = ...,
+        unserved_queues: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "pending", b"pending"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "pending", b"pending", "pending_unparked", b"pending_unparked"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "next_kept_index", b"next_kept_index", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "parked", b"parked", "pending", b"pending", "position", b"position", "ready", b"ready", "retention_used", b"retention_used", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pending", b"_pending", "_pending_unparked", b"_pending_unparked", "failing", b"failing", "last_pull_time_micros", b"last_pull_time_micros", "leased", b"leased", "next_kept_index", b"next_kept_index", "oldest_pending_index", b"oldest_pending_index", "oldest_pending_time_micros", b"oldest_pending_time_micros", "parked", b"parked", "pending", b"pending", "pending_unparked", b"pending_unparked", "position", b"position", "ready", b"ready", "retention_used", b"retention_used", "served_milliseconds", b"served_milliseconds", "stalled", b"stalled", "unserved_queues", b"unserved_queues", "waiting", b"waiting", "waiting_pulls", b"waiting_pulls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__pending: _TypeAlias = _typing.Literal["pending"]  # noqa: Y015
     _WhichOneofArgType__pending: _TypeAlias = _typing.Literal["_pending", b"_pending"]  # noqa: Y015
+    _WhichOneofReturnType__pending_unparked: _TypeAlias = _typing.Literal["pending_unparked"]  # noqa: Y015
+    _WhichOneofArgType__pending_unparked: _TypeAlias = _typing.Literal["_pending_unparked", b"_pending_unparked"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__pending) -> _WhichOneofReturnType__pending | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__pending_unparked) -> _WhichOneofReturnType__pending_unparked | None: ...
 
 Global___ConsumerStatus: _TypeAlias = ConsumerStatus  # noqa: Y015
+
+@_typing.final
+class ConsumerCauses(_message.Message):
+    """Why the work of a consumer may not get done."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OLDEST_FAILING_FIELD_NUMBER: _builtins.int
+    LONGEST_LEASED_FIELD_NUMBER: _builtins.int
+    UNSERVED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def oldest_failing(self) -> Global___Queue:
+        """The failing queue with the lowest index."""
+
+    @_builtins.property
+    def longest_leased(self) -> Global___Queue:
+        """The queue whose lease has run longest."""
+
+    @_builtins.property
+    def unserved(self) -> Global___ConsumerFilter:
+        """The entries of the filter that none of the present workers has declared. Absent if there are none, or no workers."""
+
+    def __init__(
+        self,
+        *,
+        oldest_failing: Global___Queue | None = ...,
+        longest_leased: Global___Queue | None = ...,
+        unserved: Global___ConsumerFilter | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_failing", b"oldest_failing", "unserved", b"unserved"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["longest_leased", b"longest_leased", "oldest_failing", b"oldest_failing", "unserved", b"unserved"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConsumerCauses: _TypeAlias = ConsumerCauses  # noqa: Y015
 
 @_typing.final
 class DeclareConsumerRequest(_message.Message):
@@ -361,9 +433,17 @@ class DeclareConsumerRequest(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     UPDATE_FIELD_NUMBER: _builtins.int
+    WORKER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     update: _builtins.bool
-    """Another filter applies from the position on, and queues outside it are removed. Without this, it fails with CONSUMER_DIFFERS."""
+    """Permits another filter, which applies from the position on. Without this, another filter fails with CONSUMER_DIFFERS.
+
+    The update of a worker with a name adds its subjects and prefixes at once. Those that it lacks are removed once no worker has had them
+    for ten minutes. Without a name, with CONSUMER_ORDER_LOG, or if no filter can hold both, the filter is replaced at once. Queues outside
+    the filter are given up.
+    """
+    worker: _builtins.str
+    """The name of the worker that declares, as in its pulls."""
     @_builtins.property
     def settings(self) -> Global___ConsumerSettings: ...
     def __init__(
@@ -372,10 +452,11 @@ class DeclareConsumerRequest(_message.Message):
         name: _builtins.str = ...,
         settings: Global___ConsumerSettings | None = ...,
         update: _builtins.bool = ...,
+        worker: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["settings", b"settings"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "settings", b"settings", "update", b"update"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "settings", b"settings", "update", b"update", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -521,6 +602,10 @@ class PullRequest(_message.Message):
     MAX_OPERATIONS_FIELD_NUMBER: _builtins.int
     WAIT_MILLISECONDS_FIELD_NUMBER: _builtins.int
     MAX_BYTES_FIELD_NUMBER: _builtins.int
+    WORKER_FIELD_NUMBER: _builtins.int
+    FILTER_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    LAST_ANSWERED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     leases: _builtins.int
     """Maximum number of leases, and of operations in each. At most 1,024; 0 means 1."""
@@ -529,6 +614,19 @@ class PullRequest(_message.Message):
     """20 seconds by default, and at most a minute. 0 answers with what is there."""
     max_bytes: _builtins.int
     """The answer ends before it exceeds this size, but has at least one operation. At most 4 MiB, which is also the meaning of 0."""
+    worker: _builtins.str
+    """The name of the worker: up to 64 printable ASCII characters, which no other worker of the consumer has. Optional. With names, an
+    operation that kills its worker does not get other queues parked.
+    """
+    number: _builtins.int
+    """A named worker that has one pull at a time may number its pulls from 1, with a new number for each repeat. last_answered is the
+    number of the last pull whose answer it has taken. The leases of the pulls in between never arrived, and are released at once.
+    """
+    last_answered: _builtins.int
+    @_builtins.property
+    def filter(self) -> Global___ConsumerFilter:
+        """The filter that the worker has declared. It gets only operations within it."""
+
     def __init__(
         self,
         *,
@@ -537,10 +635,14 @@ class PullRequest(_message.Message):
         max_operations: _builtins.int = ...,
         wait_milliseconds: _builtins.int | None = ...,
         max_bytes: _builtins.int = ...,
+        worker: _builtins.str = ...,
+        filter: Global___ConsumerFilter | None = ...,
+        number: _builtins.int = ...,
+        last_answered: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_wait_milliseconds", b"_wait_milliseconds", "wait_milliseconds", b"wait_milliseconds"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_wait_milliseconds", b"_wait_milliseconds", "filter", b"filter", "wait_milliseconds", b"wait_milliseconds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_wait_milliseconds", b"_wait_milliseconds", "leases", b"leases", "max_bytes", b"max_bytes", "max_operations", b"max_operations", "name", b"name", "wait_milliseconds", b"wait_milliseconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_wait_milliseconds", b"_wait_milliseconds", "filter", b"filter", "last_answered", b"last_answered", "leases", b"leases", "max_bytes", b"max_bytes", "max_operations", b"max_operations", "name", b"name", "number", b"number", "wait_milliseconds", b"wait_milliseconds", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__wait_milliseconds: _TypeAlias = _typing.Literal["wait_milliseconds"]  # noqa: Y015
     _WhichOneofArgType__wait_milliseconds: _TypeAlias = _typing.Literal["_wait_milliseconds", b"_wait_milliseconds"]  # noqa: Y015
@@ -555,7 +657,7 @@ class PullResponse(_message.Message):
     LEASES_FIELD_NUMBER: _builtins.int
     LEASE_TIMEOUT_MILLISECONDS_FIELD_NUMBER: _builtins.int
     lease_timeout_milliseconds: _builtins.int
-    """The leases expire after this time, unless they are extended."""
+    """These leases expire after this time, unless they are extended. An extension never gives them less, even if the setting changes."""
     @_builtins.property
     def leases(self) -> _containers.RepeatedCompositeFieldContainer[Global___Lease]: ...
     def __init__(
@@ -646,7 +748,9 @@ class Acknowledgement(_message.Message):
     delay_milliseconds: _builtins.int
     """With NACK: the wait instead of the backoff, at most 1 hour."""
     error: _builtins.str
-    """With NACK or PARK: why, for people. The first 1,024 bytes are kept."""
+    """With NACK or PARK: why, for people. The first 1,024 bytes are kept. With RELEASE or EXTEND: what holds the worker up, which the queue
+    then shows without counting an attempt.
+    """
     def __init__(
         self,
         *,
@@ -673,7 +777,7 @@ class AcknowledgeResponse(_message.Message):
     LOST_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Tokens whose leases have ended, for example with a change of leader. Their operations may come again. The other entries have taken
+        """Tokens whose leases have ended, for example when the leader failed. Their operations may come again. The other entries have taken
         effect.
         """
 
@@ -698,6 +802,7 @@ class ListQueuesRequest(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     AFTER_INDEX_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
+    FAILING_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     state: Global___QueueState.ValueType
     """Unspecified: all."""
@@ -705,6 +810,8 @@ class ListQueuesRequest(_message.Message):
     """Only queues with a higher next index."""
     limit: _builtins.int
     """1,000 by default, and at most 10,000."""
+    failing: _builtins.bool
+    """Only failing queues, as ConsumerStatus counts them. Version 0.3.0 ignores this."""
     def __init__(
         self,
         *,
@@ -712,10 +819,11 @@ class ListQueuesRequest(_message.Message):
         state: Global___QueueState.ValueType = ...,
         after_index: _builtins.int = ...,
         limit: _builtins.int = ...,
+        failing: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_index", b"after_index", "limit", b"limit", "name", b"name", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_index", b"after_index", "failing", b"failing", "limit", b"limit", "name", b"name", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -755,15 +863,28 @@ class Queue(_message.Message):
     ATTEMPTS_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     OUT_OF_RANGE_FIELD_NUMBER: _builtins.int
+    WORKER_FIELD_NUMBER: _builtins.int
+    LEASED_SINCE_MICROS_FIELD_NUMBER: _builtins.int
+    WAITS_FOR_FIELD_NUMBER: _builtins.int
+    SUSPECT_FIELD_NUMBER: _builtins.int
     subject: _builtins.str
     index: _builtins.int
     """Its next operation."""
     state: Global___QueueState.ValueType
     attempts: _builtins.int
-    """Failed attempts, and the error of the last. After a change of leader, only the oldest 256 parked queues have them."""
+    """Failed attempts, and the error of the last. A new leader knows them for the oldest 256 queues that are parked or have a long wait."""
     error: _builtins.str
     out_of_range: _builtins.bool
     """The queue waits because no member has its next operation."""
+    worker: _builtins.str
+    """Of a leased queue: the name of its worker, if that has one, and when the lease began, as Unix time in microseconds."""
+    leased_since_micros: _builtins.int
+    waits_for: _builtins.str
+    """A worker whose lease of this queue was ended by attempt_timeout or by force, and whose handler has not returned. Only other workers
+    get the queue until then.
+    """
+    suspect: _builtins.bool
+    """Its leases have expired at least twice in a row, so its operation may be what kills workers."""
     def __init__(
         self,
         *,
@@ -773,10 +894,14 @@ class Queue(_message.Message):
         attempts: _builtins.int = ...,
         error: _builtins.str = ...,
         out_of_range: _builtins.bool = ...,
+        worker: _builtins.str = ...,
+        leased_since_micros: _builtins.int = ...,
+        waits_for: _builtins.str = ...,
+        suspect: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "error", b"error", "index", b"index", "out_of_range", b"out_of_range", "state", b"state", "subject", b"subject"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "error", b"error", "index", b"index", "leased_since_micros", b"leased_since_micros", "out_of_range", b"out_of_range", "state", b"state", "subject", b"subject", "suspect", b"suspect", "waits_for", b"waits_for", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -791,8 +916,11 @@ class RetryQueuesRequest(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     SUBJECTS_FIELD_NUMBER: _builtins.int
     ALL_FIELD_NUMBER: _builtins.int
+    FORCE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     all: _builtins.bool
+    force: _builtins.bool
+    """Also ends the running leases of these queues."""
     @_builtins.property
     def subjects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """At most 10,000. An empty subject is the queue of the operations without one."""
@@ -803,10 +931,11 @@ class RetryQueuesRequest(_message.Message):
         name: _builtins.str = ...,
         subjects: _abc.Iterable[_builtins.str] | None = ...,
         all: _builtins.bool = ...,
+        force: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all", b"all", "name", b"name", "subjects", b"subjects"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all", b"all", "force", b"force", "name", b"name", "subjects", b"subjects"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -818,7 +947,7 @@ class RetryQueuesResponse(_message.Message):
 
     QUEUES_FIELD_NUMBER: _builtins.int
     queues: _builtins.int
-    """Number of queues that were parked or waiting."""
+    """Number of queues that were parked or waiting, or whose lease was ended."""
     def __init__(
         self,
         *,
@@ -838,7 +967,10 @@ class DropOperationsRequest(_message.Message):
 
     NAME_FIELD_NUMBER: _builtins.int
     INDEXES_FIELD_NUMBER: _builtins.int
+    FORCE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
+    force: _builtins.bool
+    """Also drops an operation that is leased and has not failed, and ends the lease. Without this, the queue waits for a running lease."""
     @_builtins.property
     def indexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Next indexes of queues, at most 10,000. Others are ignored, so a repeated call drops nothing more."""
@@ -848,10 +980,11 @@ class DropOperationsRequest(_message.Message):
         *,
         name: _builtins.str = ...,
         indexes: _abc.Iterable[_builtins.int] | None = ...,
+        force: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["indexes", b"indexes", "name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["force", b"force", "indexes", b"indexes", "name", b"name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -114,7 +114,8 @@ class ConsumersServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Acknowledge(self, request, context):
-        """Ends or extends leases. The effect is immediate, and survives a change of leader after about 100 ms.
+        """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
+        leases and acknowledgements survive a planned change of leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -49,7 +49,9 @@ class ConsumersStub:
     has the operations after the position, and with BACKPRESSURE if 256 pulls of the consumer wait.
     """
     Acknowledge: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.AcknowledgeRequest, _consumers_pb2.AcknowledgeResponse]
-    """Ends or extends leases. The effect is immediate, and survives a change of leader after about 100 ms."""
+    """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
+    leases and acknowledgements survive a planned change of leader.
+    """
     ListQueues: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.ListQueuesRequest, _consumers_pb2.ListQueuesResponse]
     """Lists the open queues by their next index."""
     RetryQueues: _grpc.UnaryUnaryMultiCallable[_consumers_pb2.RetryQueuesRequest, _consumers_pb2.RetryQueuesResponse]
@@ -80,7 +82,9 @@ class ConsumersAsyncStub(ConsumersStub):
     has the operations after the position, and with BACKPRESSURE if 256 pulls of the consumer wait.
     """
     Acknowledge: _aio.UnaryUnaryMultiCallable[_consumers_pb2.AcknowledgeRequest, _consumers_pb2.AcknowledgeResponse]  # type: ignore[assignment]
-    """Ends or extends leases. The effect is immediate, and survives a change of leader after about 100 ms."""
+    """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
+    leases and acknowledgements survive a planned change of leader.
+    """
     ListQueues: _aio.UnaryUnaryMultiCallable[_consumers_pb2.ListQueuesRequest, _consumers_pb2.ListQueuesResponse]  # type: ignore[assignment]
     """Lists the open queues by their next index."""
     RetryQueues: _aio.UnaryUnaryMultiCallable[_consumers_pb2.RetryQueuesRequest, _consumers_pb2.RetryQueuesResponse]  # type: ignore[assignment]
@@ -144,7 +148,9 @@ class ConsumersServicer(metaclass=_abc_1.ABCMeta):
         request: _consumers_pb2.AcknowledgeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_consumers_pb2.AcknowledgeResponse, _abc.Awaitable[_consumers_pb2.AcknowledgeResponse]]:
-        """Ends or extends leases. The effect is immediate, and survives a change of leader after about 100 ms."""
+        """Ends or extends leases. The effect is immediate, and survives a failure of the leader after about 100 ms. From feature level 5 on,
+        leases and acknowledgements survive a planned change of leader.
+        """
 
     @_abc_1.abstractmethod
     def ListQueues(

@@ -1229,6 +1229,7 @@ class ConsumersControl(_message.Message):
     FULL_FIELD_NUMBER: _builtins.int
     HANDOVER_FIELD_NUMBER: _builtins.int
     END_FIELD_NUMBER: _builtins.int
+    LOG_TIME_MICROS_FIELD_NUMBER: _builtins.int
     load: _builtins.bytes
     """A part of the committed table for the next epoch, as changes of an empty table, in the encoding of the log."""
     begin: _builtins.int
@@ -1240,6 +1241,10 @@ class ConsumersControl(_message.Message):
     handover: _builtins.bool
     """The node is about to hand over its leadership, and waits briefly for the last checkpoint."""
     end: _builtins.bool
+    log_time_micros: _builtins.int
+    """The time of the log, as Unix time in microseconds. Only from feature level 5 on, so it also permits the formats of that level. It
+    comes before begin, or when the level is raised, and then every few seconds.
+    """
     def __init__(
         self,
         *,
@@ -1249,12 +1254,13 @@ class ConsumersControl(_message.Message):
         full: _builtins.bool = ...,
         handover: _builtins.bool = ...,
         end: _builtins.bool = ...,
+        log_time_micros: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "committed", b"committed", "end", b"end", "event", b"event", "full", b"full", "handover", b"handover", "load", b"load", "log_time_micros", b"log_time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "committed", "full", "handover", "end"]  # noqa: Y015
+    _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["load", "begin", "committed", "full", "handover", "end", "log_time_micros"]  # noqa: Y015
     _WhichOneofArgType_event: _TypeAlias = _typing.Literal["event", b"event"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_event) -> _WhichOneofReturnType_event | None: ...
 
@@ -1274,7 +1280,7 @@ class ConsumersCheckpoint(_message.Message):
     changes: _builtins.bytes
     """At most 1 MiB, in the encoding of the log."""
     last: _builtins.bool
-    """The answer to handover, which may have no changes."""
+    """The end of the answer to handover, which may have no changes. From feature level 5 on, a replicator that stops sends it unasked."""
     def __init__(
         self,
         *,

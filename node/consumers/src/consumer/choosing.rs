@@ -1,0 +1,259 @@
+//! Chooses the queues for the leases of a pull, and issues those leases.
+//!
+//! A lease is a **retry** if the last attempt of its queue has failed, and otherwise a **first attempt**.
+//!
+//! No queue starves: leases alternate between the next queue that is not open yet and the open queue that has been ready longest. While
+//! first attempts wait, retries get at most a quarter of the leased time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_proto::v1;
+use raftlog_time::Time;
+
+use super::Consumer;
+use super::budget::{ONE_QUEUE_DIVISOR, PASSED_DIVISOR};
+use super::lease::Terms;
+use super::pulls::Pull;
+use super::queue::Cached;
+use super::queues::List;
+use super::reading::{Keep, WhenFull};
+use super::suspects::Admission;
+use crate::Context;
+use crate::settings::Order;
+
+/// An upper bound of the size of a lease in an answer, without its subject and operations.
+const LEASE_BYTES: usize = 64;
+/// While first attempts wait, they get this many times as many leases and as much leased time as retries.
+const FIRST_ATTEMPTS_PER_RETRY: u32 = 3;
+
+/// The leased time of retries, compared with that of first attempts.
+#[derive(Debug, Default)]
+pub(super) struct RetryShare {
+    /// The leased time that first attempts have to get before the next retry. It holds retries back only while a first attempt can be
+    /// leased.
+    debt: Duration,
+    /// The leased time up to this moment is included in `debt`.
+    counted_at: Time,
+}
+
+/// For each list, the turn before which a pull may take no queue. So the pull looks at each such queue once, not once for each lease.
+#[derive(Debug, Default)]
+struct Skipped {
+    first_attempts: u64,
+    retries: u64,
+}
+
+impl Consumer {
+    /// Issues as many leases as the pull asks for, and as are possible now. They are sorted by their first operations.
+    pub(super) fn lease_for(
+        &mut self,
+        now: Time,
+        pull: &Pull,
+        budget: usize,
+        context: &Context,
+    ) -> Vec<v1::Lease> {
+        let mut leases = Vec::new();
+        let mut bytes = 0;
+        let mut skipped = Skipped::default();
+        let first_attempt = self.first_for(pull, List::First, &mut skipped.first_attempts);
+        if first_attempt.is_none() && !self.can_open(context) {
+            // Look for a queue to open behind the matches of the open ones.
+            self.pass_open_queues(budget, WhenFull::Pass);
+        }
+        while leases.len() < pull.leases_max
+            && let Some(subject) = self.choose_queue(now, pull, &mut skipped, budget, context)
+        {
+            let wanted = self.fill_queue(&subject, pull, budget, context);
+            bytes += LEASE_BYTES + subject.len();
+            let queue = self.queues.all().get(&subject);
+            let cached = queue.into_iter().flat_map(|queue| &queue.cached);
+            let mut count = 0;
+            // With the order `log`, the queue may have operations that this worker has not declared.
+            for cached in cached
+                .take(wanted)
+                .take_while(|it| pull.wants(&it.operation.subject))
+            {
+                let is_first_of_answer = count == 0 && leases.is_empty();
+                if bytes + cached.weight > pull.bytes_max && !is_first_of_answer {
+                    break;
+                }
+                bytes += cached.weight;
+                count += 1;
+            }
+            if count == 0 {
+                break;
+            }
+            leases.extend(self.issue(now, pull, &subject, count));
+            self.pass_one(budget);
+            self.pass_open_queues(budget, WhenFull::Wait);
+        }
+        leases.sort_by_key(|lease| lease.operations.first().map(|first| first.index));
+        leases
+    }
+
+    /// Leases the first `count` cached operations of a ready queue.
+    fn issue(&mut self, now: Time, pull: &Pull, subject: &Arc<str>, count: usize) -> Option<v1::Lease> {
+        let number = self.tokens.issue();
+        let token = self.tokens.token_of(number);
+        let terms = Terms {
+            number,
+            worker: pull.worker.clone(),
+            pull: pull.number,
+            since: pull.wall_time_at(now),
+            timeout: self.settings.lease_timeout,
+        };
+        self.queues.edit(subject, |queue| v1::Lease {
+            token,
+            subject: subject.to_string(),
+            attempt: queue.failures.saturating_add(1),
+            operations: queue.lease(now, terms, count),
+        })
+    }
+
+    /// Whether the next match belongs to a queue that is not open, and can be opened.
+    pub(super) fn can_open(&self, context: &Context) -> bool {
+        self.ahead.first().is_some_and(|first| {
+            !self.queues.all().contains_key(&first.queue)
+                && self.queues.has_room_for(&first.queue, context.limits.queues_max)
+        })
+    }
+
+    /// Whether a pull may get a lease that begins with this operation.
+    fn may_take(&self, pull: &Pull, first: &Cached) -> bool {
+        pull.wants(&first.operation.subject) && !self.bars.holds(&first.queue, &pull.worker)
+    }
+
+    /// Returns the turn and the subject of the first queue in a list of ready queues that the pull may take. The search begins at the turn
+    /// `from`, and moves it past the other queues.
+    pub(super) fn first_for(&self, pull: &Pull, list: List, from: &mut u64) -> Option<(u64, Arc<str>)> {
+        let queues = self.queues.list(list);
+        if pull.filter.is_none() && self.bars.is_empty() {
+            return queues.first().cloned();
+        }
+        let found = queues.range((*from, Arc::default())..).find(|(turn, subject)| {
+            *from = *turn;
+            let first = self
+                .queues
+                .all()
+                .get(subject)
+                .and_then(|queue| queue.cached.front());
+            first.is_some_and(|first| self.may_take(pull, first))
+        });
+        found.cloned()
+    }
+
+    /// Moves the position past the next matches for as long as the pull may not take them, and opens their queues for other workers.
+    fn pass_matches_of_others(&mut self, pull: &Pull, budget: usize, context: &Context) {
+        while self.settings.order == Order::Subject
+            && self
+                .ahead
+                .first()
+                .is_some_and(|first| !self.may_take(pull, first))
+        {
+            if self.can_open(context) {
+                let has_room = self.queues.cached_bytes() < budget / PASSED_DIVISOR;
+                self.pass(if has_room { Keep::InCache } else { Keep::OnlyInLog });
+            } else if !self.is_next_queue_open() {
+                return;
+            }
+            self.pass_open_queues(budget, WhenFull::Pass);
+        }
+    }
+
+    fn is_next_queue_open(&self) -> bool {
+        let first = self.ahead.first();
+        first.is_some_and(|first| self.queues.all().contains_key(&first.queue))
+    }
+
+    /// Chooses the queue for the next lease, and opens it if necessary. The queue is ready, and its next operation is cached.
+    fn choose_queue(
+        &mut self,
+        now: Time,
+        pull: &Pull,
+        skipped: &mut Skipped,
+        budget: usize,
+        context: &Context,
+    ) -> Option<Arc<str>> {
+        let suspect = match self.admit(now, pull, context) {
+            Admission::Nothing => return None,
+            Admission::LastAttempt(subject) => return Some(subject),
+            Admission::Others { suspect } => suspect,
+        };
+        self.pass_matches_of_others(pull, budget, context);
+        let can_open = self.can_open(context) && self.ahead.first().is_some_and(|it| self.may_take(pull, it));
+        let first_attempt = self.first_for(pull, List::First, &mut skipped.first_attempts);
+        let first_attempts_wait = can_open || first_attempt.is_some();
+        let retry = self.first_for(pull, List::Retry, &mut skipped.retries);
+        let retry = retry.into_iter().chain(suspect).min();
+        let retry = retry.filter(|_| self.is_within_retry_share() || !first_attempts_wait);
+        let ready_longest = first_attempt.into_iter().chain(retry).min();
+        let opens = (self.opens_next || ready_longest.is_none()) && can_open;
+        let subject = if opens {
+            let subject = Arc::clone(&self.ahead.first()?.queue);
+            self.pass(Keep::InCache);
+            subject
+        } else {
+            let (_turn, subject) = ready_longest?;
+            subject
+        };
+        self.opens_next = !opens;
+        Some(subject)
+    }
+
+    fn is_within_retry_share(&self) -> bool {
+        let first_attempts = self.queues.list(List::LeasedFirst).len();
+        let retries = self.queues.list(List::LeasedRetry).len();
+        self.retry_share.debt.is_zero()
+            && (retries == 0 || FIRST_ATTEMPTS_PER_RETRY as usize * (retries + 1) <= first_attempts)
+    }
+
+    /// Moves the position on until the queue has cached enough operations for a lease, or no more can be cached. The matches of other
+    /// queues on the way are passed too. Returns the maximum number of operations for the lease.
+    fn fill_queue(&mut self, subject: &Arc<str>, pull: &Pull, budget: usize, context: &Context) -> usize {
+        while let Some(queue) = self.queues.all().get(subject) {
+            if queue.next <= queue.single_through {
+                return 1;
+            }
+            let wants_more = queue.cached.len() < pull.operations_max
+                && queue.is_complete()
+                && self.ahead.has_queue(subject);
+            // The queue of the next match, if it is open.
+            let next = self
+                .ahead
+                .first()
+                .and_then(|first| self.queues.all().get(&first.queue));
+            if !wants_more
+                || self.queues.cached_bytes() >= budget / PASSED_DIVISOR
+                || (next.is_none() && !self.can_open(context))
+            {
+                break;
+            }
+            let caches = next.is_none_or(|next| {
+                std::ptr::eq(next, queue)
+                    || (next.is_healthy() && next.cached_bytes < budget / ONE_QUEUE_DIVISOR)
+            });
+            self.pass(if caches { Keep::InCache } else { Keep::OnlyInLog });
+        }
+        pull.operations_max
+    }
+
+    /// Adds the leased time since the last call to the [`RetryShare`]. It has to be called before any lease begins or ends, because it
+    /// assumes that the current leases have lasted since the last call.
+    pub(super) fn account_retries(&mut self, now: Time, context: &Context) {
+        let elapsed = now - self.retry_share.counted_at;
+        self.retry_share.counted_at = now;
+        let leased =
+            |list| elapsed.saturating_mul(u32::try_from(self.queues.list(list).len()).unwrap_or(u32::MAX));
+        let is_unscanned = self.ahead.first().is_none() && self.ahead.scanned < self.reads.wanted_through;
+        let others_wait =
+            self.queues.count(&[List::First, List::Unread]) > 0 || self.can_open(context) || is_unscanned;
+        let mut debt = self.retry_share.debt;
+        if others_wait {
+            debt = debt.saturating_add(leased(List::LeasedRetry).saturating_mul(FIRST_ATTEMPTS_PER_RETRY));
+        } else if self.queues.list(List::LeasedFirst).is_empty() {
+            debt = Duration::ZERO;
+        }
+        self.retry_share.debt = debt.saturating_sub(leased(List::LeasedFirst));
+    }
+}

@@ -1,0 +1,178 @@
+//! Lets workers with different filters share a consumer, as two versions of a service do in a rolling deployment.
+//!
+//! The update of a named worker only adds entries to the consumer's filter. The entries that it lacks are removed here, once no worker has
+//! had them for a while. So an old pod that restarts takes nothing away. Meanwhile, a queue that no present worker has in its filter is
+//! **unserved**: it stays open, but caches nothing, and no pull looks at it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_planted::plant;
+use raftlog_proto::v1::ConsumerFilter;
+use raftlog_time::Time;
+
+use super::Consumer;
+use crate::settings::{Order, Settings};
+use crate::stored::Update;
+use crate::worker_name::WorkerName;
+use crate::{AT_ONCE, Context, POSITION_INTERVAL, filter};
+
+/// A worker is **present** for this long after it was last seen. Workers that hold a pull or a lease are seen at each review, so this has
+/// to be longer than the time between two reviews.
+const PRESENT_FOR: Duration = Duration::from_secs(10);
+/// An entry stays for ten minutes after the last worker that has it. That worker may have gone as late as the review after it was seen.
+const ENTRY_STAYS_FOR: Duration = Duration::from_mins(10).saturating_add(POSITION_INTERVAL);
+
+/// The time that lies this long before `now`, or the earliest time.
+fn before(now: Time, span: Duration) -> Time {
+    Time(now.0.saturating_sub((Time(0) + span).0))
+}
+
+impl Consumer {
+    /// Whether a declaration without `update` may have this filter. The filter of the latest update is accepted while the consumer still
+    /// has more.
+    pub(crate) fn accepts_filter(&self, declared: &ConsumerFilter) -> bool {
+        let updated = self.update.as_ref().map(|update| &*update.filter);
+        *self.settings.filter == *declared || updated == Some(declared)
+    }
+
+    /// The consumer's filter after an update by this worker.
+    pub(crate) fn filter_after_update(
+        &self,
+        worker: &WorkerName,
+        declared: &Arc<ConsumerFilter>,
+        context: &Context,
+    ) -> Arc<ConsumerFilter> {
+        // With the order `log`, an operation that no worker takes would hold up all later ones.
+        let only_adds = worker.is_named() && self.settings.order == Order::Subject;
+        plant!(context.planted, UpdateReplacesFilter, let only_adds = false);
+        let union = filter::union(&self.settings.filter, declared).filter(|_| only_adds);
+        union.map_or_else(|| Arc::clone(declared), Arc::new)
+    }
+
+    /// Notes the latest update, after the consumer has taken its settings.
+    pub(crate) fn note_update(&mut self, worker: WorkerName, filter: Arc<ConsumerFilter>) {
+        let lacks_entries = filter != self.settings.filter;
+        self.update = lacks_entries.then_some(Update { worker, filter });
+        self.unstored.concerns_workers = true;
+        self.deadline = AT_ONCE;
+    }
+
+    /// Notes that a worker has declared the consumer, with this filter if it has given one.
+    pub(crate) fn note_declaration(
+        &mut self,
+        now: Time,
+        name: &WorkerName,
+        filter: Option<Arc<ConsumerFilter>>,
+    ) {
+        // A declaration without a name may come from an administrator, which is no worker.
+        if name.is_named() {
+            self.note_worker(now, name, filter);
+            // A worker that starts again under the same name numbers its pulls from 1.
+            self.workers.see(now, name).last_pull = 0;
+        }
+    }
+
+    /// Notes that a worker has declared or pulled with this filter.
+    pub(super) fn note_worker(&mut self, now: Time, name: &WorkerName, filter: Option<Arc<ConsumerFilter>>) {
+        // The workers without a name count as one, which takes everything.
+        let filter = filter.filter(|_| name.is_named());
+        let known = self.workers.get(name);
+        if known.is_some_and(|known| known.filter == filter && now <= known.seen + PRESENT_FOR) {
+            self.workers.see(now, name);
+        } else {
+            self.workers.set_filter(now, name, filter);
+            self.is_review_due = true;
+            self.deadline = AT_ONCE;
+        }
+    }
+
+    /// Finds out which workers are present, and which queues they serve. The epoch calls this at its [`POSITION_INTERVAL`], and a poll
+    /// does after a worker has come or a filter has changed.
+    pub(crate) fn review_workers(&mut self, now: Time) {
+        self.is_review_due = false;
+        let pulling = self.pulls.iter().map(|pull| &pull.worker);
+        for name in pulling.chain(self.queues.workers()) {
+            self.workers.see(now, name);
+        }
+        self.workers.forget_before(before(now, ENTRY_STAYS_FOR));
+        self.bars.lift_for(|name| self.workers.get(name).is_none());
+        let served = self.filters_of_present_workers(now);
+        if served == self.served {
+            return;
+        }
+        self.served = served;
+        self.deadline = AT_ONCE;
+        for subject in self.queues.select(|_, _| true) {
+            let is_unserved = self.is_unserved(&subject);
+            self.queues.edit(&subject, |queue| {
+                if is_unserved && !queue.is_leased() {
+                    queue.rewind();
+                }
+                queue.is_unserved = is_unserved;
+            });
+        }
+    }
+
+    /// Returns the distinct filters of the present workers. Returns none if one of those workers takes everything that the consumer has.
+    fn filters_of_present_workers(&self, now: Time) -> Vec<Arc<ConsumerFilter>> {
+        let mut filters = Vec::new();
+        for worker in self.workers.seen_since(before(now, PRESENT_FOR)) {
+            match &worker.filter {
+                Some(own) if !filter::covers(own, &self.settings.filter) => filters.push(Arc::clone(own)),
+                _ => return Vec::new(),
+            }
+        }
+        filters.sort_by(|a, b| (&a.subjects, &a.prefixes).cmp(&(&b.subjects, &b.prefixes)));
+        filters.dedup();
+        filters
+    }
+
+    /// Whether workers are present, and none of them has the queue with this subject.
+    pub(super) fn is_unserved(&self, subject: &str) -> bool {
+        self.settings.order == Order::Subject
+            && !self.served.is_empty()
+            && !self.served.iter().any(|own| filter::matches(own, subject))
+    }
+
+    /// The entries of the filter of which no present worker has any subject.
+    pub(super) fn unserved_entries(&self) -> Option<ConsumerFilter> {
+        if self.served.is_empty() {
+            return None;
+        }
+        filter::select_entries(&self.settings.filter, |entry| {
+            let mut shared = self.served.iter().map(|own| filter::intersection(own, entry));
+            shared.all(|shared| shared.is_none())
+        })
+    }
+
+    /// Returns the settings without the entries whose time is up, if there are such entries. It has to follow a review.
+    pub(crate) fn settings_without_old_entries(&self, now: Time, context: &Context) -> Option<Settings> {
+        let update = self.update.as_ref()?;
+        let is_updater_working = self.is_working(&update.worker);
+        // A new leader does not know which workers the leader before it has seen.
+        let knows_workers = now >= self.served_since + ENTRY_STAYS_FOR;
+        plant!(context.planted, NewLeaderRemovesEntries, let knows_workers = true);
+        if !is_updater_working || !knows_workers {
+            return None;
+        }
+        let current = &self.settings.filter;
+        let mut kept = (*update.filter).clone();
+        for worker in self.workers.seen_since(before(now, ENTRY_STAYS_FOR)) {
+            if let Some(used) = filter::intersection(worker.filter.as_ref()?, current) {
+                kept = filter::union(&kept, &used)?;
+            }
+        }
+        if filter::covers(&kept, current) {
+            return None;
+        }
+        let mut settings = self.settings.clone();
+        settings.filter = Arc::new(kept);
+        Some(settings)
+    }
+
+    /// Whether the worker holds a pull or a lease.
+    pub(super) fn is_working(&self, name: &WorkerName) -> bool {
+        self.queues.load_of(name).leases > 0 || self.pulls.iter().any(|pull| pull.worker == *name)
+    }
+}

@@ -1,0 +1,55 @@
+//! The lease of one queue.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::{Time, UnixMicros};
+
+use crate::worker_name::WorkerName;
+
+/// To whom a lease was issued, and when.
+#[derive(Debug)]
+pub(super) struct Terms {
+    /// The number in its token.
+    pub(super) number: u64,
+    pub(super) worker: WorkerName,
+    /// The number of the pull that got it, or 0.
+    pub(super) pull: u64,
+    pub(super) since: UnixMicros,
+    /// The timeout that the worker was told. The worker extends the lease by it, so a shorter setting applies only to later leases.
+    pub(super) timeout: Duration,
+}
+
+/// A lease whose token is still accepted. It **runs** while its queue is [`State::Leased`](super::queue::State::Leased), and has otherwise expired.
+#[derive(Debug)]
+pub(super) struct Lease {
+    pub(super) terms: Terms,
+    /// Its operations that are not done.
+    pub(super) operations: VecDeque<(OperationIndex, UnixMicros)>,
+    /// When it began, or an operation of it was last done.
+    pub(super) progress_at: Time,
+    /// It began with one operation, so a failure is the fault of that operation.
+    pub(super) is_single: bool,
+    /// Its failure was counted when it expired. It stays one attempt, whatever the worker says later.
+    pub(super) has_failed: bool,
+    /// Its failure counts towards `max_attempts`.
+    pub(super) is_blamed: bool,
+    /// Set if a drop or another filter has taken its operations, which began with this one. It goes on running without them, so that no
+    /// second worker gets the queue.
+    pub(super) emptied_at: Option<OperationIndex>,
+}
+
+impl Lease {
+    pub(super) fn new(now: Time, terms: Terms, operations: VecDeque<(OperationIndex, UnixMicros)>) -> Self {
+        Self {
+            terms,
+            is_single: operations.len() == 1,
+            operations,
+            progress_at: now,
+            has_failed: false,
+            is_blamed: false,
+            emptied_at: None,
+        }
+    }
+}

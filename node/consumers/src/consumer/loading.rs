@@ -1,0 +1,102 @@
+//! Restores a consumer from the committed table, at the beginning of an epoch.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use raftlog_planted::plant;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::{Time, UnixMicros};
+
+use super::Consumer;
+use super::lease::{Lease, Terms};
+use super::queue::{Queue, State};
+use crate::settings::{Order, WAIT_MAX};
+use crate::stored::{self, Row, Stored};
+use crate::{Context, filter};
+
+impl Consumer {
+    pub(crate) fn load(now: Time, name: Arc<str>, stored: Stored, context: &mut Context) -> Self {
+        let mut consumer = Self::new(now, name, stored.settings.clone(), stored.position, context);
+        let mut rows: Vec<_> = stored
+            .rows
+            .iter()
+            .filter(|(_, row)| row.next <= stored.position)
+            .collect();
+        rows.sort_by_key(|(_, row)| row.next);
+        for (subject, row) in rows {
+            consumer.load_queue(now, subject, row, context);
+        }
+        for (subject, lease) in &stored.leases {
+            plant!(context.planted, LeasesNotInherited, continue);
+            consumer.inherit_lease(now, subject, lease);
+        }
+        let update = stored.update.clone();
+        consumer.update = update.filter(|update| filter::covers(&stored.settings.filter, &update.filter));
+        // The first checkpoint deletes the stored leases.
+        consumer.unstored.concerns_workers = !stored.leases.is_empty();
+        consumer.stored = Some(stored);
+        consumer
+    }
+
+    fn load_queue(&mut self, now: Time, subject: &Arc<str>, row: &Row, context: &Context) {
+        let mut queue = Queue::new(self.queues.next_turn(), row.next, row.time, self.ahead.position());
+        queue.is_unchecked = self.settings.order == Order::Log;
+        if row.is_parked || row.wait.is_some() {
+            queue.single_through = row.next;
+            queue.failures = row.attempts;
+            queue.error.clone_from(&row.error);
+        }
+        if row.is_parked {
+            queue.state = State::Parked;
+        } else if let Some(wait) = row.wait {
+            queue.blamed = wait.blamed;
+            queue.expiries = wait.expiries;
+            queue.long_wait_until = Some(wait.until);
+            let left = context.log_clock.map(|clock| wait.until - clock.time_at(now));
+            plant!(context.planted, StoredWaitIgnored, let left = None);
+            queue.state = State::Waiting {
+                until: now + left.unwrap_or_default().min(WAIT_MAX),
+            };
+        }
+        self.queues.open(subject, queue);
+    }
+
+    /// Continues a lease of the previous epoch, and begins its timeouts again. A lease that does not fit its row is lost.
+    fn inherit_lease(&mut self, now: Time, subject: &Arc<str>, stored: &stored::Lease) {
+        let position = self.ahead.position();
+        let queue = self.queues.all().get(subject);
+        let is_at_next = |first: &OperationIndex| queue.is_some_and(|queue| queue.next == *first);
+        let fits = stored.operations.first().is_none_or(is_at_next)
+            && stored.operations.last().is_none_or(|last| *last <= position)
+            && queue.is_none_or(|queue| queue.state != State::Parked);
+        if !fits {
+            return;
+        }
+        let leased = State::Leased {
+            until: now + stored.timeout.max(self.settings.lease_timeout),
+        };
+        if queue.is_none() {
+            let empty = Queue::new(leased, position + 1, UnixMicros::default(), position);
+            self.queues.open(subject, empty);
+        }
+        let terms = Terms {
+            number: self.tokens.inherit(&stored.token),
+            worker: stored.worker.clone(),
+            pull: stored.pull,
+            since: stored.since,
+            timeout: stored.timeout,
+        };
+        self.queues.edit(subject, |queue| {
+            // Only the time of the first operation is stored, and the others are no older.
+            let operations: VecDeque<_> = stored
+                .operations
+                .iter()
+                .map(|index| (*index, queue.time))
+                .collect();
+            queue.state = leased;
+            let mut lease = Lease::new(now, terms, operations);
+            lease.emptied_at = stored.emptied_at;
+            queue.lease = Some(lease);
+        });
+    }
+}

@@ -1,0 +1,187 @@
+//! The values of the stored table that belong to queues and workers, and their encoding. Numbers of a fixed size are little-endian, and a
+//! short text is preceded by its length as `u8`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use prost::Message as _;
+use prost::encoding::{decode_varint, encode_varint};
+use raftlog_proto::v1::ConsumerFilter;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
+
+use super::ROW_BYTES;
+use crate::filter;
+use crate::settings::{LEASE_TIMEOUTS, milliseconds};
+use crate::worker_name::WorkerName;
+
+/// The stored state of an open queue: `next u64, time u64, is_parked u8, attempts u32`, the fields of its [`Wait`] if it has one, and the
+/// error.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Row {
+    /// The operations of the queue before this index are done. The index is at least 1, and need not belong to an operation of the queue.
+    pub next: OperationIndex,
+    /// None of the queue's remaining operations is older than this.
+    pub time: UnixMicros,
+    /// The queue gets no lease until its owner retries it or drops its operation.
+    pub is_parked: bool,
+    /// The number of failed attempts. It is stored for the oldest parked queues and for those with a `wait`, and is 0 for all others.
+    pub attempts: u32,
+    /// Set if the last failure of the queue began a long wait, which may have ended since.
+    pub wait: Option<Wait>,
+    /// Why the last attempt has failed. It is stored only for the oldest queues that are parked or have a `wait`.
+    pub error: String,
+}
+
+/// A long wait after a failure: `until u64, blamed u32, expiries u8`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Wait {
+    /// The time of the log at which it ends.
+    pub until: UnixMicros,
+    /// The number of attempts that count towards `max_attempts`.
+    pub blamed: u32,
+    /// The number of the queue's leases that have expired in a row.
+    pub expiries: u8,
+}
+
+/// A lease that was running at a planned stop: the token and the worker as short texts, `pull u64, since u64, timeout u64` in
+/// milliseconds, `emptied_at u64` or 0, and the distance of each operation from the one before as a varint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lease {
+    /// The token that its worker has.
+    pub token: String,
+    /// Its worker.
+    pub worker: WorkerName,
+    /// The number of the pull that got it, or 0.
+    pub pull: u64,
+    /// When it began.
+    pub since: UnixMicros,
+    /// The timeout that its worker was told.
+    pub timeout: Duration,
+    /// Set if a drop or another filter has taken its operations, which began with this one.
+    pub emptied_at: Option<OperationIndex>,
+    /// Its operations that are not done, in ascending order.
+    pub operations: Vec<OperationIndex>,
+}
+
+/// The latest declaration with `update`, while the consumer's filter has more: the worker as a short text, and the filter as
+/// `raftlog.v1.ConsumerFilter`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Update {
+    /// The worker that has declared.
+    pub worker: WorkerName,
+    /// The filter that it has declared.
+    pub filter: Arc<ConsumerFilter>,
+}
+
+impl Row {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(ROW_BYTES + self.error.len());
+        out.put_u64_le(self.next.0);
+        out.put_u64_le(self.time.0);
+        out.put_u8(self.is_parked.into());
+        out.put_u32_le(self.attempts);
+        if let Some(wait) = self.wait {
+            out.put_u64_le(wait.until.0);
+            out.put_u32_le(wait.blamed);
+            out.put_u8(wait.expiries);
+        }
+        out.put_slice(self.error.as_bytes());
+        out.into()
+    }
+
+    pub(super) fn decode(mut from: &[u8]) -> Option<Self> {
+        let mut row = Self::decode_start(&mut from)?;
+        str::from_utf8(from).ok()?.clone_into(&mut row.error);
+        Some(row)
+    }
+
+    pub(super) fn decode_with_wait(mut from: &[u8]) -> Option<Self> {
+        let mut row = Self::decode_start(&mut from)?;
+        row.wait = Some(Wait {
+            until: UnixMicros(from.try_get_u64_le().ok()?),
+            blamed: from.try_get_u32_le().ok()?,
+            expiries: from.try_get_u8().ok()?,
+        });
+        str::from_utf8(from).ok()?.clone_into(&mut row.error);
+        Some(row)
+    }
+
+    /// Decodes the fields before the wait.
+    fn decode_start(from: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            next: OperationIndex(from.try_get_u64_le().ok().filter(|next| *next > 0)?),
+            time: UnixMicros(from.try_get_u64_le().ok()?),
+            is_parked: from.try_get_u8().ok()? != 0,
+            attempts: from.try_get_u32_le().ok()?,
+            wait: None,
+            error: String::new(),
+        })
+    }
+}
+
+impl Lease {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        put_short_text(&self.token, &mut out);
+        put_short_text(self.worker.as_str(), &mut out);
+        out.put_u64_le(self.pull);
+        out.put_u64_le(self.since.0);
+        out.put_u64_le(milliseconds(self.timeout));
+        out.put_u64_le(self.emptied_at.map_or(0, |index| index.0));
+        let mut previous = 0;
+        for index in &self.operations {
+            encode_varint(index.0 - previous, &mut out);
+            previous = index.0;
+        }
+        out.into()
+    }
+
+    pub(super) fn decode(mut from: &[u8]) -> Option<Self> {
+        let mut lease = Self {
+            token: get_short_text(&mut from)?.to_owned(),
+            worker: WorkerName::parse(get_short_text(&mut from)?).ok()?,
+            pull: from.try_get_u64_le().ok()?,
+            since: UnixMicros(from.try_get_u64_le().ok()?),
+            timeout: Duration::from_millis(from.try_get_u64_le().ok()?),
+            emptied_at: Some(OperationIndex(from.try_get_u64_le().ok()?)).filter(|index| index.0 > 0),
+            operations: Vec::new(),
+        };
+        let mut index = 0_u64;
+        while !from.is_empty() {
+            let distance = decode_varint(&mut from).ok().filter(|distance| *distance > 0)?;
+            index = index.checked_add(distance)?;
+            lease.operations.push(OperationIndex(index));
+        }
+        LEASE_TIMEOUTS.contains(&lease.timeout).then_some(lease)
+    }
+}
+
+impl Update {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        put_short_text(self.worker.as_str(), &mut out);
+        out.extend(self.filter.encode_to_vec());
+        out.into()
+    }
+
+    pub(super) fn decode(mut from: &[u8]) -> Option<Self> {
+        Some(Self {
+            worker: WorkerName::parse(get_short_text(&mut from)?).ok()?,
+            filter: filter::checked(&ConsumerFilter::decode(from).ok()?).ok()?,
+        })
+    }
+}
+
+fn put_short_text(text: &str, out: &mut Vec<u8>) {
+    out.put_u8(u8::try_from(text.len()).expect("tokens and names of workers are short"));
+    out.put_slice(text.as_bytes());
+}
+
+fn get_short_text<'a>(from: &mut &'a [u8]) -> Option<&'a str> {
+    let length = from.try_get_u8().ok()?;
+    let (text, rest) = from.split_at_checked(length.into())?;
+    *from = rest;
+    str::from_utf8(text).ok()
+}
