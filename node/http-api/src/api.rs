@@ -50,7 +50,7 @@ GET  /v1/status            the status of this node
 GET  /openapi.json         all parameters and responses
 
 PUT  /v1/consumers/NAME         create a consumer, such as {\"start\": \"first\"}; also GET and DELETE
-POST /v1/consumers/NAME/pull    lease its next operations; ?leases=N&max=N&wait=20s
+POST /v1/consumers/NAME/pull    lease its next operations; ?leases=N&max=N&wait=20s, and the header Raftlog-Worker: NAME
 POST /v1/consumers/NAME/ack     end leases: {\"acks\": [{\"token\": TOKEN}]}
 GET  /v1/consumers/NAME/queues  list its open queues; POST to retry, drop or reset instead of queues changes them
 GET  /v1/consumers              list the consumers

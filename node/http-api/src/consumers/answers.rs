@@ -25,7 +25,14 @@ struct LeaseJson<'a> {
     token: &'a str,
     subject: &'a str,
     attempt: u32,
+    lease_timeout: Millis,
     operations: Vec<OperationJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct FilterJson<'a> {
+    subjects: &'a [String],
+    prefixes: &'a [String],
 }
 
 /// The answers that have lists. Unlike `json!`, they keep the order of members, and copy nothing.
@@ -63,7 +70,11 @@ pub(super) fn response(answer: &ConsumerResponse) -> Response {
             consumers: it.consumers.iter().map(ConsumerJson).collect(),
         },
         ConsumerResponse::Pull(it) => List::Leases {
-            leases: it.leases.iter().map(LeaseJson::of).collect(),
+            leases: it
+                .leases
+                .iter()
+                .map(|lease| LeaseJson::of(lease, Millis(it.lease_timeout_milliseconds)))
+                .collect(),
         },
         ConsumerResponse::Queues(it) => List::Queues {
             queues: it.queues.iter().map(QueueJson).collect(),
@@ -74,11 +85,12 @@ pub(super) fn response(answer: &ConsumerResponse) -> Response {
 }
 
 impl<'a> LeaseJson<'a> {
-    fn of(lease: &'a v1::Lease) -> Self {
+    fn of(lease: &'a v1::Lease, lease_timeout: Millis) -> Self {
         Self {
             token: &lease.token,
             subject: &lease.subject,
             attempt: lease.attempt,
+            lease_timeout,
             operations: lease.operations.iter().map(OperationJson).collect(),
         }
     }
@@ -107,6 +119,14 @@ impl Serialize for ConsumerJson<'_> {
             v1::ConsumerStall::TooManyQueues => Some("TOO_MANY_QUEUES"),
         };
         let filter = settings.filter.clone().unwrap_or_default();
+        let attempt_timeout = settings
+            .attempt_timeout_milliseconds
+            .filter(|timeout| *timeout > 0);
+        let causes = self.0.causes.clone().unwrap_or_default();
+        let unserved = causes.unserved.as_ref().map(|entries| FilterJson {
+            subjects: &entries.subjects,
+            prefixes: &entries.prefixes,
+        });
         let mut object = serializer.serialize_map(None)?;
         object.serialize_entry("name", &self.0.name)?;
         object.serialize_entry("subjects", &filter.subjects)?;
@@ -117,9 +137,11 @@ impl Serialize for ConsumerJson<'_> {
         object.serialize_entry("backoff_min", &Millis(settings.backoff_min_milliseconds()))?;
         object.serialize_entry("backoff_max", &Millis(settings.backoff_max_milliseconds()))?;
         object.serialize_entry("max_attempts", &settings.max_attempts())?;
+        object.serialize_entry("attempt_timeout", &attempt_timeout.map(Millis))?;
         object.serialize_entry("owner", settings.owner())?;
         object.serialize_entry("position", &status.position)?;
         object.serialize_entry("pending", &status.pending)?;
+        object.serialize_entry("pending_unparked", &status.pending_unparked)?;
         let oldest = Some(status.oldest_pending_index).filter(|index| *index > 0);
         object.serialize_entry("oldest_pending_index", &oldest)?;
         object.serialize_entry("oldest_pending_time", &Time(status.oldest_pending_time_micros))?;
@@ -130,6 +152,11 @@ impl Serialize for ConsumerJson<'_> {
         object.serialize_entry("waiting_pulls", &status.waiting_pulls)?;
         object.serialize_entry("last_pull_time", &Time(status.last_pull_time_micros))?;
         object.serialize_entry("stalled", &stalled)?;
+        object.serialize_entry("failing", &status.failing)?;
+        object.serialize_entry("oldest_failing", &causes.oldest_failing.as_ref().map(QueueJson))?;
+        object.serialize_entry("longest_leased", &causes.longest_leased.as_ref().map(QueueJson))?;
+        object.serialize_entry("unserved_queues", &status.unserved_queues)?;
+        object.serialize_entry("unserved", &unserved)?;
         object.end()
     }
 }
@@ -150,9 +177,17 @@ impl Serialize for QueueJson<'_> {
         object.serialize_entry("state", state)?;
         object.serialize_entry("attempts", &self.0.attempts)?;
         object.serialize_entry("error", &self.0.error)?;
+        object.serialize_entry("worker", &unless_empty(&self.0.worker))?;
+        object.serialize_entry("leased_since", &Time(self.0.leased_since_micros))?;
+        object.serialize_entry("waits_for", &unless_empty(&self.0.waits_for))?;
+        object.serialize_entry("suspect", &self.0.suspect)?;
         if self.0.out_of_range {
             object.serialize_entry("out_of_range", &true)?;
         }
         object.end()
     }
+}
+
+fn unless_empty(name: &str) -> Option<&str> {
+    (!name.is_empty()).then_some(name)
 }

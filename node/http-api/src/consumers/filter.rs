@@ -1,4 +1,4 @@
-//! The filter in a declaration. An empty filter selects every subject, so a null must not lead to it by accident.
+//! The filter in a declaration or a pull. An empty filter selects every subject, so a null must not lead to it by accident.
 
 use raftlog_proto::{FILTERS_MAX, v1};
 use serde::{Deserialize, Deserializer};

@@ -97,7 +97,7 @@ pub(crate) static ROUTES: [Route; 10] = [
     Route {
         method: Method::GET,
         path: "/v1/consumers/{name}/queues",
-        parameters: &["state", "after", "limit", "timeout"],
+        parameters: &["state", "failing", "after", "limit", "timeout"],
         rpc: "/raftlog.v1.Consumers/ListQueues",
         body_max: None,
         call: requests::queues,
@@ -166,6 +166,7 @@ async fn answer(
             None => Bytes::new(),
         };
         let call = (route.call)(name, &parameters, body)?;
+        let call = requests::with_worker(call, &request.headers)?;
         Ok::<_, Problem>(shared.backend.consumers(client, call, timeout).await?)
     };
     let answer = pass
@@ -197,6 +198,7 @@ pub(crate) fn fuzz(request: &axum::http::request::Parts, body: &Bytes) -> bool {
         let parse = |parameters| (route.call)(name(&request.uri)?, &parameters, body.clone());
         Parameters::of(&request.uri, route.parameters)
             .and_then(parse)
+            .and_then(|call| requests::with_worker(call, &request.headers))
             .is_ok()
             && route.body_max.is_some()
     });

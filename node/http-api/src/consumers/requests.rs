@@ -1,5 +1,6 @@
-//! Makes a call from the name, the parameters and the body of a request. The service checks what the values mean.
+//! Makes a call from the name, the parameters, the headers and the body of a request. The service checks what the values mean.
 
+use axum::http::HeaderMap;
 use bytes::Bytes;
 use raftlog_proto::v1;
 use raftlog_proto::v1::consumer_call::Request as Call;
@@ -11,6 +12,7 @@ use crate::parameters::{Parameters, wrong};
 use crate::problem::Problem;
 use crate::strict::{self, List, Object};
 
+const WORKER_HEADER: &str = "raftlog-worker";
 const ACKS_MAX: usize = 4_096;
 /// Maximum number of subjects or indexes in a command.
 const SELECTED_MAX: usize = 10_000;
@@ -34,6 +36,7 @@ struct Settings {
     backoff_min: Option<Millis>,
     backoff_max: Option<Millis>,
     max_attempts: Option<u32>,
+    attempt_timeout: Option<Millis>,
     owner: Option<String>,
     update: Option<bool>,
 }
@@ -63,22 +66,36 @@ pub(super) fn declare(name: String, parameters: &Parameters<'_>, body: Bytes) ->
         backoff_max_milliseconds: given.backoff_max.map(|it| it.0),
         max_attempts: given.max_attempts,
         owner: given.owner,
+        attempt_timeout_milliseconds: given.attempt_timeout.map(|it| it.0),
     };
     Ok(Call::Declare(v1::DeclareConsumerRequest {
         name,
         settings: Some(settings),
         update: parameters.flag("update")? || given.update == Some(true),
+        worker: String::new(),
     }))
 }
 
 pub(super) fn pull(name: String, parameters: &Parameters<'_>, body: Bytes) -> Parsed {
-    #[derive(Deserialize)]
+    #[derive(Default, Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Nothing {}
-
-    if !body.is_empty() {
-        strict::parse::<Nothing>(body, "empty, and leases, max and wait are parameters in the URL")?;
+    struct Pull {
+        #[serde(default)]
+        subjects: FilterList,
+        #[serde(default)]
+        prefixes: FilterList,
+        number: Option<u64>,
+        last_answered: Option<u64>,
     }
+
+    let given: Pull = if body.is_empty() {
+        Pull::default()
+    } else {
+        strict::parse(
+            body,
+            r#"empty or a filter such as {"prefixes": ["orders/"]}, and leases, max and wait are parameters in the URL"#,
+        )?
+    };
     let wait = parameters.text("wait")?;
     let wait = wait.map(|text| Millis::parse(text).ok_or_else(|| wrong("wait", DURATION)));
     Ok(Call::Pull(v1::PullRequest {
@@ -87,7 +104,36 @@ pub(super) fn pull(name: String, parameters: &Parameters<'_>, body: Bytes) -> Pa
         max_operations: count(parameters, "max")?,
         wait_milliseconds: wait.transpose()?.map(|it| it.0),
         max_bytes: PULLED_BYTES_MAX,
+        worker: String::new(),
+        filter: filter::of(given.subjects, given.prefixes)?,
+        number: given.number.unwrap_or_default(),
+        last_answered: given.last_answered.unwrap_or_default(),
     }))
+}
+
+/// Adds the name of the worker to a declaration or a pull. Other calls ignore the header, so a worker may send it with every request.
+pub(super) fn with_worker(mut call: Call, headers: &HeaderMap) -> Parsed {
+    match &mut call {
+        Call::Declare(request) => request.worker = worker(headers)?,
+        Call::Pull(request) => request.worker = worker(headers)?,
+        _ => {}
+    }
+    Ok(call)
+}
+
+/// The name of the worker; empty if it gives none.
+fn worker(headers: &HeaderMap) -> Result<String, Problem> {
+    let mut values = headers.get_all(WORKER_HEADER).iter();
+    let name = match (values.next(), values.next()) {
+        (None, _) => Some(""),
+        (Some(only), None) => only.to_str().ok(),
+        (Some(_), Some(_)) => None,
+    };
+    name.map(str::to_owned).ok_or_else(|| {
+        Problem::invalid(
+            "the header Raftlog-Worker has to be given once, with up to 64 printable ASCII characters",
+        )
+    })
 }
 
 /// The value of a parameter that is at least 1. Without the parameter it is 0, for which the service uses its default.
@@ -151,6 +197,7 @@ pub(super) fn queues(name: String, parameters: &Parameters<'_>, _: Bytes) -> Par
         state: state.into(),
         after_index: parameters.int64("after", 0)?.unwrap_or(0),
         limit: count(parameters, "limit")?,
+        failing: parameters.flag("failing")?,
     }))
 }
 
@@ -160,13 +207,15 @@ pub(super) fn retry(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {
     struct Retry {
         subjects: Option<List<String, SELECTED_MAX>>,
         all: Option<bool>,
+        force: Option<bool>,
     }
 
-    let Retry { subjects, all } = strict::parse(body, r#"{"subjects": [...]} or {"all": true}"#)?;
+    let Retry { subjects, all, force } = strict::parse(body, r#"{"subjects": [...]} or {"all": true}"#)?;
     Ok(Call::Retry(v1::RetryQueuesRequest {
         name,
         subjects: subjects.unwrap_or_default().0,
         all: all.unwrap_or_default(),
+        force: force.unwrap_or_default(),
     }))
 }
 
@@ -175,12 +224,18 @@ pub(super) fn drop_operations(name: String, _: &Parameters<'_>, body: Bytes) -> 
     #[serde(deny_unknown_fields)]
     struct Dropped {
         indexes: List<u64, SELECTED_MAX>,
+        force: Option<bool>,
     }
 
     let Dropped {
         indexes: List(indexes),
+        force,
     } = strict::parse(body, r#"a list such as {"indexes": [7]}"#)?;
-    Ok(Call::Drop(v1::DropOperationsRequest { name, indexes }))
+    Ok(Call::Drop(v1::DropOperationsRequest {
+        name,
+        indexes,
+        force: force.unwrap_or_default(),
+    }))
 }
 
 pub(super) fn reset(name: String, _: &Parameters<'_>, body: Bytes) -> Parsed {

@@ -46,12 +46,16 @@ raftlog_metrics::declare! {
         position: Family<Labels<1>, Gauge> = "raftlog_consumer_position",
         /// On the leader, by consumer: operations that are not done; absent until they are counted
         pending: Family<Labels<1>, Gauge> = "raftlog_consumer_pending_operations",
+        /// On the leader, by consumer: operations that are not done and not in parked queues, for autoscalers; absent until they are counted
+        pending_unparked: Family<Labels<1>, Gauge> = "raftlog_consumer_pending_unparked",
         /// On the leader, by consumer: the oldest operation that is not done; 0 if there is none
         oldest_index: Family<Labels<1>, Gauge> = "raftlog_consumer_oldest_pending_index",
         /// On the leader, by consumer: the age of the oldest operation that is not done; 0 if there is none, and absent if its time is unknown
         oldest_age: Family<Labels<1>, Fraction> = "raftlog_consumer_oldest_pending_age_seconds",
         /// On the leader, by consumer: open queues, by state `ready`, `leased`, `waiting` or `parked`
         queues: Family<Labels<2>, Gauge> = "raftlog_consumer_queues",
+        /// On the leader, by consumer: queues that are not parked, and have failed attempts or an error, or wait for a worker that hangs
+        failing_queues: Family<Labels<1>, Gauge> = "raftlog_consumer_failing_queues",
         /// On the leader, by consumer: pulls that wait for a lease
         waiting_pulls: Family<Labels<1>, Gauge> = "raftlog_consumer_waiting_pulls",
         /// On the leader, by consumer: time since the last pull, or since this leader serves the consumer; 0 while a pull waits
@@ -127,6 +131,8 @@ impl PerConsumer {
         for (family, value) in [
             (&self.position, status.map(|it| it.position)),
             (&self.pending, status.and_then(|it| it.pending)),
+            (&self.pending_unparked, status.and_then(|it| it.pending_unparked)),
+            (&self.failing_queues, status.map(|it| it.failing.into())),
             (&self.oldest_index, status.map(|it| it.oldest_pending_index)),
             (&self.waiting_pulls, status.map(|it| it.waiting_pulls.into())),
         ] {

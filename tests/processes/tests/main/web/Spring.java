@@ -36,13 +36,13 @@ public class Spring {
     }
 
     static void consume(DefaultApi api) {
-        var declared = api.declareConsumer("c", new ConsumerSettings().addPrefixesItem("a/").start("first"), null, null);
+        var declared = api.declareConsumer("c", new ConsumerSettings().addPrefixesItem("a/").start("first"), null, null, "spring");
         System.out.printf("declared %s %s%n", declared.getStart(), declared.getPrefixes());
-        var updated = api.declareConsumer("c", new ConsumerSettings().maxAttempts(3L), true, null);
+        var updated = api.declareConsumer("c", new ConsumerSettings().maxAttempts(3L), true, null, null);
         System.out.printf("updated %d %s%n", updated.getMaxAttempts(), updated.getPrefixes());
 
         for (var ack : List.of(new Acknowledgement().doneThrough(1L), new Acknowledgement())) {
-            var lease = api.pullLeases("c", null, 2L, null).getLeases().get(0);
+            var lease = api.pullLeases("c", null, 2L, null, "spring", new PullOptions().addPrefixesItem("a/")).getLeases().get(0);
             System.out.printf("leased %d%n", lease.getOperations().get(0).getIndex());
             api.acknowledgeLeases("c", new Acknowledgements().addAcksItem(ack.token(lease.getToken())), null);
         }
