@@ -1,4 +1,4 @@
-// Shows how far each consumer is behind, whether anybody pulls, and its oldest parked queues with their errors.
+// Shows how far each consumer is behind, whether anybody pulls, its oldest parked queues with their errors, and what else holds it up.
 
 import { find, make, write } from './dom.js';
 import { count, number } from './words.js';
@@ -13,14 +13,23 @@ function parkedQueue(queue) {
   return item;
 }
 
-function showParked(list, consumer) {
+function cause(line) {
+  const item = make('li');
+  const text = make('bdi', 'cause', line);
+  text.title = line;
+  item.append(text);
+  return item;
+}
+
+function showDetails(list, consumer) {
   // Elements that stay keep a selection.
-  const shown = JSON.stringify([consumer.parked, consumer.parked_queues]);
+  const shown = JSON.stringify([consumer.parked, consumer.parked_queues, consumer.causes]);
   if (list.dataset.shown === shown) return;
   list.dataset.shown = shown;
   list.replaceChildren(...consumer.parked_queues.map(parkedQueue));
   const others = consumer.parked - consumer.parked_queues.length;
   if (others > 0) list.append(make('li', 'quiet', `${count(others, 'parked queue')} not shown`));
+  list.append(...consumer.causes.map(cause));
 }
 
 export function showConsumers({ consumers, consumers_unchecked: unchecked }) {
@@ -35,10 +44,10 @@ export function showConsumers({ consumers, consumers_unchecked: unchecked }) {
     list.append(item);
   }
   consumers.forEach((consumer, position) => {
-    const [name, summary, parked] = list.children[position].children;
+    const [name, summary, details] = list.children[position].children;
     write(name, consumer.name);
     name.className = consumer.has_problem ? 'bad' : '';
     write(summary, consumer.summary.replaceAll('; ', ' · '));
-    showParked(parked, consumer);
+    showDetails(details, consumer);
   });
 }

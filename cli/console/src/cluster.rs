@@ -48,6 +48,8 @@ pub struct Consumer {
     pub parked: u32,
     /// The oldest of them.
     pub parked_queues: Vec<ParkedQueue>,
+    /// A line for each other thing that holds it up, such as its oldest failing queue. The lines have text of users.
+    pub causes: Vec<String>,
 }
 
 /// A parked queue of a consumer.

@@ -9,10 +9,7 @@ use raftlog_proto::v1::{Consumer, ListQueuesRequest, Queue, QueueState};
 use serde::{Serialize, Serializer};
 use tokio::task::JoinSet;
 
-use crate::{
-    common::Common,
-    text::{count, printable},
-};
+use crate::{common::Common, consumer_causes, text::count};
 
 /// Number of parked queues that are shown with each consumer.
 const PARKED_SHOWN_MAX: u32 = 3;
@@ -80,13 +77,14 @@ pub(crate) async fn with_parked(client: Client, consumer: Consumer) -> ObservedC
             state: QueueState::Parked.into(),
             after_index: 0,
             limit: PARKED_SHOWN_MAX,
+            failing: false,
         };
         observed.parked = client.list_queues(request).await.unwrap_or_default().queues;
     }
     observed
 }
 
-/// A line for each consumer, followed by indented lines for its parked queues.
+/// A line for each consumer, followed by indented lines for its parked queues and for what else holds it up.
 pub(crate) fn lines(consumers: &ConsumersView) -> Vec<String> {
     let mut lines = Vec::new();
     for observed in consumers.checked().unwrap_or_default() {
@@ -95,26 +93,15 @@ pub(crate) fn lines(consumers: &ConsumersView) -> Vec<String> {
             observed.consumer.name,
             observed.summary()
         ));
-        lines.extend(parked_lines(observed).iter().map(|line| format!("  {line}")));
+        let details = [parked_lines(observed), consumer_causes::lines(observed)].concat();
+        lines.extend(details.iter().map(|line| format!("  {line}")));
     }
     lines
 }
 
 /// A line for each parked queue that is shown, and one for the others.
 pub(crate) fn parked_lines(observed: &ObservedConsumer) -> Vec<String> {
-    let describe = |queue: &Queue| {
-        let mut line = format!("parked at operation {}", queue.index);
-        if !queue.subject.is_empty() {
-            line += &format!(" of {}", printable(queue.subject.as_bytes()));
-        }
-        if queue.attempts > 0 {
-            line += &format!(" after {}", count(queue.attempts.into(), "attempt"));
-        }
-        if !queue.error.is_empty() {
-            line += &format!(": {}", printable(queue.error.as_bytes()));
-        }
-        line
-    };
+    let describe = |queue: &Queue| format!("parked at {}", consumer_causes::failure(queue));
     let others = u64::from(observed.status().parked).saturating_sub(observed.parked.len() as u64);
     let others = (others > 0).then(|| format!("{} not shown", count(others, "parked queue")));
     observed.parked.iter().map(describe).chain(others).collect()

@@ -77,6 +77,8 @@ impl DeclarationFlags {
                 ..other
             }),
             update: self.update,
+            // Without a name, an update replaces the filter at once.
+            worker: String::new(),
         }
     }
 

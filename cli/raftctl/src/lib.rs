@@ -11,6 +11,7 @@ mod cluster_status;
 mod commands;
 mod common;
 mod console;
+mod consumer_causes;
 mod consumers;
 mod credentials;
 mod declaration;

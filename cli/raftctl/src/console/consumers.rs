@@ -9,7 +9,7 @@ use raftlog_proto::reason;
 use tokio::sync::Mutex;
 
 use super::operations;
-use crate::{common::Common, consumers};
+use crate::{common::Common, consumer_causes, consumers};
 
 /// Time limit for each call. The leader may count for half a second before it answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,5 +60,6 @@ pub(super) fn listed(observed: &ObservedConsumer) -> Consumer {
         has_problem: !observed.findings().is_empty(),
         parked: observed.status().parked,
         parked_queues: queues.collect(),
+        causes: consumer_causes::lines(observed),
     }
 }

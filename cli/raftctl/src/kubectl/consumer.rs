@@ -65,6 +65,10 @@ mod tests {
                 "consumer RaftConsumer/hook -o json drop 7",
                 "consumer -o json drop billing.hook 7",
             ),
+            (
+                "consumer raftconsumer/hook drop 7 --force",
+                "consumer drop billing.hook 7 --force",
+            ),
             ("consumer raftconsumers/hook list", "consumer list"),
         ] {
             let parsed = Arguments::parse(line.split(' ').map(OsString::from))

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use raftlog_proto::v1::{ConsumerSettings, ConsumerStart, DeclareConsumerRequest, QueueState};
 
@@ -25,14 +26,14 @@ pub(super) enum ConsumerCommand {
     ///
     /// If the consumer exists, --start is ignored, and settings that are not given stay. So the command can be repeated.
     Add(Box<AddArgs>),
-    /// List the consumers, with their pending operations and their last pull
+    /// List the consumers, with their pending operations, their last pull, and what holds them up
     List,
     /// Show the settings and the status of a consumer, and what is wrong with it
     Show {
         /// Name of the consumer
         name: String,
     },
-    /// List the open queues of a consumer with their errors, the oldest first
+    /// List the open queues of a consumer with their errors and their workers, the oldest first
     ///
     /// A queue is open while a worker has it, while it waits after a failure, or while it is parked. Subjects that no worker has reached
     /// yet are not listed.
@@ -42,6 +43,9 @@ pub(super) enum ConsumerCommand {
         /// Only the queues in this state
         #[arg(long, value_enum, value_name = "STATE")]
         state: Option<State>,
+        /// Only the queues that are not parked, and have failed attempts or an error, or wait for a worker that hangs
+        #[arg(long)]
+        failing: bool,
     },
     /// Resume parked queues, and end the backoff of others
     ///
@@ -56,11 +60,15 @@ pub(super) enum ConsumerCommand {
         /// All queues that are parked or waiting
         #[arg(long, group = "queues")]
         all: bool,
+        /// Also end the running leases of these queues. Their handlers may go on beside the next attempts
+        #[arg(long)]
+        force: bool,
     },
     /// Count operations that have failed as done, so that their queues go on
     ///
     /// Each index has to be the next operation of a queue that has failed or is parked, so a repeated command drops nothing more. The
-    /// operations stay in the log, and other consumers still get them.
+    /// operations stay in the log, and other consumers still get them. If a worker has the queue, the next operation waits for the end of
+    /// its lease.
     #[command(group = ArgGroup::new("operations").required(true).multiple(true))]
     #[command(override_usage = "raftctl consumer drop NAME INDEX...")]
     Drop {
@@ -72,6 +80,9 @@ pub(super) enum ConsumerCommand {
         /// The same as a flag; may be repeated
         #[arg(long, value_name = "INDEX", group = "operations", value_parser = clap::value_parser!(u64).range(1..))]
         index: Vec<u64>,
+        /// Also drop operations that are leased and have not failed, and end the leases. Their handlers may go on beside the next ones
+        #[arg(long)]
+        force: bool,
     },
     /// Let a consumer begin again at another operation
     ///
@@ -105,6 +116,9 @@ pub(super) struct AddArgs {
     /// Park a queue after this many failed attempts of one operation; 0 for no limit [default: 0]
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
+    /// Fail an attempt that has made no progress for this long, instead of extending its lease; 0s for no limit [default: 0s]
+    #[arg(long, value_name = "DURATION", value_parser = attempt_timeout)]
+    pub(super) attempt_timeout: Option<Duration>,
     /// The client that may use the consumer, as `get` shows it as a submitter; another than you needs the permission admin [default: you]
     #[arg(long, value_name = "IDENTITY")]
     owner: Option<String>,
@@ -139,10 +153,24 @@ impl AddArgs {
             backoff_min_milliseconds: self.backoff_min.map(milliseconds),
             backoff_max_milliseconds: self.backoff_max.map(milliseconds),
             max_attempts: self.max_attempts,
+            attempt_timeout_milliseconds: self.attempt_timeout.map(milliseconds),
             owner: self.owner.clone(),
             ..ConsumerSettings::default()
         })
     }
+}
+
+/// Zero removes the limit, so no other value may be rounded to it.
+fn attempt_timeout(text: &str) -> anyhow::Result<Duration> {
+    if humantime::parse_duration(text).is_ok_and(|timeout| timeout.is_zero()) {
+        return Ok(Duration::ZERO);
+    }
+    let timeout = duration(text)?;
+    ensure!(
+        milliseconds(timeout) > 0,
+        "must be at least 1ms, or 0s for no limit"
+    );
+    Ok(timeout)
 }
 
 #[cfg(test)]
@@ -171,6 +199,11 @@ mod tests {
             ("retry m --all --subject a", false),
             ("drop m 1 2 --index 3 --index 4", true),
             ("drop m --index 3", true),
+            ("drop m 3 --force", true),
+            ("drop m --force", false),
+            ("retry m --force", false),
+            ("add m --attempt-timeout 500us", false),
+            ("add m --attempt-timeout 25h", false),
             ("drop m", false),
             ("drop 7", false),
             ("drop m 0", false),
@@ -191,6 +224,12 @@ mod tests {
             other => panic!("{line}: {other:?}"),
         };
         assert_eq!(settings("add m"), ConsumerSettings::default());
+        for (line, expected) in [
+            ("add m --attempt-timeout 0s", 0),
+            ("add m --attempt-timeout 2s", 2_000),
+        ] {
+            assert_eq!(settings(line).attempt_timeout_milliseconds, Some(expected));
+        }
         assert_eq!(
             settings("add m --all-subjects").filter,
             Some(ConsumerFilter::default())

@@ -1,13 +1,14 @@
 //! `consumer`: creates, shows and manages consumers. In JSON and YAML, each command prints the answer of the HTTP API.
 
 mod args;
+mod queues;
 mod render;
 
 use std::{collections::BTreeMap, io::Write as _};
 
-use raftlog_client::{Client, Error};
+use raftlog_client::Client;
 use raftlog_http_api::{ConsumerJson, QueueJson};
-use raftlog_proto::v1::{Consumer, ListQueuesRequest, Queue, QueueState, RetryQueuesRequest};
+use raftlog_proto::v1::{Consumer, ListQueuesRequest, QueueState, RetryQueuesRequest};
 use serde::Serialize;
 
 pub(crate) use self::args::ConsumerArgs;
@@ -25,38 +26,45 @@ pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(),
     let format = common.output;
     match arguments.command.clone() {
         ConsumerCommand::Add(add) => self::add(&client, format, &add).await,
-        ConsumerCommand::List => {
-            let all: Vec<_> = client
-                .list_consumers()
-                .await?
-                .into_iter()
-                .map(consumers::observed)
-                .collect();
-            let json: Vec<_> = all.iter().map(|it| ConsumerJson(&it.consumer)).collect();
-            let names: Vec<_> = all.iter().map(|it| it.consumer.name.clone()).collect();
-            let none = "There is no consumer that you may view; `raftctl consumer add NAME --start first` creates one";
-            print_list(
-                format,
-                ("consumers", &json),
-                || render::consumers(&all),
-                &names,
-                none,
-            )
-        }
+        ConsumerCommand::List => list(&client, format).await,
         ConsumerCommand::Show { name } => {
             let consumer = client.get_consumer(name).await?;
             let observed = consumers::with_parked(client, consumer).await;
             print_consumer(format, &observed.consumer, || render::consumer(&observed))
         }
-        ConsumerCommand::Queues { name, state } => {
-            let all = queues(&client, name, state.map_or(QueueState::Unspecified, Into::into)).await?;
+        ConsumerCommand::Queues { name, state, failing } => {
+            let request = ListQueuesRequest {
+                name,
+                state: state.map_or(QueueState::Unspecified, QueueState::from).into(),
+                failing,
+                ..ListQueuesRequest::default()
+            };
+            let all = queues::list(&client, request).await?;
             let json: Vec<_> = all.iter().map(QueueJson).collect();
             let indexes: Vec<String> = all.iter().map(|queue| queue.index.to_string()).collect();
-            let none = state.map_or("No queue is open", |_| "No queue is in this state");
+            let none = match (state, failing) {
+                (None, false) => "No queue is open",
+                (None, true) => "No queue is failing",
+                (Some(_), false) => "No queue is in this state",
+                (Some(_), true) => "No queue in this state is failing",
+            };
             print_list(format, ("queues", &json), || render::queues(&all), &indexes, none)
         }
-        ConsumerCommand::Retry { name, subjects, all } => {
-            let request = RetryQueuesRequest { name, subjects, all };
+        ConsumerCommand::Retry {
+            name,
+            subjects,
+            all,
+            force,
+        } => {
+            if force {
+                queues::check_force(&client, &name).await?;
+            }
+            let request = RetryQueuesRequest {
+                name,
+                subjects,
+                all,
+                force,
+            };
             let queues = client.retry_queues(request).await?;
             print_count(
                 format,
@@ -64,18 +72,20 @@ pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(),
                 format!("Retrying {}", count(queues.into(), "queue")),
             )
         }
-        ConsumerCommand::Drop { name, indexes, index } => {
+        ConsumerCommand::Drop {
+            name,
+            indexes,
+            index,
+            force,
+        } => {
             let mut indexes = [indexes, index].concat();
             indexes.sort_unstable();
             indexes.dedup();
-            let given = indexes.len();
-            let queues = client.drop_operations(&name, indexes).await?;
-            let mut line = format!("Dropped {}", count(queues.into(), "operation"));
-            if (queues as usize) < given {
-                line += &format!(
-                    " of {given}: only the next operation of a queue that has failed can be dropped; see `raftctl consumer queues {name}`"
-                );
-            }
+            let (queues, line) = if force {
+                queues::drop_by_force(&client, &name, indexes).await?
+            } else {
+                queues::drop_failed(&client, &name, indexes).await?
+            };
             print_count(format, queues, line)
         }
         ConsumerCommand::Reset { name, start } => {
@@ -96,6 +106,30 @@ pub(crate) async fn run(common: &Common, arguments: &ConsumerArgs) -> Result<(),
     }
 }
 
+async fn list(client: &Client, format: Format) -> Result<(), Failure> {
+    let all = client.list_consumers().await?;
+    let all: Vec<_> = all.into_iter().map(consumers::observed).collect();
+    let json: Vec<_> = all.iter().map(|it| ConsumerJson(&it.consumer)).collect();
+    let names: Vec<_> = all.iter().map(|it| it.consumer.name.clone()).collect();
+    let none =
+        "There is no consumer that you may view; `raftctl consumer add NAME --start first` creates one";
+    print_list(
+        format,
+        ("consumers", &json),
+        || render::consumers(&all),
+        &names,
+        none,
+    )?;
+    if format == Format::Table {
+        // Scripts rely on the columns of the table, and on one row for each consumer.
+        for note in all.iter().flat_map(render::notes) {
+            // A closed stderr does not matter.
+            let _ = writeln!(std::io::stderr(), "{note}");
+        }
+    }
+    Ok(())
+}
+
 async fn add(client: &Client, format: Format, arguments: &AddArgs) -> Result<(), Failure> {
     arguments.declaration.warn_of_wildcards();
     let request = arguments.request();
@@ -103,40 +137,25 @@ async fn add(client: &Client, format: Format, arguments: &AddArgs) -> Result<(),
     let answer = client.declare_consumer(request).await;
     let answer = answer.map_err(|error| arguments.declaration.failure(error))?;
     let consumer = answer.consumer.unwrap_or_default();
+    let settings = consumer.settings.as_ref();
+    let knows_attempt_timeout = settings.is_some_and(|it| it.attempt_timeout_milliseconds.is_some());
+    if arguments
+        .attempt_timeout
+        .is_some_and(|timeout| !timeout.is_zero())
+        && !knows_attempt_timeout
+    {
+        return Err(Failure::refused(format!(
+            "consumer {} has the other given settings, but no attempt timeout, which the leader's version does not know: upgrade all \
+             members, and repeat the command at feature level 5",
+            consumer.name
+        )));
+    }
     let event = match (answer.created, has_start) {
         (true, _) => "was created",
         (false, true) => "exists, so --start was ignored, and has the other given settings",
         (false, false) => "has the given settings",
     };
     print_consumer(format, &consumer, || render::changed(event, &consumer))
-}
-
-/// All pages. A queue that has made progress between two of them is in both, and the later counts.
-async fn queues(client: &Client, name: String, state: QueueState) -> Result<Vec<Queue>, Error> {
-    let mut request = ListQueuesRequest {
-        name,
-        state: state.into(),
-        after_index: 0,
-        // The most that a consumer has, so that only long subjects and errors make another page.
-        limit: 10_000,
-    };
-    let mut by_subject = BTreeMap::new();
-    loop {
-        let page = client.list_queues(request.clone()).await?;
-        let last = page.queues.last().map(|queue| queue.index);
-        by_subject.extend(
-            page.queues
-                .into_iter()
-                .map(|queue| (queue.subject.clone(), queue)),
-        );
-        match last.filter(|last| page.more && *last > request.after_index) {
-            Some(last) => request.after_index = last,
-            None => break,
-        }
-    }
-    let mut queues: Vec<Queue> = by_subject.into_values().collect();
-    queues.sort_by_key(|queue| queue.index);
-    Ok(queues)
 }
 
 fn print_consumer(

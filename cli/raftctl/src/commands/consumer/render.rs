@@ -1,11 +1,15 @@
-//! Consumers and queues as text for a terminal. Subjects, owners and errors are text of users, and are escaped.
+//! Consumers and queues as text for a terminal. Subjects, owners, errors and the names of workers are text of users, and are escaped.
 
 use std::time::Duration;
 
 use raftlog_health::{Finding, ObservedConsumer, words};
 use raftlog_proto::v1::{Consumer, ConsumerOrder, ConsumerSettings, Queue, QueueState};
 
-use crate::{consumers, output::table, text::printable};
+use crate::{
+    attributes, consumer_causes, consumers,
+    output::table,
+    text::{count, printable},
+};
 
 pub(super) fn consumers(all: &[ObservedConsumer]) -> String {
     let row = |observed: &ObservedConsumer| {
@@ -36,6 +40,22 @@ pub(super) fn consumers(all: &[ObservedConsumer]) -> String {
     table(&titles, all.iter().map(row).collect())
 }
 
+/// The lines about a consumer below the table of all.
+pub(super) fn notes(observed: &ObservedConsumer) -> Vec<String> {
+    let unparked = unparked(observed).map(|operations| format!("{operations} pending outside parked queues"));
+    let lines = unparked.into_iter().chain(consumer_causes::lines(observed));
+    lines
+        .map(|line| format!("Consumer {}: {line}", observed.consumer.name))
+        .collect()
+}
+
+/// The pending operations outside parked queues, if there are such queues.
+fn unparked(observed: &ObservedConsumer) -> Option<String> {
+    let status = observed.status();
+    let unparked = status.pending_unparked.filter(|_| status.parked > 0)?;
+    Some(count(unparked, "operation"))
+}
+
 pub(super) fn queues(all: &[Queue]) -> String {
     let row = |queue: &Queue| {
         let state = match queue.state() {
@@ -45,23 +65,48 @@ pub(super) fn queues(all: &[Queue]) -> String {
             QueueState::Parked => "parked",
             QueueState::Unspecified => "unknown",
         };
-        let error = if queue.out_of_range {
-            "OUT_OF_RANGE: no member has this operation".to_owned()
-        } else {
-            printable(queue.error.as_bytes())
-        };
         vec![
             queue.index.to_string(),
             or_dash(&queue.subject),
             state.to_owned(),
             queue.attempts.to_string(),
-            error,
+            last_column(queue),
         ]
     };
     table(
         &["INDEX", "SUBJECT", "STATE", "ATTEMPTS", "ERROR"],
         all.iter().map(row).collect(),
     )
+}
+
+/// The error of a queue, and in brackets its workers. Scripts rely on the columns, so the workers have none of their own.
+fn last_column(queue: &Queue) -> String {
+    let error = if queue.out_of_range {
+        "OUT_OF_RANGE: no member has this operation".to_owned()
+    } else {
+        printable(queue.error.as_bytes())
+    };
+    let mut details = Vec::new();
+    if !queue.worker.is_empty() {
+        details.push(format!("worker {}", printable(queue.worker.as_bytes())));
+    }
+    if let Some(since) = attributes::time(queue.leased_since_micros) {
+        details.push(format!("leased since {since}"));
+    }
+    if !queue.waits_for.is_empty() {
+        details.push(format!(
+            "waits for worker {}",
+            printable(queue.waits_for.as_bytes())
+        ));
+    }
+    if queue.suspect {
+        details.push("suspect".to_owned());
+    }
+    if details.is_empty() {
+        return error;
+    }
+    let separator = if error.is_empty() { "" } else { " " };
+    format!("{error}{separator}[{}]", details.join(", "))
 }
 
 /// The settings, the status, and a paragraph for each finding.
@@ -75,6 +120,9 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
     let backoff_min = settings.backoff_min_milliseconds();
     let backoff_max = settings.backoff_max_milliseconds();
     let attempts = Some(settings.max_attempts()).filter(|attempts| *attempts > 0);
+    let attempt_timeout = settings
+        .attempt_timeout_milliseconds
+        .filter(|timeout| *timeout > 0);
     let facts = [
         ("Name", observed.consumer.name.clone()),
         ("Filter", filter(&settings)),
@@ -88,17 +136,30 @@ pub(super) fn consumer(observed: &ObservedConsumer) -> String {
             "Max attempts",
             attempts.map_or("no limit".to_owned(), |attempts| attempts.to_string()),
         ),
+        (
+            "Attempt timeout",
+            attempt_timeout.map_or("no limit".to_owned(), duration),
+        ),
         ("Owner", or_dash(settings.owner())),
         ("Position", observed.status().position.to_string()),
         ("Status", observed.summary()),
     ];
-    let facts = facts.into_iter().map(|(name, value)| (format!("{name}:"), value));
-    let parked = consumers::parked_lines(observed)
-        .into_iter()
-        .map(|line| (String::new(), line));
+    let labelled = |(name, value): (&str, String)| (format!("{name}:"), value);
+    let details = [
+        consumers::parked_lines(observed),
+        consumer_causes::obstacles(observed),
+    ]
+    .concat();
+    let further = [
+        unparked(observed).map(|operations| ("Not parked", operations)),
+        consumer_causes::longest_lease(observed).map(|lease| ("Longest lease", lease)),
+    ];
     let lines: Vec<String> = facts
-        .chain(parked)
-        .map(|(name, value)| format!("{name:<15}{value}"))
+        .into_iter()
+        .map(labelled)
+        .chain(details.into_iter().map(|line| (String::new(), line)))
+        .chain(further.into_iter().flatten().map(labelled))
+        .map(|(name, value)| format!("{name:<17}{value}"))
         .collect();
     let mut paragraphs = vec![lines.join("\n")];
     paragraphs.extend(observed.findings().iter().map(Finding::render));
@@ -113,16 +174,11 @@ pub(super) fn changed(event: &str, consumer: &Consumer) -> String {
 
 fn filter(settings: &ConsumerSettings) -> String {
     let filter = settings.filter.clone().unwrap_or_default();
-    let subjects = filter.subjects.iter().map(|subject| ("subject", subject));
-    let prefixes = filter.prefixes.iter().map(|prefix| ("prefix", prefix));
-    let parts = subjects
-        .chain(prefixes)
-        .map(|(kind, text)| format!("{kind} {}", printable(text.as_bytes())));
-    let parts: Vec<String> = parts.collect();
-    if parts.is_empty() {
+    let entries = consumer_causes::entries(&filter);
+    if entries.is_empty() {
         "all subjects that do not begin with $".to_owned()
     } else {
-        parts.join(", ")
+        entries
     }
 }
 

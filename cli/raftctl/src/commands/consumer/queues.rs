@@ -1,0 +1,109 @@
+//! Lists the queues of a consumer, and drops their operations.
+
+use std::collections::BTreeMap;
+
+use raftlog_client::{Client, Error};
+use raftlog_proto::v1::{ListQueuesRequest, Queue, QueueState};
+
+use crate::{failure::Failure, text::count};
+
+/// The most that a consumer has, so that only long subjects and errors make another page.
+const PAGE_QUEUES: u32 = 10_000;
+
+/// All pages. A queue that has made progress between two of them is in both, and the later counts.
+pub(super) async fn list(client: &Client, mut request: ListQueuesRequest) -> Result<Vec<Queue>, Error> {
+    request.limit = PAGE_QUEUES;
+    let mut by_subject = BTreeMap::new();
+    loop {
+        let page = client.list_queues(request.clone()).await?;
+        let last = page.queues.last().map(|queue| queue.index);
+        by_subject.extend(
+            page.queues
+                .into_iter()
+                .map(|queue| (queue.subject.clone(), queue)),
+        );
+        match last.filter(|last| page.more && *last > request.after_index) {
+            Some(last) => request.after_index = last,
+            None => break,
+        }
+    }
+    let mut queues: Vec<Queue> = by_subject.into_values().collect();
+    if request.failing {
+        // Version 0.3.0 lists the other queues too.
+        queues.retain(is_failing);
+    }
+    queues.sort_by_key(|queue| queue.index);
+    Ok(queues)
+}
+
+fn is_failing(queue: &Queue) -> bool {
+    let has_cause = queue.attempts > 0 || !queue.error.is_empty() || !queue.waits_for.is_empty();
+    has_cause && queue.state() != QueueState::Parked
+}
+
+/// Fails if the leader would ignore `--force`.
+pub(super) async fn check_force(client: &Client, name: &str) -> Result<(), Failure> {
+    if client.get_consumer(name).await?.causes.is_none() {
+        return Err(Failure::refused(format!(
+            "cannot end a lease of consumer {name}: the leader's version has no --force; upgrade all members, or stop the worker"
+        )));
+    }
+    Ok(())
+}
+
+/// Drops the operations that have failed. Returns their number, and a line for a reader.
+pub(super) async fn drop_failed(
+    client: &Client,
+    name: &str,
+    indexes: Vec<u64>,
+) -> Result<(u32, String), Failure> {
+    let given = indexes.len();
+    // After the drop, the queue has another index.
+    let leased = first_leased(client, name, &indexes).await;
+    let dropped = client.drop_operations(name, indexes).await?;
+    let mut line = summary(name, dropped, given, "has failed");
+    if let Some(index) = leased {
+        line += &format!(
+            "\nA worker has the lease of operation {index}, and its queue waits for that attempt; if the handler hangs, run `raftctl \
+             consumer drop {name} {index} --force`"
+        );
+    }
+    Ok((dropped, line))
+}
+
+/// Drops the operations that have failed or are leased, and ends their leases. Returns their number, and a line for a reader.
+pub(super) async fn drop_by_force(
+    client: &Client,
+    name: &str,
+    indexes: Vec<u64>,
+) -> Result<(u32, String), Failure> {
+    let given = indexes.len();
+    check_force(client, name).await?;
+    let dropped = client.force_drop_operations(name, indexes).await?;
+    Ok((dropped, summary(name, dropped, given, "has failed or is leased")))
+}
+
+/// The first of these operations with which a running lease begins. It is only for a hint, so an error counts as none.
+async fn first_leased(client: &Client, name: &str, indexes: &[u64]) -> Option<u64> {
+    let request = ListQueuesRequest {
+        name: name.to_owned(),
+        state: QueueState::Leased.into(),
+        ..ListQueuesRequest::default()
+    };
+    let leased = list(client, request).await.ok()?;
+    // Version 0.3.0 gives no time, and neither keeps a lease at a drop nor has `--force`.
+    let timed = leased.iter().filter(|queue| queue.leased_since_micros > 0);
+    timed
+        .map(|queue| queue.index)
+        .find(|index| indexes.contains(index))
+}
+
+fn summary(name: &str, dropped: u32, given: usize, condition: &str) -> String {
+    let mut line = format!("Dropped {}", count(dropped.into(), "operation"));
+    if (dropped as usize) < given {
+        line += &format!(
+            " of {given}: only the next operation of a queue that {condition} can be dropped; see `raftctl consumer queues {name}`"
+        );
+    }
+    line
+}
