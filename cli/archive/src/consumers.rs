@@ -1,7 +1,8 @@
 //! The tables of consumers in an archive, and their retention.
 //!
-//! A table is a format version, 1, followed by each consumer as [`Changes`] of an empty table. It has no errors of workers. It is stored
-//! in parts of [`PART_BYTES`], of which the last is shorter. The first part is written last, so it shows that the table is complete.
+//! A table is a format version, 1, followed by each consumer as [`Changes`] of an empty table. It has no errors of workers, and no
+//! leases, waits or updates. It is stored in parts of [`PART_BYTES`], of which the last is shorter. The first part is written last, so it
+//! shows that the table is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,6 +82,7 @@ pub(crate) async fn write(
     sighting: Sighting,
 ) -> Result<u64, Error> {
     clear_errors(&mut table.consumers);
+    table.consumers.values_mut().for_each(Stored::forget_workers);
     let mut encoded = vec![VERSION];
     for changes in changes(&table.consumers) {
         changes.encode(&mut encoded);

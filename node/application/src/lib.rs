@@ -56,6 +56,7 @@ mod subjects;
 pub mod table;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 pub use clock::{JUMP_WAIT_MAX, STEP_MAX};
 pub use replica::{Hooks, Replica, SUBJECTS_MAX, TICK_SUBJECT, Wake};

@@ -159,10 +159,15 @@ impl Rig {
                 // A restore rewrites a table in this way.
                 let consumers = stored::decode(&self.table);
                 assert_eq!(consumers.is_ok(), result.is_ok());
-                let consumers = consumers.unwrap_or_default();
+                let mut consumers = consumers.unwrap_or_default();
                 let changes = consumers.iter().map(|(name, stored)| stored.change(name, None));
                 let mut rewritten = Table::default();
                 rewritten.apply(&Changes(changes.collect()));
+                assert_eq!(stored::decode(&rewritten).as_ref(), Ok(&consumers));
+                // A recovery does this.
+                let changes = rewritten.changes_to_forget_workers();
+                rewritten.apply(&changes.unwrap_or_default());
+                consumers.values_mut().for_each(stored::Stored::forget_workers);
                 assert_eq!(stored::decode(&rewritten), Ok(consumers));
             }
             _ => {}
@@ -209,6 +214,7 @@ impl Rig {
                     self.reads.push(read);
                 }
                 Effect::Forget(generation) => self.reads.retain(|read| read.generation != generation),
+                Effect::Narrowed { .. } => {}
                 Effect::Checkpoint(checkpoint) => {
                     let is_empty_last = checkpoint.is_last && checkpoint.changes.0.is_empty();
                     assert!(is_empty_last || self.table.accepts(&checkpoint.changes));

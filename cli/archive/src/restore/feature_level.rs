@@ -4,9 +4,13 @@ use raftlog_raft::feature::FeatureLevel;
 
 use super::target::{MICROS_PER_MILLISECOND, Target};
 use crate::{
+    consumers::StoredConsumers,
     error::Error,
     level::{IMPLIED_MAX, Record, highest},
 };
+
+/// The level from which a consumer may have an attempt timeout.
+const ATTEMPT_TIMEOUTS: FeatureLevel = FeatureLevel::FINE_OWNERS;
 
 /// The level above [`IMPLIED_MAX`] of a cluster that is restored to the operation `index`, whose nearest snapshot has the level `of_snapshot`.
 pub(super) fn at(
@@ -23,6 +27,14 @@ pub(super) fn at(
         )));
     }
     Ok((level > IMPLIED_MAX).then_some(level))
+}
+
+/// The level above [`IMPLIED_MAX`] that the settings of these consumers need. Below it, their workers could not declare them.
+pub(super) fn of_consumers(consumers: &StoredConsumers) -> Option<FeatureLevel> {
+    let mut settings = consumers.values().map(|consumer| consumer.settings.to_wire());
+    settings
+        .any(|settings| settings.attempt_timeout_milliseconds() > 0)
+        .then_some(ATTEMPT_TIMEOUTS)
 }
 
 /// Whether the level is known to have been raised before the target, whose last operation is `index`. In doubt the answer is no: a

@@ -265,6 +265,8 @@ impl<'a> Restore<'a> {
             attributes_from,
         };
         restore.doubts = chosen.fit(restore.history_after(), index);
+        let of_consumers = chosen.consumers.as_ref().and_then(feature_level::of_consumers);
+        restore.level = restore.level.max(of_consumers);
         restore.consumers = chosen.consumers;
         Ok(restore)
     }

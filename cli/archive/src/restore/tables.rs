@@ -219,6 +219,8 @@ impl Chosen {
     pub(super) fn fit(&mut self, after: u64, last: u64) -> Doubts {
         let mut rewound = Vec::new();
         for (name, consumer) in self.consumers.iter_mut().flatten() {
+            // The table may be that of a snapshot, which is archived as the node has written it.
+            consumer.forget_workers();
             consumer.truncate(OperationIndex(last));
             if let Some(&position) = self
                 .rewinds

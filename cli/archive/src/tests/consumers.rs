@@ -1,13 +1,19 @@
 //! The tables of consumers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use prost::Message as _;
+use raftlog_application::entry::Payload;
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::table::{Change, Changes, Table};
-use raftlog_consumers::stored::{self, Row, Stored};
+use raftlog_consumers::WorkerName;
+use raftlog_consumers::stored::{self, Lease, Row, Stored, Update, Wait};
 use raftlog_proto::v1::{ConsumerFilter, ConsumerSettings, ConsumerStart, consumer_start::At};
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
+use raftlog_raft::membership::Configuration;
 use raftlog_time::UnixMicros;
 
 use super::attributes::{cluster, prepare, replay};
@@ -51,6 +57,7 @@ fn with_settings(settings: &ConsumerSettings, position: u64, parked: Option<u64>
         time: UnixMicros(1),
         is_parked: true,
         attempts: 2,
+        wait: None,
         error: "password=secret".into(),
     };
     Stored {
@@ -68,7 +75,7 @@ fn briefly(consumers: &StoredConsumers) -> Vec<Brief<'_>> {
 }
 
 /// Archives a snapshot and a table after the operations 12, 22 and 30.
-async fn archived(executor: &'static str, tables: [&[Brief<'_>]; 3]) -> (std::sync::Arc<Memory>, Store) {
+async fn archived(executor: &'static str, tables: [&[Brief<'_>]; 3]) -> (Arc<Memory>, Store) {
     let (objects, store) = store();
     for (index, table) in [12, 22, 30].into_iter().zip(tables) {
         let mut cluster = cluster(index, 8, executor);
@@ -121,6 +128,84 @@ async fn restored_consumers_skip_nothing_and_have_their_history() {
             );
         }
     }
+}
+
+/// A consumer with an attempt timeout, a parked queue, a wait, a lease and an update.
+fn with_workers() -> StoredConsumers {
+    let settings = ConsumerSettings {
+        attempt_timeout_milliseconds: Some(5_000),
+        ..Default::default()
+    };
+    let mut consumer = with_settings(&settings, 12, Some(3));
+    let wait = Wait {
+        until: UnixMicros(9),
+        blamed: 1,
+        expiries: 2,
+    };
+    let waiting = Row {
+        is_parked: false,
+        wait: Some(wait),
+        ..consumer.rows["a"].clone()
+    };
+    let worker = WorkerName::parse("worker").unwrap();
+    let lease = Lease {
+        token: "token".into(),
+        worker: worker.clone(),
+        pull: 1,
+        since: UnixMicros(1),
+        timeout: Duration::from_secs(30),
+        operations: vec![OperationIndex(3)],
+    };
+    consumer.rows.insert("b".into(), waiting);
+    consumer.leases.insert("b".into(), lease);
+    consumer.update = Some(Update {
+        worker,
+        filter: Arc::default(),
+    });
+    BTreeMap::from([(Arc::from("c"), consumer)])
+}
+
+fn without_workers() -> StoredConsumers {
+    let mut all = with_workers();
+    all.values_mut().for_each(Stored::forget_workers);
+    all
+}
+
+#[test]
+fn first_entry_of_a_new_cluster_forgets_leases_waits_and_updates() {
+    let before = ReplicatedState {
+        table: consumers::table(&with_workers()),
+        ..ReplicatedState::default()
+    };
+    let recovered = Payload::Recovered {
+        parent: ClusterId::new(7).unwrap(),
+        configuration: Configuration::default(),
+    };
+    let mut state = before.clone();
+    let undo = state.apply(&before.next_entry(LogIndex(1), Term(1), recovered));
+    assert_eq!(state.table, consumers::table(&without_workers()));
+    assert_eq!(state.table.changes_to_forget_workers(), None);
+    state.revert(undo);
+    assert_eq!(state, before);
+}
+
+#[tokio::test]
+async fn archived_table_has_no_workers_and_is_restored_at_the_level_of_its_settings() {
+    let (_, store) = store();
+    let mut cluster = cluster(12, 8, "log");
+    cluster.table = Some(Exported {
+        index: 12,
+        revision: 1,
+        consumers: with_workers(),
+    });
+    archive(&cluster, &store).await;
+    let mut expected = without_workers();
+    consumers::clear_errors(&mut expected);
+    let name = store.contents(CLUSTER).await.unwrap().tables[0];
+    assert_eq!(consumers::read(&store, CLUSTER, name).await.unwrap(), expected);
+    let (_, state) = replay(&prepare(&store, Target::Last).await).await;
+    assert_eq!(stored::decode(&state.table).unwrap(), expected);
+    assert!(state.feature_level > FeatureLevel::CONSUMERS);
 }
 
 #[tokio::test]

@@ -75,7 +75,7 @@ pub enum Payload {
     /// A checkpoint of consumers, from feature level 4 on.
     Table(Arc<table::Changes>),
     /// After a quorum was lost permanently, one member has started a new cluster from the entries that it held. The new
-    /// cluster begins here, with this configuration and without sessions.
+    /// cluster begins here, with this configuration, without sessions, and without the leases and waits of consumers.
     Recovered {
         /// The cluster whose log ends with the previous entry.
         parent: ClusterId,

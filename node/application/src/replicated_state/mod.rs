@@ -381,6 +381,10 @@ impl ReplicatedState {
                 let none = self.sessions.cleared();
                 let sessions = std::mem::replace(&mut self.sessions, none);
                 undo.recovered = Some(Box::new((sessions, self.parent.replace(parent))));
+                if let Some(changes) = self.table.changes_to_forget_workers() {
+                    self.table_revision += 1;
+                    undo.table = Some(Box::new(self.table.apply(&changes)));
+                }
             }
             Payload::FeatureLevel(level) => {
                 if !self.has_attributes() && *level >= FeatureLevel::ATTRIBUTES {

@@ -41,12 +41,12 @@ pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     ]
 }
 
-fn control(event: Event) -> Chunk {
+pub(super) fn control(event: Event) -> Chunk {
     let control = v1::ConsumersControl { event: Some(event) };
     Chunk::new(kind::CONTROL, replicator_says(Message::Consumers(control)))
 }
 
-fn call(request: Request) -> Chunk {
+pub(super) fn call(request: Request) -> Chunk {
     let call = v1::ConsumerCall {
         caller: Some(v1::ConsumerCaller {
             admin: true,
@@ -68,7 +68,7 @@ fn pull() -> Chunk {
 }
 
 /// Ends the leases of an input, from its first on.
-fn acknowledge(actions: &[LeaseAction]) -> Chunk {
+pub(super) fn acknowledge(actions: &[LeaseAction]) -> Chunk {
     let acks = actions
         .iter()
         .enumerate()
@@ -84,16 +84,16 @@ fn acknowledge(actions: &[LeaseAction]) -> Chunk {
     }))
 }
 
-fn operations() -> [Chunk; 4] {
+pub(super) fn operations() -> [Chunk; 4] {
     ["s/1", "s/2", "s/1", "s/3"].map(|subject| Chunk::new(kind::APPEND, subject))
 }
 
 /// The checkpoint that is uncommitted is committed, and the next is due.
-fn next_checkpoint() -> [Chunk; 2] {
+pub(super) fn next_checkpoint() -> [Chunk; 2] {
     [control(Event::Committed(true)), Chunk::new(kind::TIME, vec![2])]
 }
 
-fn start() -> Option<v1::ConsumerStart> {
+pub(super) fn start() -> Option<v1::ConsumerStart> {
     let at = Some(At::First(true));
     Some(v1::ConsumerStart { at })
 }
@@ -112,6 +112,7 @@ fn declared() -> Vec<u8> {
         name: NAME.into(),
         settings: Some(settings),
         update: true,
+        worker: String::new(),
     }));
     let acks = acknowledge(&[LeaseAction::Ack, LeaseAction::Park, LeaseAction::Nack]);
     input(
@@ -145,11 +146,13 @@ fn loaded() -> Vec<u8> {
         Request::Drop(v1::DropOperationsRequest {
             name: name(),
             indexes: vec![2],
+            force: false,
         }),
         Request::Retry(v1::RetryQueuesRequest {
             name: name(),
             subjects: vec!["s/3".into()],
             all: false,
+            force: false,
         }),
     ];
     input(
@@ -167,9 +170,9 @@ fn loaded() -> Vec<u8> {
     )
 }
 
-/// That table arrives as single values. Its operations are gone, so the owner resets the consumer, and then deletes it.
-fn values() -> Vec<u8> {
-    let values = table().0.into_iter().flat_map(|change| change.values);
+/// The chunks that load a table value by value.
+pub(super) fn single_values(table: Changes) -> Vec<Chunk> {
+    let values = table.0.into_iter().flat_map(|change| change.values);
     let values = values.map(|(key, value)| {
         let length = u8::try_from(key.len()).expect("the key is short");
         Chunk::new(
@@ -177,6 +180,11 @@ fn values() -> Vec<u8> {
             [&[length], &key[..], &value.unwrap_or_default()].concat(),
         )
     });
+    values.collect()
+}
+
+/// That table arrives as single values. Its operations are gone, so the owner resets the consumer, and then deletes it.
+fn values() -> Vec<u8> {
     let reset = call(Request::Reset(v1::ResetConsumerRequest {
         name: NAME.into(),
         start: start(),
@@ -185,7 +193,7 @@ fn values() -> Vec<u8> {
     input(
         &[
             &operations()[..],
-            &values.collect::<Vec<_>>(),
+            &single_values(table()),
             &[control(Event::Begin(2)), Chunk::new(kind::RETAIN, vec![5])],
             &[pull(), Chunk::new(kind::CANCEL, ""), reset],
             &next_checkpoint(),

@@ -3,6 +3,7 @@
 
 mod level_3;
 mod level_4;
+mod level_5;
 
 use std::path::Path;
 
@@ -65,6 +66,7 @@ fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     seeds.extend(entries());
     seeds.extend(level_3::seeds());
     seeds.extend(level_4::seeds());
+    seeds.extend(level_5::seeds());
     seeds
 }
 

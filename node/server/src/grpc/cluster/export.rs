@@ -1,4 +1,5 @@
-//! `ExportConsumers`: the committed table of consumers in pages, for archives.
+//! `ExportConsumers`: the committed table of consumers in pages, for archives. It lacks leases, waits and updates, which no restore
+//! continues, and which an archiver of version 0.3.0 would refuse.
 
 use raftlog_application::table::Changes;
 use raftlog_core::{CommittedTable, SnapshotRefusal};
@@ -34,7 +35,9 @@ fn page(committed: &CommittedTable, request: &v1::ExportConsumersRequest) -> v1:
     let (Changes(consumers), more) = if request.known_revision >= Some(committed.revision) {
         Default::default()
     } else {
-        committed.table.part_after(&request.after, PAGE_BYTES_MAX)
+        let mut table = committed.table.clone();
+        table.apply(&committed.table.changes_to_forget_workers().unwrap_or_default());
+        table.part_after(&request.after, PAGE_BYTES_MAX)
     };
     let encoded = consumers.into_iter().map(|consumer| {
         let mut encoded = Vec::new();

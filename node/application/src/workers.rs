@@ -1,0 +1,56 @@
+//! The values of the table that concern only the workers of the running cluster: leases, waits, and the latest update of a filter. A new
+//! cluster forgets them with its first entry, as it forgets sessions, and archivers do not get them. They exist from feature level 5 on.
+//!
+//! The crate `raftlog-consumers` defines their format, and depends on this one. A test in `raftlog-archive` checks that both agree.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::table::{Change, Changes, Group, Table};
+
+/// The whole key of the update.
+const UPDATE: u8 = b'u';
+/// The first byte of the key of a lease, which a subject follows.
+const LEASE: u8 = b'l';
+/// The same for the row of a queue.
+const QUEUE: u8 = b'q';
+/// The same for a row with a wait.
+const WAITING_QUEUE: u8 = b'w';
+/// The size of the fields with which both kinds of rows begin: `next u64, time u64, is_parked u8`.
+const ROW_START_BYTES: usize = 17;
+/// The rest of a row without attempts and error.
+const NO_ATTEMPTS: [u8; 4] = 0_u32.to_le_bytes();
+
+impl Table {
+    /// The changes that remove these values; `None` if the table has none. A queue that waits stays open, without its attempts.
+    pub fn changes_to_forget_workers(&self) -> Option<Changes> {
+        let changes = self.groups().map(|(name, group)| Change {
+            name: Arc::clone(name),
+            clears: false,
+            values: values_to_forget_workers(group),
+        });
+        let changes: Vec<_> = changes.filter(|change| !change.values.is_empty()).collect();
+        (!changes.is_empty()).then_some(Changes(changes))
+    }
+}
+
+fn values_to_forget_workers(group: &Group) -> BTreeMap<Bytes, Option<Bytes>> {
+    let mut values = BTreeMap::new();
+    for (key, value) in group {
+        match (&key[..], value.get(..ROW_START_BYTES)) {
+            ([UPDATE] | [LEASE, ..], _) => {
+                values.insert(key.clone(), None);
+            }
+            ([WAITING_QUEUE, subject @ ..], Some(start)) => {
+                let row_key = [&[QUEUE][..], subject].concat();
+                let row = [start, &NO_ATTEMPTS[..]].concat();
+                values.insert(key.clone(), None);
+                values.insert(Bytes::from(row_key), Some(Bytes::from(row)));
+            }
+            _ => {}
+        }
+    }
+    values
+}

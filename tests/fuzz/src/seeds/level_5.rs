@@ -1,0 +1,136 @@
+//! The seeds with named workers, and with the leases, waits and updates that they leave in the table of consumers.
+
+use raftlog_application::table::Changes;
+use raftlog_consumers::Request;
+use raftlog_proto::v1::consumers_control::Event;
+use raftlog_proto::v1::{self, LeaseAction};
+
+use super::level_4::{acknowledge, call, control, next_checkpoint, operations, single_values, start};
+use crate::consumers::{self, NAME};
+use crate::{Chunk, input};
+
+/// Long enough for a wait to be stored.
+const MINUTE_MILLISECONDS: u64 = 60_000;
+
+/// Target, name, input.
+pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
+    vec![
+        ("consumers", "handed-over", handed_over()),
+        ("consumers", "inherited", inherited()),
+    ]
+}
+
+fn begin(epoch: u64) -> [Chunk; 2] {
+    [control(Event::LogTimeMicros(1)), control(Event::Begin(epoch))]
+}
+
+fn filter(prefixes: &[&str]) -> v1::ConsumerFilter {
+    v1::ConsumerFilter {
+        subjects: Vec::new(),
+        prefixes: prefixes.iter().map(ToString::to_string).collect(),
+    }
+}
+
+fn declare(worker: &str, prefixes: &[&str]) -> Chunk {
+    let settings = v1::ConsumerSettings {
+        filter: Some(filter(prefixes)),
+        start: start(),
+        backoff_min_milliseconds: Some(MINUTE_MILLISECONDS),
+        attempt_timeout_milliseconds: Some(MINUTE_MILLISECONDS),
+        ..Default::default()
+    };
+    call(Request::Declare(v1::DeclareConsumerRequest {
+        name: NAME.into(),
+        settings: Some(settings),
+        update: true,
+        worker: worker.into(),
+    }))
+}
+
+/// The second of two workers has fewer prefixes. It finishes `s/1`, fails at `s/2`, and still has `s/3` when the leader hands over.
+fn handed_over() -> Vec<u8> {
+    let pull = call(Request::Pull(v1::PullRequest {
+        name: NAME.into(),
+        leases: 4,
+        max_operations: 2,
+        worker: "new".into(),
+        filter: Some(filter(&["s/"])),
+        number: 2,
+        last_answered: 1,
+        ..Default::default()
+    }));
+    input(
+        &[
+            &operations()[..],
+            &begin(1),
+            &[declare("old", &["s/", "t/"])],
+            &next_checkpoint(),
+            &[pull, acknowledge(&[LeaseAction::Ack, LeaseAction::Nack])],
+            &[declare("new", &["s/"])],
+            &next_checkpoint(),
+            &[control(Event::Handover(true))],
+            &next_checkpoint(),
+        ]
+        .concat(),
+    )
+}
+
+/// The next leader gets that table. The owner ends the lease by force, drops the operation that waits, and narrows the filter.
+fn inherited() -> Vec<u8> {
+    let table = Changes(consumers::run(&handed_over()).groups_after("").collect());
+    let calls = [
+        Request::Queues(v1::ListQueuesRequest {
+            name: NAME.into(),
+            failing: true,
+            ..Default::default()
+        }),
+        Request::Retry(v1::RetryQueuesRequest {
+            name: NAME.into(),
+            subjects: vec!["s/3".into()],
+            all: false,
+            force: true,
+        }),
+        Request::Drop(v1::DropOperationsRequest {
+            name: NAME.into(),
+            indexes: vec![2],
+            force: true,
+        }),
+    ];
+    input(
+        &[
+            &operations()[..],
+            &single_values(table),
+            &begin(2),
+            &calls.map(call),
+            &next_checkpoint(),
+            &[declare("", &["s/"])],
+            &next_checkpoint(),
+            &next_checkpoint(),
+        ]
+        .concat(),
+    )
+}
+
+/// A seed that its decoder refuses leaves the fuzzer outside.
+#[cfg(test)]
+mod tests {
+    use raftlog_consumers::stored;
+
+    use super::*;
+
+    /// The numbers of leases, waits and updates that an input leaves.
+    fn counts(input: &[u8]) -> [usize; 3] {
+        let stored = stored::decode(&consumers::run(input))
+            .unwrap()
+            .remove(NAME)
+            .unwrap();
+        let waits = stored.rows.values().filter(|row| row.wait.is_some()).count();
+        [stored.leases.len(), waits, usize::from(stored.update.is_some())]
+    }
+
+    #[test]
+    fn core_stores_and_loads_the_values_of_workers() {
+        assert_eq!(counts(&handed_over()), [1, 1, 1]);
+        assert_eq!(counts(&inherited()), [0, 0, 0]);
+    }
+}
