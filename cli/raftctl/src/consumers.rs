@@ -84,7 +84,7 @@ pub(crate) async fn with_parked(client: Client, consumer: Consumer) -> ObservedC
     observed
 }
 
-/// A line for each consumer, followed by indented lines for its parked queues and for what else holds it up.
+/// A line for each consumer, followed by indented lines for its parked queues.
 pub(crate) fn lines(consumers: &ConsumersView) -> Vec<String> {
     let mut lines = Vec::new();
     for observed in consumers.checked().unwrap_or_default() {
@@ -93,8 +93,7 @@ pub(crate) fn lines(consumers: &ConsumersView) -> Vec<String> {
             observed.consumer.name,
             observed.summary()
         ));
-        let details = [parked_lines(observed), consumer_causes::lines(observed)].concat();
-        lines.extend(details.iter().map(|line| format!("  {line}")));
+        lines.extend(parked_lines(observed).iter().map(|line| format!("  {line}")));
     }
     lines
 }
