@@ -4,7 +4,7 @@ use processes::browser::{Browser, Screen};
 use processes::cluster::{Cluster, Options};
 use processes::process::Process;
 use processes::wait::eventually;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::Path;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -217,8 +217,8 @@ async fn expect_filter(browser: &mut Browser, subject: &str) {
     }
 }
 
-/// A consumer appears with its parked queue, whose subject and error stay text.
-async fn expect_consumer(browser: &mut Browser, cluster: &Cluster) {
+/// Consumers appear with their parked and failing queues, whose subjects and errors stay text.
+async fn expect_consumer(browser: &mut Browser, cluster: &Cluster, running: u32) {
     let subject = "<img src=x onerror=failures.push('queue')>\u{202e}cba";
     let error = format!(
         "<script>failures.push('error')</script>\u{2069}\u{202e}{}",
@@ -239,9 +239,17 @@ async fn expect_consumer(browser: &mut Browser, cluster: &Cluster) {
          && !consumers.querySelector('script, img') && /billing8 operations pending.*mailer1 operation pending/.test(consumers.textContent) \
          && findings.textContent.includes('Consumer mailer has 1 parked queue')",
         Value::from(subject),
-        Value::from(error),
+        Value::from(error.as_str()),
     );
     wait_until(browser, "the parked queue", &is_shown).await;
+
+    let billing = crate::consumers::Consumer::at(cluster, running, "billing");
+    let lease = billing.lease("").await;
+    let nack = json!({"action": "nack", "delay": "1h", "error": error});
+    assert!(billing.end(&lease, nack).await);
+    let is_shown = "/^failing at operation .*: <script>failures/.test(consumers.querySelector('.cause')?.textContent) \
+                    && !consumers.querySelector('script, img')";
+    wait_until(browser, "the failing queue", is_shown).await;
     expect_width_to_fit(browser).await;
 }
 
@@ -355,7 +363,7 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
     )
     .await;
     save_picture(&mut browser, "console-phone.png", false).await;
-    expect_consumer(&mut browser, &cluster).await;
+    expect_consumer(&mut browser, &cluster, cluster.others(&[killed])[0]).await;
     expect_no_rate_after_a_stop(&mut browser).await;
     let failures = browser.evaluate("failures").await;
     assert_eq!(failures, Ok(Value::Array(vec![])));

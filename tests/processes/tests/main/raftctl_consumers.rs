@@ -6,11 +6,13 @@ use std::time::SystemTime;
 use processes::cluster::{Cluster, Options};
 use processes::http;
 use processes::process::Finished;
+use processes::released::{Released, Version, upgrade_at_once};
 use processes::wait::eventually;
 use raftlog_client::consumer::{AcknowledgeRequest, Acknowledgement, LeaseAction, PullRequest};
 use raftlog_client::{Append, NewOperation};
 use serde_json::{Value, json};
 
+use crate::consumers::{Consumer, append_all, indexes, workers};
 use crate::situations;
 
 const SUBJECT: &str = "users/\u{202e}7\u{2028}";
@@ -193,8 +195,8 @@ async fn consumers_are_managed_and_a_failing_one_leaves_the_cluster_healthy() {
     let listed = raftctl(&cluster, "consumer queues mailer --state parked -o raw")
         .await
         .text();
-    let indexes: BTreeSet<u64> = listed.lines().map(|line| line.parse().unwrap()).collect();
-    assert_eq!((listed.lines().count(), indexes), (2_100, (5..2_105).collect()));
+    let distinct: BTreeSet<u64> = listed.lines().map(|line| line.parse().unwrap()).collect();
+    assert_eq!((listed.lines().count(), distinct), (2_100, (5..2_105).collect()));
     says("health", 0, &["2097 parked queues not shown"]).await;
     says("consumer delete mailer", 0, &["was deleted"]).await;
     says("consumer delete mailer", 3, &["no consumer mailer"]).await;
@@ -215,6 +217,108 @@ async fn consumers_are_managed_and_a_failing_one_leaves_the_cluster_healthy() {
     raftctl(&cluster, "consumer list --timeout 300ms")
         .await
         .expect(3, &["list the consumers"]);
+}
+
+#[test_support::test]
+async fn a_hung_handler_is_found_and_its_lease_is_ended_by_force() {
+    let (cluster, consumer) = workers::start(json!({})).await;
+    let says = async |line: &str, words: &[&str]| {
+        raftctl(&cluster, &format!("consumer {line}"))
+            .await
+            .expect(0, words);
+    };
+    let [hung, failing, next] = ["hung", "failing", "next"].map(|name| consumer.as_worker(name));
+    append_all(&consumer.http, ["a", "a"]).await;
+    hung.lease("").await;
+    says("queues c", &["[worker hung, leased since 2"]).await;
+    says("queues c --failing", &["No queue is failing"]).await;
+    says("show c", &["operation 1 of a by worker hung for"]).await;
+    says(
+        "drop c 1",
+        &["Dropped 0 operations", "raftctl consumer drop c 1 --force"],
+    )
+    .await;
+    says("retry c --all --force", &["Retrying 1 queue"]).await;
+    consumer.wait_for(json!({"failing": 1})).await;
+    for line in ["queues c --failing", "show c", "list"] {
+        says(line, &["waits for worker hung"]).await;
+    }
+
+    let lease = failing.lease("").await;
+    assert!(
+        failing
+            .end(&lease, json!({"action": "nack", "error": ERROR}))
+            .await
+    );
+    failing.lease("").await;
+    for line in ["show c", "list"] {
+        says(line, &[r"failing at operation 1 of a after 1 attempt: \x1B[2J"]).await;
+    }
+    let listed = json(&cluster, "consumer queues c --failing").await;
+    assert_eq!(listed["queues"][0]["worker"], "failing");
+    says(
+        "drop c 1",
+        &["Dropped 1 operation\n", "raftctl consumer drop c 1 --force"],
+    )
+    .await;
+    says("drop c 1 --force", &["Dropped 1 operation"]).await;
+    let lease = next.lease("").await;
+    assert_eq!(indexes(&lease), [2]);
+
+    assert!(next.end(&lease, json!({"action": "park"})).await);
+    consumer.http.append("b", "x").await;
+    consumer.wait_for(json!({"pending_unparked": 1})).await;
+    says("list", &["Consumer c: 1 operation pending outside parked queues"]).await;
+    says("add c --attempt-timeout 90s", &[]).await;
+    says(
+        "show c",
+        &["Attempt timeout: 1m 30s", "Not parked:      1 operation"],
+    )
+    .await;
+    says(
+        "add c --attempt-timeout 0s -o json",
+        &[r#""attempt_timeout":null"#],
+    )
+    .await;
+}
+
+#[test_support::test]
+async fn what_an_earlier_version_or_level_would_ignore_is_refused() {
+    let release = Released::unpack(Version::V0_3);
+    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    cluster.node(1).install_from(&release.path("raft-node"));
+    cluster
+        .replicator(1)
+        .install_from(&release.path("raft-replicator"));
+    cluster.start_all();
+    eventually("the level of consumers", async || {
+        let level = cluster.status(1).await.map_or(0, |status| status.feature_level);
+        (level == 4).then_some(()).ok_or(format!("level {level}"))
+    })
+    .await;
+    let add = "consumer add c --start first --lease-timeout 1h --attempt-timeout 1m";
+    raftctl(&cluster, add).await.expect(3, &["no attempt timeout"]);
+    let consumer = Consumer::at(&cluster, 1, "c");
+    consumer.http.append("a", "x").await;
+    consumer.lease("").await;
+    raftctl(&cluster, "consumer queues c --failing")
+        .await
+        .expect(0, &["No queue is failing"]);
+    for line in ["consumer drop c 1 --force", "consumer retry c --all --force"] {
+        raftctl(&cluster, line).await.expect(3, &["has no --force"]);
+    }
+
+    upgrade_at_once(&mut cluster).await;
+    consumer.wait_for(json!({"attempt_timeout": null})).await;
+    let refusal = consumer.ask("PUT", json!({"attempt_timeout": "1m"})).await;
+    refusal.problem(503, "FEATURE_UNAVAILABLE");
+    consumer
+        .ask("PUT", json!({"attempt_timeout": "0s"}))
+        .await
+        .json(200);
+    raftctl(&cluster, "feature-level raise").await.expect(0, &[]);
+    raftctl(&cluster, add).await.expect(0, &[]);
+    consumer.wait_for(json!({"attempt_timeout": "1m"})).await;
 }
 
 #[test_support::test]

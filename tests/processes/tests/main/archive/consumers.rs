@@ -3,11 +3,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use processes::cluster::{Cluster, Options};
-use processes::{binaries, process};
+use processes::{api, binaries, process};
+use raftlog_proto::v1::{ExportConsumersRequest, cluster_client::ClusterClient};
 use serde_json::{Value, json};
 
 use super::{archive, lose_all_data, restore_with};
-use crate::consumers::{Consumer, append_all, indexes};
+use crate::consumers::{Consumer, append_all, indexes, workers};
 
 #[test_support::test]
 async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
@@ -71,13 +72,7 @@ async fn consumers_skip_nothing_after_a_restore_a_recovery_or_a_backup() {
     expect_parked(&parked).await;
 
     cluster.node(1).kill().await;
-    let directory = format!("--data-dir={}", cluster.node(1).directory().display());
-    let flags = ["recover", &directory, "--as-single-voter", "--yes"];
-    process::run(binaries::path("raft-node"), &flags, &[])
-        .await
-        .expect(0, &[]);
-    cluster.node(1).start();
-    cluster.wait_until_ready().await;
+    recover(&mut cluster).await;
     expect_parked(&parked).await;
     parked.ask("POST /retry", json!({"all": true})).await.json(200);
     assert_eq!(parked.consume(2).await, [3, 5]);
@@ -128,6 +123,75 @@ async fn a_restore_takes_no_progress_and_no_reset_from_after_its_target() {
         assert_eq!(consumer.status().await["position"], expected - 1, "at {target}");
         assert_eq!(consumer.consume(1).await, [expected]);
     }
+}
+
+#[test_support::test]
+async fn no_new_cluster_continues_a_lease_a_wait_or_an_update() {
+    let settings = json!({"prefixes": ["a/", "b/"], "attempt_timeout": "1h"});
+    let (mut cluster, consumer) = workers::start(settings).await;
+    let worker = consumer.as_worker("pod-1");
+    append_all(&consumer.http, ["a/1", "a/2"]).await;
+    cluster.wait_until_executed(2).await;
+
+    let lease = occupy(&worker, 9).await;
+    let mut node = ClusterClient::new(api::channel(cluster.address(1)));
+    let exported = node.export_consumers(ExportConsumersRequest::default()).await;
+    let exported = exported.unwrap().into_inner().consumers.concat();
+    let text = String::from_utf8_lossy(&exported);
+    assert!(
+        text.contains("qa/1") && text.contains("qa/2") && !text.contains("pod-1"),
+        "{text:?}"
+    );
+    archive(&cluster, &["--once"]).await.expect(0, &[]);
+    restore_with(&mut cluster, &[]).await;
+    cluster.wait_until_ready().await;
+    expect_no_workers(&worker, &lease).await;
+
+    // A clean stop stores the lease.
+    let lease = occupy(&worker, 8).await;
+    assert!(cluster.node(1).terminate().await.success());
+    recover(&mut cluster).await;
+    expect_no_workers(&worker, &lease).await;
+
+    let lease = occupy(&worker, 7).await;
+    let file = cluster.directory().join("backup").display().to_string();
+    cluster.raftctl(&["snapshot", "save", &file]).await.expect(0, &[]);
+    restore_backup(&mut cluster, &file).await;
+    expect_no_workers(&worker, &lease).await;
+}
+
+/// Leaves an update without the prefix `b/`, a queue that waits for an hour, and a running lease, which it returns.
+async fn occupy(worker: &Consumer, max_attempts: u32) -> Value {
+    // Without update, a narrower filter is accepted only as that of the latest update.
+    for line in ["PUT ?update=true", "PUT"] {
+        worker.ask(line, json!({"prefixes": ["a/"]})).await.json(200);
+    }
+    let failed = worker.lease("").await;
+    let nack = json!({"action": "nack", "delay": "1h", "error": "pod-1 has failed"});
+    assert!(worker.end(&failed, nack).await);
+    let running = worker.lease("").await;
+    worker.settle(max_attempts).await;
+    running
+}
+
+async fn expect_no_workers(worker: &Consumer, lease: &Value) {
+    let expected = json!({"prefixes": ["a/", "b/"], "attempt_timeout": "1h", "leased": 0, "failing": 0});
+    worker.wait_for(expected).await;
+    assert_eq!(worker.queues("").await.as_array().unwrap().len(), 2);
+    assert!(!worker.end(lease, json!({})).await);
+    let narrower = worker.ask("PUT", json!({"prefixes": ["a/"]})).await;
+    narrower.problem(409, "CONSUMER_DIFFERS");
+}
+
+/// Makes node 1, which has ended, a new cluster.
+async fn recover(cluster: &mut Cluster) {
+    let directory = format!("--data-dir={}", cluster.node(1).directory().display());
+    let flags = ["recover", &directory, "--as-single-voter", "--yes"];
+    process::run(binaries::path("raft-node"), &flags, &[])
+        .await
+        .expect(0, &[]);
+    cluster.node(1).start();
+    cluster.wait_until_ready().await;
 }
 
 /// Replaces all data by a backup. Returns the output of the restore.

@@ -70,11 +70,12 @@ async fn declarations(http: &Http) -> Consumer {
     let given = json!({"prefixes": ["orders/"], "start": "first"});
     let settings = json!({
         "name": "orders", "subjects": [], "prefixes": ["orders/"], "order": "subject", "start": "first", "lease_timeout": "30s",
-        "backoff_min": "1s", "backoff_max": "1m", "max_attempts": 0, "owner": "",
+        "backoff_min": "1s", "backoff_max": "1m", "max_attempts": 0, "attempt_timeout": null, "owner": "",
     });
     let mut expected = json!({
         "position": 0, "pending": 0, "oldest_pending_index": null, "oldest_pending_time": null, "ready": 0, "leased": 0, "waiting": 0,
-        "parked": 0, "waiting_pulls": 0, "last_pull_time": null, "stalled": null,
+        "parked": 0, "waiting_pulls": 0, "last_pull_time": null, "stalled": null, "pending_unparked": 0, "failing": 0,
+        "oldest_failing": null, "longest_leased": null, "unserved_queues": 0, "unserved": null,
     });
     expected
         .as_object_mut()
@@ -175,10 +176,14 @@ async fn leases(orders: &Consumer) {
 }
 
 async fn commands(orders: &Consumer) {
-    let waiting =
-        json!({"subject": "orders/a", "index": 3, "state": "waiting", "attempts": 2, "error": "down"});
-    let parked =
-        json!({"subject": "orders/b", "index": 4, "state": "parked", "attempts": 1, "error": "<b>\n\u{1b}"});
+    let waiting = json!({
+        "subject": "orders/a", "index": 3, "state": "waiting", "attempts": 2, "error": "down", "worker": null, "leased_since": null,
+        "waits_for": null, "suspect": false,
+    });
+    let parked = json!({
+        "subject": "orders/b", "index": 4, "state": "parked", "attempts": 1, "error": "<b>\n\u{1b}", "worker": null, "leased_since": null,
+        "waits_for": null, "suspect": false,
+    });
     assert_eq!(
         orders.ask("GET /queues", NONE).await.json(200),
         json!({"queues": [waiting, parked]})
@@ -241,6 +246,8 @@ async fn bad_input(orders: &Consumer) {
         ("PUT", json!({"lease_timeout": "61m"})),
         ("PUT", json!({"backoff_min": "2s", "backoff_max": "1s"})),
         ("PUT", json!({"max_attempts": -1})),
+        ("PUT", json!({"attempt_timeout": 5})),
+        ("PUT", json!({"attempt_timeout": "25h"})),
         ("PUT -new", json!({})),
         ("PUT -new", json!({"start": {"index": 7}})),
         ("PUT -new", json!({"start": {"time": "yesterday"}})),
@@ -258,6 +265,11 @@ async fn bad_input(orders: &Consumer) {
         ("POST /pull?wait=61s", NONE),
         ("POST /pull?wait=5", NONE),
         ("POST /pull", json!({"leases": 2})),
+        ("POST /pull", json!({"prefixes": null})),
+        ("POST /pull", json!({"prefixes": [""]})),
+        ("POST /pull", json!({"subjects": vec!["a"; 65]})),
+        ("POST /pull", json!({"number": 1})),
+        ("POST /pull", json!({"number": -1})),
         ("POST /ack", json!({})),
         ("POST /ack", json!({"acks": [{}]})),
         ("POST /ack", json!({"acks": [{"token": ""}]})),
@@ -268,7 +280,10 @@ async fn bad_input(orders: &Consumer) {
         ("GET /queues?state=dead", NONE),
         ("GET /queues?limit=0", NONE),
         ("GET /queues?limit=10001", NONE),
+        ("GET /queues?failing=yes", NONE),
         ("POST /retry", json!({})),
+        ("POST /retry", json!({"force": true})),
+        ("POST /drop", json!({"indexes": [1], "force": "true"})),
         ("POST /retry", json!({"all": true, "subjects": ["a"]})),
         ("POST /drop", json!({"indexes": []})),
         ("POST /drop", json!({"indexes": ["1"]})),
@@ -278,6 +293,14 @@ async fn bad_input(orders: &Consumer) {
         let answer = orders.ask(line, body).await;
         assert_eq!(answer.status, 400, "{line}: {answer:?}");
         answer.problem(400, "INVALID_REQUEST");
+    }
+    let long = "w".repeat(65);
+    for names in [&[long.as_str()][..], &["caf\u{e9}"], &["a\tb"], &["a", "b"]] {
+        let headers: Vec<_> = names.iter().map(|name| ("raftlog-worker", *name)).collect();
+        for line in ["PUT /v1/consumers/orders", "POST /v1/consumers/orders/pull"] {
+            let answer = orders.http.ask(line, &headers, "{}").await;
+            answer.problem(400, "INVALID_REQUEST");
+        }
     }
     orders
         .ask("GET /pull", NONE)
@@ -351,11 +374,19 @@ async fn other_pages(orders: &Consumer) {
             http.ask(line, &[header], "").await.problem(403, "FORBIDDEN");
         }
     }
-    let asks = [("origin", PAGE), ("access-control-request-method", "DELETE")];
+    let asks = [
+        ("origin", PAGE),
+        ("access-control-request-method", "DELETE"),
+        ("access-control-request-headers", "raftlog-worker"),
+    ];
     let preflight = http.ask("OPTIONS /v1/consumers/orders", &asks, "").await;
     assert_eq!(
         preflight.headers["access-control-allow-methods"],
         "GET, HEAD, POST, PUT, DELETE"
+    );
+    assert_eq!(
+        preflight.headers["access-control-allow-headers"],
+        "raftlog-worker"
     );
     let listed = http
         .ask("PUT /v1/consumers/orders", &[("origin", PAGE)], "{}")

@@ -27,10 +27,12 @@ async fn consumers_survive_handovers_and_failures() {
             .end(&bad, json!({"action": "park", "error": "no such user"}))
             .await
     );
-    let parked =
-        json!([{"subject": "bad", "index": 1, "state": "parked", "attempts": 1, "error": "no such user"}]);
+    let parked = json!([{
+        "subject": "bad", "index": 1, "state": "parked", "attempts": 1, "error": "no such user", "worker": null, "leased_since": null,
+        "waits_for": null, "suspect": false,
+    }]);
 
-    // A handover stores the acknowledgements that are not in a checkpoint yet.
+    // A handover stores the acknowledgements that are not in a checkpoint yet, and the running lease.
     let idle = Consumer::at(&cluster, third, "idle")
         .create(json!({"start": "new", "subjects": ["none"]}))
         .await;
@@ -39,28 +41,25 @@ async fn consumers_survive_handovers_and_failures() {
     assert_eq!(consumer.consume(20).await.len(), 20);
     transfer(&cluster, first, second).await;
     pull.await.unwrap().problem(503, "NO_LEADER");
-    consumer.wait_for(json!({"pending": 2, "leased": 0})).await;
-    assert!(!consumer.end(&slow, json!({})).await);
-    assert_eq!(consumer.consume(1).await, [2], "only the open lease comes again");
+    consumer.wait_for(json!({"pending": 2, "leased": 1})).await;
+    assert!(consumer.end(&slow, json!({})).await);
     assert_eq!(consumer.queues("").await, parked);
 
-    // The leader's replicator restarts.
+    // The leader's replicator dies, so another member takes over.
     let pull = idle.waiting_pull().await;
     consumer.settle(1).await;
     cluster.replicator(second).kill().await;
     assert_eq!(pull.await.unwrap().status, 503);
+    consumer.wait_for(json!({"pending": 1, "parked": 1})).await;
     let index = consumer.http.append("s/0", "meanwhile").await;
-    consumer
-        .ask("GET", Value::Null)
-        .await
-        .problem(503, "NO_REPLICATOR");
-    cluster.start_all();
-    consumer.wait_for(json!({"pending": 2, "parked": 1})).await;
     assert_eq!(consumer.consume(1).await, [index]);
     consumer.settle(2).await;
+    cluster.start_all();
+    cluster.wait_until_ready().await;
 
     // A leader without a majority gives no status, and commits no command.
     cluster.make_leader(second).await;
+    at_second.wait_for(json!({"pending": 1})).await;
     let index = consumer.http.append("s/1", "leased").await;
     let lease = at_second.lease("").await;
     for node in [first, third] {
@@ -96,6 +95,26 @@ async fn consumers_survive_handovers_and_failures() {
         problem["detail"].as_str().unwrap().contains("stopping"),
         "{problem}"
     );
+}
+
+#[test_support::test]
+async fn consumers_of_a_single_member_wait_for_its_replicator() {
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let consumer = Consumer::at(&cluster, 1, "work")
+        .create(json!({"start": "first"}))
+        .await;
+    cluster.replicator(1).kill().await;
+    let index = consumer.http.append("s", "meanwhile").await;
+    eventually("the node to miss its replicator", async || {
+        let problem = consumer.ask("GET", Value::Null).await.json(503);
+        (problem["reason"] == "NO_REPLICATOR")
+            .then_some(())
+            .ok_or(problem.to_string())
+    })
+    .await;
+    cluster.start_all();
+    consumer.wait_for(json!({"pending": 1})).await;
+    assert_eq!(consumer.consume(1).await, [index]);
 }
 
 /// Asks the leader itself, which is quicker than the next checkpoint.

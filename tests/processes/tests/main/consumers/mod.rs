@@ -5,6 +5,7 @@ mod failover;
 mod limits;
 mod retention;
 mod unset_fields;
+pub(crate) mod workers;
 
 use processes::cluster::Cluster;
 use processes::wait::eventually;
@@ -18,13 +19,26 @@ use crate::http_api::client::{Answer, Http};
 pub(crate) struct Consumer {
     pub(crate) http: Http,
     name: String,
+    /// The name of the worker that makes them.
+    worker: Option<String>,
 }
 
 impl Consumer {
     pub(crate) fn new(http: &Http, name: &str) -> Self {
         let http = http.clone();
         let name = name.to_owned();
-        Self { http, name }
+        Self {
+            http,
+            name,
+            worker: None,
+        }
+    }
+
+    pub(crate) fn as_worker(&self, name: &str) -> Self {
+        Self {
+            worker: Some(name.to_owned()),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn at(cluster: &Cluster, node: u32, name: &str) -> Self {
@@ -40,7 +54,8 @@ impl Consumer {
             body.to_string()
         };
         let line = format!("{method} /v1/consumers/{}{rest}", self.name);
-        self.http.ask(&line, &[], body).await
+        let header = self.worker.as_deref().map(|worker| ("raftlog-worker", worker));
+        self.http.ask(&line, header.as_slice(), body).await
     }
 
     pub(crate) async fn create(self, settings: Value) -> Self {

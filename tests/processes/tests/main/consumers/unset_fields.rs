@@ -44,7 +44,7 @@ async fn null_is_unset_and_does_not_widen_a_filter() {
     let consumer = consumer.create(settings).await;
     let all_null = json!({
         "name": null, "subjects": null, "prefixes": null, "order": null, "start": null, "lease_timeout": null, "backoff_min": null,
-        "backoff_max": null, "max_attempts": null, "owner": null, "update": null,
+        "backoff_max": null, "max_attempts": null, "attempt_timeout": null, "owner": null, "update": null,
     });
     for (settings, status) in [
         (all_null, 200),
