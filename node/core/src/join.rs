@@ -247,7 +247,7 @@ fn refuse(input: Input, outputs: &mut Vec<Output>) {
             id,
             result: Err(SnapshotRefusal::Unformed),
         },
-        Input::AskCommitIndex { id, .. } => Output::CommitIndex { id, index: None },
+        Input::AskCommitIndex { id } => Output::CommitIndex { id, index: None },
         Input::ReadSnapshot { id, .. } => Output::SnapshotRead { id, data: None },
         Input::TransferLeadership { id, .. } => Output::Transferred {
             id,

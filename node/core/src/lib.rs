@@ -207,9 +207,8 @@ impl Node {
             Input::StreamClosed(stream) => member.raft_mut().stream_closed(stream),
             Input::OperationHashed { id, hash } => member.raft_mut().first_copy_hashed(now, id, hash),
             Input::ExecutionAwaited => member.execution_awaited(now),
-            Input::AskCommitIndex { id, is_confirmed } => {
-                member.ask_commit_index(now, id, is_confirmed, outputs);
-            }
+            Input::AskCommitIndex { id } => member.ask_commit_index(now, id, outputs),
+            Input::Stopping => member.prepare_stop(),
             Input::TransferLeadership { id, target } => member.transfer_leadership(now, id, target, outputs),
             Input::ChangeMembership(change) => member.raft_mut().change_membership(now, &change),
             Input::AddressesChanged {

@@ -67,6 +67,11 @@ impl Replica {
         self.raft.transfer_leadership(now, id, node);
     }
 
+    /// Begins the transfer that this leader has planned, if any.
+    pub fn begin_planned_transfer(&mut self, now: Time) {
+        self.raft.begin_planned_transfer(now);
+    }
+
     /// Starts a membership change.
     pub fn change_membership(&mut self, now: Time, change: &MembershipChange) {
         self.raft.change_membership(now, change);
@@ -151,6 +156,16 @@ impl Replica {
     /// Reports whether the failure of execution is known to be this member's own.
     pub fn set_unfit_to_lead(&mut self, now: Time, is_unfit: bool) {
         self.raft.set_unfit_to_lead(now, is_unfit);
+    }
+
+    /// Reports that clients need the leader's replicator, and that the own one will not serve them soon.
+    pub fn hand_over_for_replicator(&mut self, now: Time) {
+        self.raft.hand_over_for_replicator(now);
+    }
+
+    /// Reports whether the runtime has entries to append before leadership moves.
+    pub fn set_prepares_transfers(&mut self, prepares: bool) {
+        self.raft.set_prepares_transfers(prepares);
     }
 
     /// Reports whether clients watch the replicator.

@@ -170,7 +170,7 @@ impl Replica {
     }
 
     /// The time for the next submission; 0 unless this member leads and operations have a time.
-    fn next_time(&mut self, now: Time) -> UnixMicros {
+    pub fn next_time(&mut self, now: Time) -> UnixMicros {
         if !self.gives_time() {
             return UnixMicros::default();
         }

@@ -87,13 +87,15 @@ pub enum Input {
     StreamClosed(StreamId),
     /// A client waits for the execution of an operation: for a while, the replicator learns of commits without delay.
     ExecutionAwaited,
-    /// A request for the commit index of this leader, which its replicator then learns without delay. [`Output::CommitIndex`] answers it.
+    /// A request for the commit index of this leader, which its replicator then learns without delay. The node first makes sure that it
+    /// still leads, as for a linearizable read. [`Output::CommitIndex`] answers it.
     AskCommitIndex {
         /// The request's ID.
         id: RequestId,
-        /// The node first makes sure that it still leads, as for a linearizable read.
-        is_confirmed: bool,
     },
+    /// The process is about to end. If the feature level stores leases, the node begins no further epoch of consumers, and
+    /// [`Input::TransferLeadership`] stores the leases even if there is no successor.
+    Stopping,
     /// A request to transfer leadership. [`Output::Transferred`] answers it.
     TransferLeadership {
         /// The request's ID.

@@ -4,17 +4,26 @@
 //!
 //! Invariant: during an epoch, the table at the end of the log is the loaded table with all appended checkpoints of that epoch. So no
 //! checkpoint is dropped unless its epoch ends.
+//!
+//! From [`FeatureLevel::STORED_LEASES`] on, the last checkpoints of an epoch store the running leases, and the first checkpoint of the next
+//! deletes them. So a node that stops begins no epoch.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raftlog_application::Replica;
 use raftlog_application::table::{CHANGES_BYTES_MAX, Changes};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::Term;
 use raftlog_time::Time;
 use replicate_log::{Checkpoint, ConsumersControl};
 
 use crate::api::{CheckpointCounts, Output, ToReplicator};
+
+/// While there are consumers, the replicator learns the time of the log at this interval. That needs no deadline, because a leader wakes
+/// up for its heartbeats.
+const LOG_TIME_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Epochs {
@@ -23,6 +32,8 @@ pub(super) struct Epochs {
     state: State,
     /// The stream has not taken the last part of a table. The next part waits, so that the queue holds one part and not a whole table.
     is_part_queued: bool,
+    /// The node's process is about to end.
+    is_stopping: bool,
     counts: CheckpointCounts,
 }
 
@@ -42,6 +53,8 @@ struct Epoch {
     unconfirmed: Option<Unconfirmed>,
     /// The value of `ConsumersControl::Full` that the replicator was last sent.
     is_full: bool,
+    /// When the replicator was last sent the time of the log, which also permits it to store leases.
+    time_sent_at: Option<Time>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +64,8 @@ enum Phase {
     HandingOver,
     /// The last checkpoint has arrived.
     HandedOver,
+    /// The last checkpoint has arrived unasked, because the replicator stops. It would begin no further epoch.
+    ReplicatorStops,
 }
 
 /// A checkpoint that the replicator does not know to be committed.
@@ -66,6 +81,26 @@ fn send(control: ConsumersControl, outputs: &mut Vec<Output>) {
     outputs.push(Output::Replicator(ToReplicator::Consumers(control)));
 }
 
+pub(super) fn has_consumers(raft: &Replica) -> bool {
+    raft.log().replicated_state().table.groups().len() > 0
+}
+
+pub(super) fn stores_leases(raft: &Replica) -> bool {
+    raft.committed_feature_level() >= FeatureLevel::STORED_LEASES
+}
+
+impl Epoch {
+    fn send_time_if_due(&mut self, now: Time, raft: &mut Replica, outputs: &mut Vec<Output>) {
+        let is_due = self
+            .time_sent_at
+            .is_none_or(|sent_at| has_consumers(raft) && now >= sent_at + LOG_TIME_INTERVAL);
+        if is_due && stores_leases(raft) {
+            self.time_sent_at = Some(now);
+            send(ConsumersControl::LogTime(raft.next_time(now)), outputs);
+        }
+    }
+}
+
 impl Epochs {
     /// The stream has ended, which ends the epoch for the replicator too.
     pub(super) fn stream_ended(&mut self) {
@@ -75,6 +110,20 @@ impl Epochs {
 
     pub(super) fn part_taken(&mut self) {
         self.is_part_queued = false;
+    }
+
+    pub(super) fn node_stops(&mut self) {
+        self.is_stopping = true;
+    }
+
+    /// Whether the node stops, and leaves the stored leases to the next leader, or to its own next start.
+    pub(super) fn is_closing(&self, raft: &Replica) -> bool {
+        self.is_stopping && stores_leases(raft)
+    }
+
+    /// Whether the replicator has sent its last checkpoint because it stops.
+    pub(super) fn replicator_stops(&self) -> bool {
+        matches!(&self.state, State::Begun(epoch) if epoch.phase == Phase::ReplicatorStops)
     }
 
     pub(super) fn counts(&self) -> CheckpointCounts {
@@ -105,7 +154,10 @@ impl Epochs {
             _ if epoch.unconfirmed.is_some() => {
                 bail!("the replicator sends a checkpoint before the previous checkpoint is committed")
             }
-            (Phase::HandedOver, _) => bail!("the replicator sends a checkpoint after its last"),
+            (Phase::HandedOver | Phase::ReplicatorStops, _) => {
+                bail!("the replicator sends a checkpoint after its last")
+            }
+            (Phase::Serving, true) if epoch.time_sent_at.is_some() => epoch.phase = Phase::ReplicatorStops,
             (Phase::Serving, true) => bail!("the replicator sends its last checkpoint without a handover"),
             (Phase::HandingOver, true) => epoch.phase = Phase::HandedOver,
             (_, false) => {}
@@ -122,39 +174,44 @@ impl Epochs {
         Ok(())
     }
 
-    /// Asks the replicator for its last checkpoint, if there are consumers and the log has space for it. Returns whether it did.
-    pub(super) fn hand_over(&mut self, raft: &Replica, outputs: &mut Vec<Output>) -> bool {
-        let State::Begun(epoch) = &mut self.state else {
-            return false;
-        };
-        let has_consumers = raft.log().replicated_state().table.groups().len() > 0;
-        let asks = has_consumers && epoch.phase == Phase::Serving && !epoch.is_full;
-        if asks {
+    /// Asks the replicator for its last checkpoint, if there are consumers and the log has space for it.
+    pub(super) fn hand_over(&mut self, raft: &Replica, outputs: &mut Vec<Output>) {
+        if let State::Begun(epoch) = &mut self.state
+            && has_consumers(raft)
+            && epoch.phase == Phase::Serving
+            && !epoch.is_full
+        {
             epoch.phase = Phase::HandingOver;
             send(ConsumersControl::Handover, outputs);
         }
-        asks
     }
 
-    /// Whether the last checkpoint was requested, and may still be appended.
-    pub(super) fn awaits_last_checkpoint(&self) -> bool {
+    /// Whether the last checkpoint was requested or has arrived, and may still be stored. With leases it has to be committed, because a
+    /// node without a successor has no transfer that would wait for that.
+    pub(super) fn awaits_last_checkpoint(&self, raft: &Replica) -> bool {
         let State::Begun(epoch) = &self.state else {
             return false;
         };
-        let is_held = matches!(epoch.unconfirmed, Some(Unconfirmed::Held(_)));
+        let is_unstored = match epoch.unconfirmed {
+            Some(Unconfirmed::Held(_)) => true,
+            Some(Unconfirmed::Appended) => stores_leases(raft),
+            None => false,
+        };
         match epoch.phase {
             Phase::Serving => false,
             Phase::HandingOver => !epoch.is_full,
-            Phase::HandedOver => !epoch.is_full && is_held,
+            Phase::HandedOver | Phase::ReplicatorStops => !epoch.is_full && is_unstored,
         }
     }
 
     /// Ends an epoch whose replicator has stopped serving for a transfer of leadership that has failed. The epoch first gets its
     /// checkpoint confirmed, so that clients learn the outcome of their commands. Returns whether it has ended.
-    pub(super) fn end_after_failed_transfer(&mut self, outputs: &mut Vec<Output>) -> bool {
-        let is_over =
-            |epoch: &Epoch| epoch.phase != Phase::Serving && (epoch.unconfirmed.is_none() || epoch.is_full);
-        let ends = matches!(&self.state, State::Begun(epoch) if is_over(epoch));
+    pub(super) fn end_after_failed_transfer(&mut self, raft: &Replica, outputs: &mut Vec<Output>) -> bool {
+        let is_over = |epoch: &Epoch| {
+            matches!(epoch.phase, Phase::HandingOver | Phase::HandedOver)
+                && (epoch.unconfirmed.is_none() || epoch.is_full)
+        };
+        let ends = !self.is_closing(raft) && matches!(&self.state, State::Begun(epoch) if is_over(epoch));
         if ends {
             self.end(outputs);
         }
@@ -180,10 +237,13 @@ impl Epochs {
         {
             self.end(outputs);
         }
-        self.load(raft, outputs);
+        if !self.is_closing(raft) {
+            self.load(now, raft, outputs);
+        }
         let State::Begun(epoch) = &mut self.state else {
             return false;
         };
+        epoch.send_time_if_due(now, raft, outputs);
         let is_full = !(has_space && raft.has_spare_space(now));
         if epoch.is_full != is_full {
             epoch.is_full = is_full;
@@ -206,7 +266,7 @@ impl Epochs {
     }
 
     /// Sends the next part of the table, and begins the epoch after the last.
-    fn load(&mut self, raft: &Replica, outputs: &mut Vec<Output>) {
+    fn load(&mut self, now: Time, raft: &mut Replica, outputs: &mut Vec<Output>) {
         let after = match &self.state {
             State::Ended => "",
             State::Loading(_, after) => after,
@@ -224,12 +284,15 @@ impl Epochs {
         }
         if !has_more {
             self.number += 1;
-            self.state = State::Begun(Epoch {
+            let mut epoch = Epoch {
                 term,
                 phase: Phase::Serving,
                 unconfirmed: None,
                 is_full: false,
-            });
+                time_sent_at: None,
+            };
+            epoch.send_time_if_due(now, raft, outputs);
+            self.state = State::Begun(epoch);
             send(ConsumersControl::Begin(self.number), outputs);
         }
     }

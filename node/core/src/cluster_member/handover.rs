@@ -1,5 +1,8 @@
 //! Planned transfers of leadership. The leader first records how far its replicator has got, so that the next leader's replicator repeats
-//! as little as possible: the last checkpoint of consumers, and the execution mark.
+//! as little as possible: the last checkpoints of consumers, and the execution mark.
+//!
+//! A client or the stopping runtime requests a transfer, or consensus plans one. Only the leader's replicator serves consumers, so one that
+//! is away is a reason for that.
 
 use std::time::Duration;
 
@@ -8,17 +11,29 @@ use raftlog_raft::ids::{NodeNumber, RequestId};
 use raftlog_time::Time;
 
 use super::ClusterMember;
+use super::epochs::{has_consumers, stores_leases};
 use crate::api::Output;
 
 /// A transfer of leadership waits at most this long for the last checkpoint of consumers.
-pub const HANDOVER_WAIT_MAX: Duration = Duration::from_millis(100);
+pub const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// It waits only this long at feature levels that store no leases.
+const WAIT_WITHOUT_LEASES_MAX: Duration = Duration::from_millis(100);
+/// Consumers wait this long for a replicator that has gone without a last checkpoint, because it may be restarting. The stream to a
+/// replicator that hangs breaks within four more seconds, so deliveries go on within ten.
+const REPLICATOR_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// A request for a transfer that waits for the last checkpoint.
+/// A transfer that waits for the last checkpoint.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Handover {
+    /// `None` if only consensus wants the transfer.
+    request: Option<TransferRequest>,
+    pub(super) until: Time,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct TransferRequest {
     id: RequestId,
     target: Option<NodeNumber>,
-    pub(super) until: Time,
 }
 
 impl ClusterMember {
@@ -29,28 +44,68 @@ impl ClusterMember {
         target: Option<NodeNumber>,
         outputs: &mut Vec<Output>,
     ) {
-        if self.handover.is_some() {
-            outputs.push(self.transfer_response(id, Err(TransferRefusal::Busy)));
-        } else if self.raft.can_transfer_to(target) && self.replicator.epochs.hand_over(&self.raft, outputs) {
-            let until = now + HANDOVER_WAIT_MAX;
-            self.handover = Some(Handover { id, target, until });
-        } else {
-            self.begin_transfer(now, id, target);
+        let request = Some(TransferRequest { id, target });
+        let needs_handover =
+            self.raft.can_transfer_to(target) || self.replicator.epochs.is_closing(&self.raft);
+        match &mut self.handover {
+            Some(handover) if handover.request.is_none() => handover.request = request,
+            Some(_) => outputs.push(self.transfer_response(id, Err(TransferRefusal::Busy))),
+            None if needs_handover => {
+                self.begin_handover(now, request, outputs);
+                self.poll_handover(now, outputs);
+            }
+            None => self.raft.transfer_leadership(now, id, target),
         }
     }
 
-    /// Begins the transfer that has waited, if it is due. Returns whether it did.
-    pub(super) fn poll_handover(&mut self, now: Time) -> bool {
-        let awaits = self.replicator.epochs.awaits_last_checkpoint();
-        let Some(Handover { id, target, .. }) = self.handover.take_if(|it| !awaits || now >= it.until) else {
+    pub(crate) fn prepare_stop(&mut self) {
+        self.replicator.epochs.node_stops();
+    }
+
+    /// Tells consensus what the consumers need: a handover before each transfer, and a leader that has its replicator.
+    pub(super) fn report_consumers(&mut self, now: Time) {
+        let link = &mut self.replicator;
+        link.given_up_at = if link.epochs.replicator_stops() {
+            now
+        } else if link.feed.is_fed() {
+            Time::NEVER
+        } else {
+            link.given_up_at.min(now + REPLICATOR_WAIT_MAX)
+        };
+        let has_consumers = has_consumers(&self.raft);
+        let has_leases_to_store = has_consumers && stores_leases(&self.raft);
+        self.raft.set_prepares_transfers(has_leases_to_store);
+        if has_consumers && now >= link.given_up_at {
+            self.raft.hand_over_for_replicator(now);
+        }
+    }
+
+    /// Begins the handover for a transfer that consensus has planned, and the transfer that has waited, if it is due. Returns whether a
+    /// transfer was due.
+    pub(super) fn poll_handover(&mut self, now: Time, outputs: &mut Vec<Output>) -> bool {
+        if self.handover.is_none() && self.raft.has_planned_transfer() {
+            self.begin_handover(now, None, outputs);
+        }
+        let awaits = self.replicator.epochs.awaits_last_checkpoint(&self.raft);
+        let Some(handover) = self.handover.take_if(|it| !awaits || now >= it.until) else {
             return false;
         };
-        self.begin_transfer(now, id, target);
+        self.replicator.mark_execution(now, &mut self.raft);
+        if let Some(TransferRequest { id, target }) = handover.request {
+            self.raft.transfer_leadership(now, id, target);
+        }
+        self.raft.begin_planned_transfer(now);
         true
     }
 
-    fn begin_transfer(&mut self, now: Time, id: RequestId, target: Option<NodeNumber>) {
-        self.replicator.mark_execution(now, &mut self.raft);
-        self.raft.transfer_leadership(now, id, target);
+    fn begin_handover(&mut self, now: Time, request: Option<TransferRequest>, outputs: &mut Vec<Output>) {
+        self.replicator.epochs.hand_over(&self.raft, outputs);
+        let wait = if stores_leases(&self.raft) {
+            HANDOVER_WAIT_MAX
+        } else {
+            WAIT_WITHOUT_LEASES_MAX
+        };
+        let until = now + wait;
+        self.handover = Some(Handover { request, until });
     }
 }

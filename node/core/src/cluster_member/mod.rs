@@ -272,6 +272,7 @@ impl ClusterMember {
         self.raft
             .set_replicator_level(now, self.replicator.feed.replicator_level());
         self.report_disk_space(now, store);
+        self.report_consumers(now);
         if self.retry_full_disk == Time::NEVER {
             // The log reports a full disk only once, and may have done so before this member existed.
             self.schedule_disk_retry(now, store);

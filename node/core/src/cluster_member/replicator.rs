@@ -41,6 +41,8 @@ pub(super) struct ReplicatorLink {
     pub(super) next_mark: Time,
     /// When the leader may have to append a tick, the entry that wakes state machines at their deadline. This is not `Input::Tick`.
     pub(super) next_tick: Time,
+    /// From this time on, consumers do not wait for the replicator any more; [`Time::NEVER`] while it can serve them.
+    pub(super) given_up_at: Time,
 }
 
 impl ReplicatorLink {
@@ -57,6 +59,7 @@ impl ReplicatorLink {
             has_saved_state: false,
             next_mark: Time::default(),
             next_tick: Time::NEVER,
+            given_up_at: Time::NEVER,
         }
     }
 
@@ -285,31 +288,21 @@ impl ClusterMember {
         let epochs = &mut self.replicator.epochs;
         if !self.replicator.feed.is_fed() {
             epochs.stream_ended();
-            return self.poll_handover(now);
+            return self.poll_handover(now, outputs);
         }
         let has_space = self.log_retention.has_space_for_checkpoints();
         let has_appended = epochs.poll(now, &mut self.raft, has_space, outputs);
         let is_leaving = self.handover.is_some() || self.raft.is_transferring();
-        let has_ended = !is_leaving && epochs.end_after_failed_transfer(outputs);
-        self.poll_handover(now) || has_appended || has_ended
+        let has_ended = !is_leaving && epochs.end_after_failed_transfer(&self.raft, outputs);
+        self.poll_handover(now, outputs) || has_appended || has_ended
     }
 
-    pub(crate) fn ask_commit_index(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        is_confirmed: bool,
-        outputs: &mut Vec<Output>,
-    ) {
-        self.replicator.reads.of_runtime.insert(id);
-        let index = self
-            .raft
-            .is_leader()
-            .then(|| self.raft.log().committed_operations());
-        if is_confirmed && index.is_some() {
+    pub(crate) fn ask_commit_index(&mut self, now: Time, id: RequestId, outputs: &mut Vec<Output>) {
+        if self.raft.is_leader() {
+            self.replicator.reads.of_runtime.insert(id);
             self.raft.read_index(now, id);
         } else {
-            outputs.extend(self.replicator.read_ready(id, index));
+            outputs.push(Output::CommitIndex { id, index: None });
         }
     }
 

@@ -3,33 +3,38 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_application::consensus::Body;
-use raftlog_application::table::{Change as GroupChange, Changes, Group, Table};
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_application::table::{Change as GroupChange, Changes, Group};
+use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
 use replicate_log::Checkpoint;
-use replicate_log::ConsumersControl::{self, Begin, Committed, End, Full, Handover, Load};
+use replicate_log::ConsumersControl::{self, Begin, Committed, Full, Load, LogTime};
 
-use super::node::{ExecuteOn, TestNode, config, empty_disk};
-use super::pair::{Pair, compact, raft, take_snapshot};
+use super::node::{TestNode, config, empty_disk};
 use super::pod::{Pod, TestReplicator};
 use super::saved_snapshot::{member, random, start_restored};
 use crate::{
-    Change, FromReplicator, HANDOVER_WAIT_MAX, Input, MembershipChange, NodeConfig, OfflineMember, Position,
-    ReplicatorEvent, Role, SavedSnapshot, SnapshotPolicy, ToReplicator,
+    FromReplicator, Input, NodeConfig, OfflineMember, Position, ReplicatorEvent, SavedSnapshot,
+    SnapshotPolicy,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// The settings of a version that stores no leases.
+pub(super) fn at_level_4(config: NodeConfig) -> NodeConfig {
+    let supports = Supports::new(FeatureLevel::FIRST, FeatureLevel::CONSUMERS).unwrap();
+    NodeConfig { supports, ..config }
+}
+
 /// Replaces a group by one of this many values of 50,000 bytes.
-fn setting(name: &str, values: u8) -> Arc<Changes> {
+pub(super) fn setting(name: &str, values: u8) -> Arc<Changes> {
     let group: Group = (0..values)
         .map(|key| (vec![key].into(), vec![key; 50_000].into()))
         .collect();
     Arc::new(Changes(vec![GroupChange::replacing(&name.into(), &group)]))
 }
 
-fn checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
+pub(super) fn checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
     FromReplicator::Checkpoint(Checkpoint {
         epoch,
         changes,
@@ -37,7 +42,7 @@ fn checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
     })
 }
 
-fn last_checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
+pub(super) fn last_checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
     FromReplicator::Checkpoint(Checkpoint {
         epoch,
         changes,
@@ -45,18 +50,18 @@ fn last_checkpoint(epoch: u64, changes: Arc<Changes>) -> FromReplicator {
     })
 }
 
-fn received(message: FromReplicator) -> Input {
+pub(super) fn received(message: FromReplicator) -> Input {
     Input::Replicator(ReplicatorEvent::Received(message))
 }
 
-fn groups(node: &TestNode) -> Vec<String> {
+pub(super) fn groups(node: &TestNode) -> Vec<String> {
     let table = node.node.committed_table().unwrap().table;
     table.groups().map(|(name, _)| name.to_string()).collect()
 }
 
 /// Shows messages without the values of the table.
 #[track_caller]
-fn assert_told(told: &[ConsumersControl], expected: &[ConsumersControl]) {
+pub(super) fn assert_told(told: &[ConsumersControl], expected: &[ConsumersControl]) {
     let short = |control: &ConsumersControl| match control {
         Load(part) => format!("Load of {} groups", part.0.len()),
         other => format!("{other:?}"),
@@ -77,13 +82,19 @@ fn every_bytes(bytes: u64) -> SnapshotPolicy {
 
 impl Pod {
     /// The messages about consumers that the node has sent since the last call.
-    fn told(&mut self) -> Vec<ConsumersControl> {
+    fn told_with_times(&mut self) -> Vec<ConsumersControl> {
         self.settle();
         std::mem::take(&mut self.replicator.consumers)
     }
 
+    pub(super) fn told(&mut self) -> Vec<ConsumersControl> {
+        let mut told = self.told_with_times();
+        told.retain(|control| !matches!(control, LogTime(_)));
+        told
+    }
+
     /// A pod in its first epoch, with one operation.
-    fn in_epoch(config: NodeConfig) -> Self {
+    pub(super) fn in_epoch(config: NodeConfig) -> Self {
         let mut replicator = TestReplicator::with_state_bytes(10);
         replicator.retain_all = config.retain_all;
         let mut pod = Self::start(config, empty_disk(), replicator).unwrap();
@@ -92,7 +103,7 @@ impl Pod {
         pod
     }
 
-    fn checkpoint(&mut self, epoch: u64, name: &str, values: u8) -> Vec<ConsumersControl> {
+    pub(super) fn checkpoint(&mut self, epoch: u64, name: &str, values: u8) -> Vec<ConsumersControl> {
         self.send(checkpoint(epoch, setting(name, values)));
         self.told()
     }
@@ -153,7 +164,7 @@ fn violation_of_the_protocol_closes_the_stream() {
         (vec![checkpoint(1, Arc::default())], "is empty"),
         (vec![checkpoint(1, setting("a", 21))], "beyond the limits"),
     ] {
-        let mut pod = Pod::in_epoch(config(1));
+        let mut pod = Pod::in_epoch(at_level_4(config(1)));
         for message in messages {
             pod.node.handle(received(message));
         }
@@ -297,96 +308,36 @@ fn backup_and_recovery_keep_the_latest_table() {
     assert_told(&pod.restart().unwrap().told(), &[Load(setting("a", 1)), Begin(1)]);
 }
 
-impl Pair {
-    /// The messages about consumers that the leader has sent since the last call, once this time has passed.
-    fn told(&mut self, span: Duration) -> Vec<ConsumersControl> {
-        self.run(span);
-        let controls = self
-            .leader
-            .to_replicator
-            .drain(..)
-            .filter_map(|message| match message {
-                ToReplicator::Consumers(control) => Some(control),
-                _ => None,
-            });
-        controls.collect()
-    }
-
-    /// A leader in its first epoch with these groups, and another voter that has started from its snapshot.
-    fn with_groups(names: &[&str]) -> Self {
-        let mut pair = Self::new(1);
-        pair.leader.connect_replicator(ExecuteOn::EveryNode);
-        for name in names {
-            pair.leader.replicator_message(checkpoint(1, setting(name, 1)));
-        }
-        take_snapshot(&mut pair.leader, 1);
-        compact(&mut pair.leader);
-        pair.add_learner();
-        pair.run_until(5 * SECOND, Self::is_caught_up);
-        pair.run(2 * SECOND);
-        pair.leader.handle(Input::ChangeMembership(MembershipChange {
-            id: 1_001,
-            expected_version: raft(&pair.leader).configuration().version,
-            changes: vec![Change::Promote(pair.learner.id())],
-            force: true,
-            dry_run: false,
-        }));
-        pair.told(2 * SECOND);
-        assert_eq!(pair.learner.status().role, Role::Follower);
-        assert_eq!(groups(&pair.learner), names);
-        pair
-    }
-
-    fn transfer(&mut self, target: u32) -> Vec<ConsumersControl> {
-        let target = Some(target);
-        self.leader
-            .handle(Input::TransferLeadership { id: 2_000, target });
-        self.told(Duration::ZERO)
-    }
+#[test]
+fn time_of_the_log_precedes_the_epoch_and_is_repeated_only_while_there_are_consumers() {
+    let mut pod = Pod::in_epoch(config(1));
+    let time = UnixMicros(1_700_000_000_000_000);
+    pod.node.handle(Input::WallClock(time));
+    pod.connect();
+    assert_told(&pod.told_with_times(), &[LogTime(time), Begin(2)]);
+    pod.node.run(60 * SECOND);
+    assert_told(&pod.told_with_times(), &[]);
+    pod.send(checkpoint(2, setting("a", 1)));
+    assert_told(&pod.told_with_times(), &[LogTime(time + 60 * SECOND), Committed]);
+    pod.node.run(4 * SECOND);
+    assert_told(&pod.told_with_times(), &[]);
+    pod.node.run(3 * SECOND);
+    let told = pod.told_with_times();
+    assert!(
+        matches!(told[..], [LogTime(next)] if next >= time + 65 * SECOND),
+        "{told:?}"
+    );
 }
 
 #[test]
-fn transfer_waits_for_the_last_checkpoint() {
-    let mut pair = Pair::with_groups(&["a"]);
-    for no_target in [1, 7] {
-        assert_told(&pair.transfer(no_target), &[]);
-    }
-    assert_told(&pair.transfer(2), &[Handover]);
-    pair.leader.handle(received(checkpoint(1, setting("b", 1))));
-    assert_told(&pair.told(HANDOVER_WAIT_MAX / 4), &[Committed]);
-    pair.leader.handle(received(last_checkpoint(1, setting("c", 1))));
-    assert_told(&pair.told(HANDOVER_WAIT_MAX / 4), &[Committed, End]);
-    assert_eq!(pair.learner.status().role, Role::Leader);
-    assert_eq!(groups(&pair.learner), ["a", "b", "c"]);
-}
-
-#[test]
-fn transfer_waits_only_briefly_and_not_at_all_without_consumers() {
-    let mut pair = Pair::with_groups(&["a"]);
-    assert_told(&pair.transfer(2), &[Handover]);
-    assert_told(&pair.told(HANDOVER_WAIT_MAX / 2), &[]);
-    assert_told(&pair.told(HANDOVER_WAIT_MAX / 2), &[End]);
-
-    let mut pair = Pair::with_groups(&[]);
-    assert_told(&pair.transfer(2), &[End]);
-    assert_eq!(pair.learner.status().role, Role::Leader);
-}
-
-#[test]
-fn epoch_begins_again_after_a_failed_transfer() {
-    let mut pair = Pair::with_groups(&["a"]);
-    assert_told(&pair.transfer(2), &[Handover]);
-    // The target is never asked to campaign, and the last checkpoint comes too late for the transfer.
-    let is_lost = |input: &Input| matches!(input, Input::Message(it) if it.body == Body::TimeoutNow);
-    let end = pair.leader.now + 2 * HANDOVER_WAIT_MAX;
-    while pair.step(end) {
-        pair.network.retain(|(_, input)| !is_lost(input));
-    }
-    pair.leader.handle(received(last_checkpoint(1, setting("b", 1))));
-    assert_told(&pair.told(SECOND), &[]);
-    let mut table = Table::default();
-    table.apply(&setting("a", 1));
-    table.apply(&setting("b", 1));
-    let whole = Arc::new(Changes(table.groups_after("").collect()));
-    assert_told(&pair.told(2 * SECOND), &[Committed, End, Load(whole), Begin(2)]);
+fn time_of_the_log_is_sent_as_soon_as_level_5_is_committed() {
+    let mut pod = Pod::in_epoch(at_level_4(config(1)));
+    pod.config.feature_level_delay = 600 * SECOND;
+    let mut pod = pod.restart_with(Supports::default()).unwrap();
+    pod.node.run(60 * SECOND);
+    assert_told(&pod.told_with_times(), &[Begin(1)]);
+    pod.node.handle(Input::RaiseFeatureLevel);
+    pod.node.run(Duration::ZERO);
+    assert_eq!(pod.status().feature_level, Some(FeatureLevel::STORED_LEASES));
+    assert!(matches!(pod.told_with_times()[..], [LogTime(_)]));
 }

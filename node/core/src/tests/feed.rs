@@ -64,22 +64,20 @@ fn watched_replicator_learns_of_each_commit_at_once() {
 #[test]
 fn leader_reports_the_commit_index_that_it_is_asked_for_at_once() {
     let mut node = TestNode::single_voter(empty_disk());
-    let ask = |node: &mut TestNode, is_confirmed| {
-        node.handle(Input::AskCommitIndex { id: 99, is_confirmed });
+    let ask = |node: &mut TestNode| {
+        node.handle(Input::AskCommitIndex { id: 99 });
         node.run(Duration::ZERO);
         node.commit_indexes.pop().unwrap()
     };
-    assert_eq!(ask(&mut node, false), None, "it does not lead yet");
+    assert_eq!(ask(&mut node), None, "it does not lead yet");
     node.run(Duration::from_secs(10));
     node.connect_replicator(ExecuteOn::EveryNode);
     node.submit(1..=1);
-    for (index, is_confirmed) in [(3, false), (5, true)] {
-        for id in [index - 1, index] {
-            node.handle(Input::Submit(Request::of([proposal(id, "op")])));
-            node.run(Duration::ZERO);
-        }
-        node.to_replicator.clear();
-        assert_eq!(ask(&mut node, is_confirmed), Some(OperationIndex(index)));
-        assert!(!node.to_replicator.is_empty(), "the report was delayed until now");
+    for id in [2, 3] {
+        node.handle(Input::Submit(Request::of([proposal(id, "op")])));
+        node.run(Duration::ZERO);
     }
+    node.to_replicator.clear();
+    assert_eq!(ask(&mut node), Some(OperationIndex(3)));
+    assert!(!node.to_replicator.is_empty(), "the report was delayed until now");
 }

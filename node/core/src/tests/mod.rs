@@ -9,6 +9,7 @@ mod feed;
 mod follower;
 mod force_new_cluster;
 mod formation;
+mod handover;
 mod history;
 mod node;
 mod outputs;

@@ -21,7 +21,8 @@ use crate::open::own_member;
 use crate::{
     Bounds, Committed, FromReplicator, Input, Node, NodeConfig, OperationPosition, Output, Position,
     Progress, Proposal, QueryRefusal, QueryResult, Refusal, ReplicatorEvent, Request, RequestId,
-    SnapshotPolicy, SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator,
+    SnapshotPolicy, SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator, TransferRefusal,
+    Transferred,
 };
 
 pub(super) struct TestNode {
@@ -36,6 +37,7 @@ pub(super) struct TestNode {
     pub(super) snapshot_data: BTreeMap<RequestId, Option<Bytes>>,
     pub(super) query_results: BTreeMap<RequestId, Result<QueryResult, QueryRefusal>>,
     pub(super) commit_indexes: Vec<Option<OperationIndex>>,
+    pub(super) transfers: Vec<Result<Transferred, TransferRefusal>>,
     pub(super) notices: Vec<String>,
     pub(super) stopped: Option<String>,
     /// Messages for other members.
@@ -96,6 +98,7 @@ impl TestNode {
             snapshot_data: BTreeMap::new(),
             query_results: BTreeMap::new(),
             commit_indexes: Vec::new(),
+            transfers: Vec::new(),
             notices: Vec::new(),
             stopped: None,
             sent: Vec::new(),
@@ -172,6 +175,7 @@ impl TestNode {
                 self.query_results.insert(id, result);
             }
             Output::CommitIndex { index, .. } => self.commit_indexes.push(index),
+            Output::Transferred { result, .. } => self.transfers.push(result),
             Output::Notice(notice) => self.notices.push(notice.to_string()),
             Output::Stop(why) => self.stopped = Some(why),
             Output::Send(message) => self.sent.push((message.to, Input::Message(message))),

@@ -31,6 +31,8 @@ pub(super) struct Health {
     pub(super) replicator_level: Option<FeatureLevel>,
     /// Clients watch the replicator.
     pub(super) is_watched: bool,
+    /// The runtime has entries to append before leadership moves. See [`Raft::set_prepares_transfers`](super::Raft::set_prepares_transfers).
+    pub(super) prepares_transfers: bool,
 }
 
 /// The resource that has no space for further entries.

@@ -166,7 +166,7 @@ impl<A: Application> Raft<A> {
             .find_map(|(id, _)| self.voter_with_history_for(id).filter(can_lead));
         if let Some(target) = target {
             self.history.next_handover = now + HANDOVER_INTERVAL;
-            self.start_transfer(now, None, target, Some(LACKS_HISTORY));
+            self.plan_transfer(now, target, LACKS_HISTORY);
         }
     }
 }

@@ -9,6 +9,7 @@ use raftlog_time::Time;
 use super::follower::FollowerState;
 use super::health::{EXECUTION_FAILURE_TIMEOUT, EXECUTION_HANDOVER_INTERVAL, Health};
 use super::reads::LeaderReads;
+use super::transfer::PlannedTransfer;
 use super::{Progress, Raft, Role};
 use crate::application::Application;
 use crate::config::Config;
@@ -37,6 +38,9 @@ pub(super) struct LeaderState {
     pub(super) claimed_reserve: usize,
     /// The earliest time at which this leader hands over because its replicator does not execute.
     pub(super) next_execution_handover: Time,
+    /// The earliest time at which this leader hands over because its replicator is away.
+    pub(super) next_replicator_handover: Time,
+    pub(super) planned_transfer: Option<PlannedTransfer>,
     /// The number of the last round that was sent. A round's number is its send time in microseconds, or the previous number plus one if
     /// that is higher. Before the first round, this is the time of the election.
     pub(super) round: u64,
@@ -132,6 +136,8 @@ impl LeaderState {
                     ElectedBy::Election => EXECUTION_FAILURE_TIMEOUT,
                     ElectedBy::Transfer => EXECUTION_HANDOVER_INTERVAL,
                 },
+            next_replicator_handover: now,
+            planned_transfer: None,
             round: now.0,
             rounds_ahead: 0,
             sent_timeout_now: false,

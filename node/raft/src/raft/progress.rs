@@ -296,6 +296,11 @@ impl Progress {
         self.catch_up.caught_up && !self.execution.failed_lately
     }
 
+    /// Whether it keeps up with the log, and its replicator is connected. The executor of that replicator may fail.
+    pub(super) fn has_replicator(&self) -> bool {
+        self.catch_up.caught_up && self.reported.replicator_level.is_some()
+    }
+
     /// Takes the follower's report on whether its replicator fails to execute.
     pub(super) fn report_execution(&mut self, fails: bool, now: Time) {
         if fails {

@@ -1,5 +1,8 @@
 //! Leadership transfer (thesis 3.10): the leader stops accepting proposals, waits until the target has the whole log,
 //! and asks it to campaign.
+//!
+//! If the runtime has entries to append first, a leader that decides to hand over only *plans* the transfer, and the runtime begins it.
+//! Transfers because of a disk do not wait for that.
 
 use raftlog_planted::plant;
 use raftlog_time::Time;
@@ -25,6 +28,13 @@ pub(super) struct Transfer {
     pub(super) deadline: Time,
 }
 
+/// A transfer that the leader has decided on, and that waits for the runtime.
+#[derive(Debug)]
+pub(super) struct PlannedTransfer {
+    target: MemberId,
+    why: &'static str,
+}
+
 impl<A: Application> Raft<A> {
     /// Transfers leadership to that node, or to the voter with the highest match index. The response is
     /// [`Effect::Transferred`]. A transfer is given up after the minimum election timeout.
@@ -41,6 +51,43 @@ impl<A: Application> Raft<A> {
     pub fn can_transfer_to(&self, node: Option<NodeNumber>) -> bool {
         self.choose_target(node)
             .is_ok_and(|target| target != self.config.id)
+    }
+
+    /// Reports whether the runtime has entries to append before leadership moves. If so, it has to answer [`Raft::has_planned_transfer`]
+    /// with [`Raft::begin_planned_transfer`] in bounded time.
+    pub fn set_prepares_transfers(&mut self, prepares: bool) {
+        self.health.prepares_transfers = prepares;
+    }
+
+    /// Whether this leader wants to hand over, and waits for [`Raft::begin_planned_transfer`].
+    pub fn has_planned_transfer(&self) -> bool {
+        self.leader_state()
+            .is_some_and(|leader_state| leader_state.planned_transfer.is_some())
+    }
+
+    /// Begins the planned transfer, if there is one, and no other has begun meanwhile.
+    pub fn begin_planned_transfer(&mut self, now: Time) {
+        self.expire(now);
+        let Role::Leader(leader_state) = &mut self.role else {
+            return;
+        };
+        let Some(PlannedTransfer { target, why }) = leader_state.planned_transfer.take() else {
+            return;
+        };
+        if self.is_leader_without_vote() {
+            self.hand_over(now, RESIGNED);
+        } else if !self.is_transferring() && self.configuration().is_voter(target) {
+            self.start_transfer(now, None, target, Some(why));
+        }
+    }
+
+    /// Hands over to `target`: at once, or when the runtime is prepared.
+    pub(super) fn plan_transfer(&mut self, now: Time, target: MemberId, why: &'static str) {
+        if !self.health.prepares_transfers {
+            self.start_transfer(now, None, target, Some(why));
+        } else if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.planned_transfer = Some(PlannedTransfer { target, why });
+        }
     }
 
     /// Begins a transfer to `target`. A requested transfer has the `id` of its request. If the leader hands over by itself, `why` is the
@@ -74,7 +121,10 @@ impl<A: Application> Raft<A> {
 
     /// Gives up leadership after the committed configuration has removed this member as a voter (Raft 6).
     pub(super) fn resign(&mut self, now: Time) {
-        self.hand_over(now, RESIGNED);
+        match self.choose_target(None) {
+            Ok(target) => self.plan_transfer(now, target, RESIGNED),
+            Err(_) => self.hand_over(now, RESIGNED),
+        }
     }
 
     /// Hands over to the best voter without an election timeout, or steps down if there is none.
@@ -88,7 +138,7 @@ impl<A: Application> Raft<A> {
     }
 
     /// The voter with that node number. Without a number, the best voter is one that responds, then one with space, then one whose
-    /// replicator executes, and then the one with the longest log.
+    /// replicator executes, then one whose replicator is connected, and then the one with the longest log.
     pub(super) fn choose_target(&self, node: Option<NodeNumber>) -> Result<MemberId, TransferRefusal> {
         let Some(leader_state) = self.leader_state() else {
             return Err(TransferRefusal::NotLeader {
@@ -116,6 +166,7 @@ impl<A: Application> Raft<A> {
                         p.acknowledged.at >= oldest_recent,
                         !leader_state.full_members.contains_key(id),
                         p.can_execute(),
+                        p.has_replicator(),
                         p.match_index,
                     )
                 })

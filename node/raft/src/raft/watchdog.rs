@@ -23,6 +23,7 @@ const DISK_BEHIND: &str = "its own disk is behind those of a majority";
 const DISK_FULL: &str = "its own disk is full";
 const LOG_FULL: &str = "its own log is full, as its replicator does not execute";
 const EXECUTION_FAILS: &str = "its own replicator does not execute";
+const REPLICATOR_AWAY: &str = "clients need its replicator, which is away or stops";
 
 impl<A: Application> Raft<A> {
     /// Whether the disk has pending writes and has completed none for longer than the minimum election timeout. A
@@ -117,9 +118,33 @@ impl<A: Application> Raft<A> {
                 .health
                 .unfit_handover
                 .map(|_| now + EXECUTION_FAILURE_TIMEOUT);
-            self.start_transfer(now, None, target, Some(EXECUTION_FAILS));
+            self.plan_transfer(now, target, EXECUTION_FAILS);
         }
         self.hand_over_for_history(now);
+    }
+
+    /// Reports that clients need the leader's replicator, and that the own one will not serve them soon. A leader then hands over without
+    /// the usual delays, if a voter would do better. The runtime repeats the report for as long as it holds.
+    ///
+    /// Leadership cannot go round in circles: a successor whose executor fails is chosen only if its replicator is connected and the own is
+    /// not.
+    pub fn hand_over_for_replicator(&mut self, now: Time) {
+        self.expire(now);
+        let is_due = |leading: &Leading<'_, A::State>| now >= leading.state.next_replicator_handover;
+        let Some(leading) = self.leading().filter(is_due) else {
+            return;
+        };
+        let is_disconnected = self.health.replicator_level.is_none();
+        let does_better = |&id: &MemberId| {
+            let has_replicator = leading.peer(id).is_some_and(Progress::has_replicator);
+            leading.has_space(now, id) && has_replicator && (is_disconnected || leading.can_execute(id))
+        };
+        if let Some(target) = self.choose_target(None).ok().filter(does_better)
+            && let Role::Leader(leader_state) = &mut self.role
+        {
+            leader_state.next_replicator_handover = now + EXECUTION_FAILURE_TIMEOUT;
+            self.plan_transfer(now, target, REPLICATOR_AWAY);
+        }
     }
 
     /// Updates the smallest reserve that a voter has reported.

@@ -511,3 +511,69 @@ fn failed_handover_of_execution_is_not_repeated_at_once() {
     cluster.submit(leader, 1);
     assert_eq!(cluster.index_of(1), 1);
 }
+
+impl Cluster {
+    /// Reports each second that the replicators of these members are away.
+    fn miss_replicators(&mut self, members: &[u64], seconds: u32) {
+        for &n in members {
+            self.connect_replicator(n, None);
+            fail_execution(self, n);
+        }
+        self.run(2 * SECOND);
+        for _ in 0..seconds {
+            for &n in members {
+                let now = self.now;
+                self.raft(n).hand_over_for_replicator(now);
+                self.flush(n);
+                self.deliver();
+            }
+            self.run(SECOND);
+        }
+    }
+}
+
+#[test]
+fn leader_without_its_replicator_hands_over_until_no_voter_has_one() {
+    let mut cluster = Cluster::new(3).with_replicators();
+    let first = cluster.elect();
+    let [second, third] = cluster.followers(first).try_into().unwrap();
+    fail_execution(&mut cluster, third);
+    cluster.miss_replicators(&[first], 1);
+    assert_eq!(cluster.leader(), Some(second));
+    cluster.miss_replicators(&[first, second], 1);
+    assert_eq!(cluster.leader(), Some(third), "only its executor fails");
+    cluster.miss_replicators(&[first, second, third], 300);
+    assert_eq!(cluster.notices_with("hands leadership over"), 2);
+}
+
+#[test]
+fn failed_handover_for_the_replicator_is_not_repeated_at_once() {
+    let mut cluster = Cluster::new(3).with_replicators();
+    cluster.lost = |message| message.body == Body::TimeoutNow;
+    let leader = cluster.elect();
+    cluster.miss_replicators(&[leader], 7);
+    assert_eq!(cluster.notices_with("clients need its replicator"), 1);
+}
+
+#[test]
+fn planned_transfer_waits_for_the_runtime_and_holds_up_no_proposal() {
+    type Cause = fn(&mut Cluster, u64);
+    let causes: [Cause; 2] = [fail_execution, |cluster, n| {
+        cluster.change(n, 9, &[Change::Demote(id(n))]);
+    }];
+    for cause in causes {
+        let mut cluster = Cluster::new(3);
+        let leader = cluster.elect();
+        cluster.raft(leader).set_prepares_transfers(true);
+        cause(&mut cluster, leader);
+        cluster.run(20 * SECOND);
+        assert!(cluster.members[&leader].has_planned_transfer());
+        cluster.submit(leader, 1);
+        assert_eq!(cluster.index_of(1), 1);
+        let now = cluster.now;
+        cluster.raft(leader).begin_planned_transfer(now);
+        cluster.flush(leader);
+        cluster.deliver();
+        assert!(cluster.leader().is_some_and(|new| new != leader));
+    }
+}
