@@ -14,6 +14,7 @@ use raftlog_trace::TraceContext;
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::driver::leader_commit::LeaderCommit;
 use crate::grpc::limits::{OVERHEAD_BYTES, Reservation};
 use crate::telemetry::timings::Timings;
 use raftlog_core::{
@@ -119,6 +120,7 @@ impl Command {
 pub(crate) struct Handle {
     commands: mpsc::Sender<Command>,
     published: watch::Receiver<Arc<Status>>,
+    leader_commit: LeaderCommit,
     volume: Volume,
     timings: Timings,
 }
@@ -132,6 +134,7 @@ impl Handle {
         Self {
             commands,
             published,
+            leader_commit: LeaderCommit::default(),
             volume,
             timings: Timings::default(),
         }
@@ -139,6 +142,10 @@ impl Handle {
 
     pub(crate) fn timings(&self) -> &Timings {
         &self.timings
+    }
+
+    pub(crate) fn leader_commit(&self) -> &LeaderCommit {
+        &self.leader_commit
     }
 
     /// The space of the volume with the data directory.
@@ -216,13 +223,9 @@ impl Handle {
         }
     }
 
-    /// The commit index of this leader, which its replicator then learns at once. Returns `None` if this node does not lead. With
-    /// `is_confirmed`, the node first confirms that it still leads.
-    pub(crate) async fn commit_index(&self, is_confirmed: bool) -> Option<OperationIndex> {
-        match self
-            .ask(move |id| Input::AskCommitIndex { id, is_confirmed })
-            .await
-        {
+    /// The commit index of this leader, which its replicator then learns at once. Returns `None` unless the node can confirm that it leads.
+    pub(crate) async fn confirmed_commit_index(&self) -> Option<OperationIndex> {
+        match self.ask(|id| Input::AskCommitIndex { id }).await {
             Some(Output::CommitIndex { index, .. }) => index,
             _ => None,
         }
@@ -286,5 +289,11 @@ impl Handle {
             Some(Output::Transferred { result, .. }) => result,
             _ => Err(TransferRefusal::Failed("the node stopped".into())),
         }
+    }
+
+    /// Prepares the end of the process: a leader stores the leases of consumers, and then transfers leadership if it can.
+    pub(crate) async fn retire(&self) -> Result<Transferred, TransferRefusal> {
+        self.input(Input::Stopping).await;
+        self.transfer(None).await
     }
 }

@@ -69,6 +69,7 @@ impl Backend for HttpBackend {
         let span = span(client);
         let context = span.as_ref().map(|span| span.context().clone());
         let answer = raftlog_trace::scope(context, pin!(self.consumers.call(request, &origin))).await;
+        let answer = answer.and_then(|(answer, share)| Ok((answer.decode()?, share)));
         match (span, &answer) {
             (None, _) => {}
             (Some(span), Ok(_)) => span.succeed(),

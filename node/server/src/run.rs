@@ -70,7 +70,7 @@ use crate::telemetry::lines::Stories;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::probe::NodeProbe;
 use crate::telemetry::waiting;
-use raftlog_core::{Bounds, Node, NodeConfig, Role};
+use raftlog_core::{Bounds, HANDOVER_WAIT_MAX, Node, NodeConfig, TransferRefusal};
 
 /// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";
@@ -124,7 +124,8 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> anyhow::Result<()>
     result
 }
 
-/// Serves clients at `clients` until `stop` is sent or dropped. The node has no successor to wait for, so it then ends at once.
+/// Serves clients at `clients` until `stop` is sent or dropped. The node has no successor to wait for, so it then ends as soon as
+/// the leases of consumers are stored.
 pub(crate) async fn run_embedded(
     config: Config,
     clients: TcpListener,
@@ -140,6 +141,9 @@ pub(crate) async fn run_embedded(
         _ = stop => Ok(()),
         ended = running.ended() => Err(ended),
     };
+    if result.is_ok() {
+        let _ = tokio::time::timeout(HANDOVER_WAIT_MAX, running.shared.core.retire()).await;
+    }
     running.finish().await;
     result
 }
@@ -442,6 +446,7 @@ fn start_engine(
         subjects: Subjects::start(core.clone(), replicator.clone(), metrics.clone()),
         history: History::start(core.clone(), replicator, metrics.clone()),
         published,
+        leader_commit: core.leader_commit().clone(),
         timings: core.timings().clone(),
         metrics: metrics.clone(),
         volume,
@@ -663,33 +668,25 @@ impl Running {
         }
     }
 
-    /// Transfers leadership, forwards requests for a while, and then waits for calls in progress.
+    /// Stores the leases of consumers, transfers leadership, forwards requests for a while, and then waits for calls in progress.
     async fn stop_gracefully(&mut self) -> anyhow::Result<()> {
         self.shared.lifecycle.stopping.cancel();
         let forwarding_until = tokio::time::Instant::now() + FORWARDING_AFTER_SIGNAL;
-        if self.shared.core.published().role == Role::Leader {
-            let bounded = tokio::time::timeout(
-                raftlog_core::HANDOVER_WAIT_MAX + self.shared.config.election_timeout_min,
-                self.shared.core.transfer(None),
-            );
-            match bounded.await {
-                Ok(Ok(transferred)) => tracing::info!(
-                    peer = transferred.leader.node,
-                    term = transferred.term.0,
-                    "Node {} handed leadership over to Node {}",
-                    self.shared.config.node,
-                    transferred.leader.node
-                ),
-                Ok(Err(refused)) => {
-                    let why = crate::grpc::refusal::transfer(refused);
-                    tracing::info!(
-                        "Node {} could not hand leadership over: {}",
-                        self.shared.config.node,
-                        why.message()
-                    );
-                }
-                Err(_) => tracing::info!("Node {} found no successor in time", self.shared.config.node),
+        let node = self.shared.config.node;
+        let longest = HANDOVER_WAIT_MAX + self.shared.config.election_timeout_min;
+        match tokio::time::timeout(longest, self.shared.core.retire()).await {
+            Ok(Ok(transferred)) => tracing::info!(
+                peer = transferred.leader.node,
+                term = transferred.term.0,
+                "Node {node} handed leadership over to Node {}",
+                transferred.leader.node
+            ),
+            Ok(Err(TransferRefusal::NotLeader { .. })) => {}
+            Ok(Err(refused)) => {
+                let why = crate::grpc::refusal::transfer(refused);
+                tracing::info!("Node {node} could not hand leadership over: {}", why.message());
             }
+            Err(_) => tracing::info!("Node {node} found no successor in time"),
         }
         tokio::select! {
             () = tokio::time::sleep_until(forwarding_until) => {}

@@ -107,10 +107,12 @@ pub(super) async fn run(
     listeners
         .announce(&config, &core.status())
         .map_err(|error| anyhow!("cannot determine the listening addresses: {error}"))?;
+    // The executor stops at the signal, and everything else after the consumers.
+    let executor_stopping = stopping.child_token();
     let host = Host {
         source: Arc::new(handle.clone()),
         cluster: handle.cluster(),
-        stopping: stopping.clone(),
+        stopping: executor_stopping.clone(),
     };
     let setup = Setup {
         executor: &config.executor,
@@ -184,7 +186,7 @@ pub(super) async fn run(
         executor: executor_status,
         metrics,
         watchers,
-        consumers,
+        consumers: Arc::clone(&consumers),
         volume,
         registry,
         guard,
@@ -211,6 +213,8 @@ pub(super) async fn run(
         ended = &mut http => bail!("the HTTP server ended: {ended:?}"),
         signal = asked_to_stop => {
             info!(%signal, "Node {node}: its replicator stops on {signal}");
+            executor_stopping.cancel();
+            consumers.stop().await;
             stopping.cancel();
             driver.await
         }

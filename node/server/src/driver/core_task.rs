@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::driver::formation::Formation;
 use crate::driver::held::Held;
+use crate::driver::leader_commit::LeaderCommit;
 use crate::driver::requests::Requests;
 use crate::driver::responses::Responses;
 use crate::handle::{Command, Submit};
@@ -60,6 +61,7 @@ pub(crate) struct Edges {
     pub(crate) history: History,
     pub(crate) subjects: Subjects,
     pub(crate) published: watch::Sender<Arc<Status>>,
+    pub(crate) leader_commit: LeaderCommit,
     pub(crate) timings: Timings,
     pub(crate) metrics: Metrics,
     pub(crate) volume: Volume,
@@ -358,6 +360,7 @@ impl Core {
         let outline = self.node.outline(now);
         self.commits
             .observe(&self.outline, &outline, now, &self.edges.metrics.commit_seconds);
+        self.edges.leader_commit.observe(&outline);
         self.edges.timings.observe(&outline, self.commits.times, now);
         self.edges
             .peers

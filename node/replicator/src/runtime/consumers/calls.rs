@@ -14,10 +14,10 @@ use raftlog_time::UnixMicros;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::ConsumerRuntime;
 use super::events::{Caller, CancelOnDrop, Event, Reply};
 use super::history::Missing;
 use super::metrics::ActionCounts;
+use super::{ConsumerRuntime, EpochState};
 
 /// A call waits this long for an epoch, because a node leads a moment before its epoch begins.
 const EPOCH_WAIT: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ impl ConsumerRuntime {
     /// with its cluster. A node that hangs cannot end the epoch, so its replicator would otherwise show outdated metrics.
     pub(in crate::runtime) async fn gather_metrics(&self) {
         let list = async {
-            self.has_epoch.borrow().then_some(())?;
+            self.has_epoch().then_some(())?;
             let request = v1::ListConsumersRequest {};
             let commit = *self.history.commits().borrow();
             let listed = self
@@ -70,7 +70,7 @@ impl ConsumerRuntime {
             match listed.ok()? {
                 Response::List(list) if !list.consumers.is_empty() => {
                     self.handle.read_index().await.ok()?.ok()?;
-                    self.has_epoch.borrow().then_some(list.consumers)
+                    self.has_epoch().then_some(list.consumers)
                 }
                 _ => None,
             }
@@ -83,15 +83,27 @@ impl ConsumerRuntime {
         CallId(self.last_call.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
+    /// Waits briefly for an epoch. If none begins in time, the core refuses the call.
+    async fn await_epoch(&self) {
+        let state = *self.epoch.borrow();
+        let may_begin = match state {
+            EpochState::Awaited => true,
+            EpochState::Begun => false,
+            // A call that has just missed its epoch belongs to the next leader, and must not be held up here.
+            EpochState::Ended(at) => at.elapsed() >= EPOCH_WAIT,
+        };
+        if may_begin {
+            let mut states = self.epoch.subscribe();
+            let _ = timeout(EPOCH_WAIT, states.wait_for(|state| *state == EpochState::Begun)).await;
+        }
+    }
+
     /// Sends a call to the task, and waits for its reply.
     async fn ask_core(&self, call: Box<Call>) -> Result<Reply, Refusal> {
         let slot = Arc::clone(&self.arriving).try_acquire_owned();
         let slot =
             slot.map_err(|_| Refusal::Busy("too many calls about consumers are arriving: try again later"))?;
-        if !*self.has_epoch.borrow() {
-            // If no epoch begins in time, the core refuses the call.
-            let _ = timeout(EPOCH_WAIT, self.has_epoch.subscribe().wait_for(|has| *has)).await;
-        }
+        self.await_epoch().await;
         let id = self.next_call();
         let (reply, replied) = oneshot::channel();
         let pulled = match &call.request {

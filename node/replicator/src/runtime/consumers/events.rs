@@ -22,6 +22,8 @@ pub(super) enum Event {
     Cancel(CallId),
     /// The client of a pull has gone after the pull was answered. The request releases the leases of that answer.
     Release(v1::AcknowledgeRequest),
+    /// The process is about to end. The sender is told once waiting would store nothing more.
+    Stop(oneshot::Sender<()>),
 }
 
 /// The parts of the node's stream on which the task sends.

@@ -14,12 +14,14 @@ mod task;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator_log::reader::OperationReader;
 use replicate_log::{ConsumersControl, StreamId};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout};
 
 use super::handle::{Handle, ToNode};
 use events::{Event, EventSender, NodeStream};
@@ -31,6 +33,18 @@ use task::Task;
 const CONTROLS_MAX: usize = 512;
 /// Maximum number of calls that the core has not taken yet. The core has its own limits for the calls that it has taken.
 const ARRIVING_CALLS_MAX: usize = 8_192;
+/// Maximum time that a stop waits for the commit of the last checkpoint.
+const STOP_MAX: Duration = Duration::from_secs(2);
+
+/// Whether the core has an epoch, and whether a call should wait for one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum EpochState {
+    Awaited,
+    /// It may be handing over.
+    Begun,
+    /// The node has ended it at this time, usually because it leads no more.
+    Ended(Instant),
+}
 
 /// The way to the consumers of this replicator, for its gRPC service and its metrics. The task shares it with them.
 #[derive(Debug)]
@@ -39,8 +53,7 @@ pub(super) struct ConsumerRuntime {
     history: Arc<History>,
     /// The number of queued events is bounded by [`CONTROLS_MAX`], and by the calls in progress, each of which adds at most two.
     events: EventSender,
-    /// An epoch has begun and not ended, though it may be handing over.
-    has_epoch: watch::Sender<bool>,
+    epoch: watch::Sender<EpochState>,
     is_awaited: AtomicBool,
     /// Has [`ARRIVING_CALLS_MAX`] permits.
     arriving: Arc<Semaphore>,
@@ -79,7 +92,7 @@ impl ConsumerRuntime {
             handle,
             history: Arc::new(History::new(reader, metrics.totals.member_reads.clone())),
             events,
-            has_epoch: watch::Sender::new(false),
+            epoch: watch::Sender::new(EpochState::Awaited),
             is_awaited: AtomicBool::new(false),
             arriving: Arc::new(Semaphore::new(ARRIVING_CALLS_MAX)),
             last_call: AtomicU64::new(0),
@@ -100,6 +113,19 @@ impl ConsumerRuntime {
 
     pub(super) fn history(&self) -> &History {
         &self.history
+    }
+
+    /// Stores progress and leases before the process ends, if this replicator serves consumers. The node's stream has to stay open
+    /// meanwhile.
+    pub(super) async fn stop(&self) {
+        let (stopped, until_stopped) = oneshot::channel();
+        // If the task has ended, this drops the sender, which ends the wait.
+        let _ = self.events.send(Event::Stop(stopped));
+        let _ = timeout(STOP_MAX, until_stopped).await;
+    }
+
+    fn has_epoch(&self) -> bool {
+        *self.epoch.borrow() == EpochState::Begun
     }
 }
 

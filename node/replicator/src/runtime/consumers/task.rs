@@ -14,15 +14,15 @@ use raftlog_process::clock;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_time::Time;
 use replicate_log::{ConsumersControl, Progress};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use super::ConsumerRuntime;
 use super::calls::{administrator, new_call};
 use super::events::{Caller, Event, NodeStream};
 use super::metrics::gauge_value;
+use super::{ConsumerRuntime, EpochState};
 
 /// After one event, the task takes up to this many more that are already waiting, before it polls the core.
 const BATCH_EVENTS: usize = 4_096;
@@ -46,6 +46,8 @@ pub(super) struct Task {
     is_table_invalid: bool,
     /// An invalid table was reported, and no epoch has begun since.
     has_warned: bool,
+    /// Set while the process waits for the last checkpoint.
+    stopped: Option<oneshot::Sender<()>>,
 }
 
 impl Task {
@@ -61,6 +63,7 @@ impl Task {
             last_read: 0,
             is_table_invalid: false,
             has_warned: false,
+            stopped: None,
         }
     }
 
@@ -92,6 +95,10 @@ impl Task {
                 self.carry_out(effect);
             }
             self.publish();
+            if let Some(stopped) = self.stopped.take_if(|_| self.core.has_stopped()) {
+                // The process may have given up.
+                let _ = stopped.send(());
+            }
             let next = self.core.deadline();
             if next != deadline && next != Time::NEVER {
                 timer.as_mut().reset(Instant::now() + (next - now));
@@ -108,6 +115,10 @@ impl Task {
                 self.shared.history.members.connect(messages);
                 self.stream = stream;
             }
+            Event::Control(ConsumersControl::End, _slot) => {
+                self.control(ConsumersControl::End);
+                self.shared.epoch.send_replace(EpochState::Ended(Instant::now()));
+            }
             Event::Control(control, _slot) => self.control(control),
             Event::Call(id, call, caller, _slot) => match self.core.call(clock::now(), id, *call) {
                 Intake::Taken => _ = self.callers.insert(id, caller),
@@ -122,6 +133,10 @@ impl Task {
                 if self.callers.remove(&id).is_some() {
                     self.core.cancel(id);
                 }
+            }
+            Event::Stop(stopped) => {
+                self.core.stop();
+                self.stopped = Some(stopped);
             }
         }
     }
@@ -140,11 +155,13 @@ impl Task {
             self.is_table_invalid = taken.is_err();
         } else if is_boundary {
             self.is_table_invalid = false;
-            let is_serving = self.core.is_serving();
-            if is_serving {
+            let state = if self.core.is_serving() {
                 self.has_warned = false;
-            }
-            self.shared.has_epoch.send_replace(is_serving);
+                EpochState::Begun
+            } else {
+                EpochState::Awaited
+            };
+            self.shared.epoch.send_replace(state);
         }
         if let Err(error) = taken
             && !self.has_warned

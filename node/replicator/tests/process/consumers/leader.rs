@@ -177,7 +177,7 @@ impl Leader {
         let request = v1::DeclareConsumerRequest {
             name: name.into(),
             settings: Some(settings),
-            update: false,
+            ..Default::default()
         };
         match self.call(Request::Declare(request)).await? {
             Response::Declare(declared) => Ok(declared.consumer.unwrap().status.unwrap().position),
@@ -266,7 +266,7 @@ pub(super) fn pull(name: &str, wait_milliseconds: u64) -> Request {
         leases: 64,
         max_operations: 64,
         wait_milliseconds: Some(wait_milliseconds),
-        max_bytes: 0,
+        ..Default::default()
     })
 }
 

@@ -65,6 +65,10 @@ pub(super) fn no_leader(message: impl Into<String>) -> Status {
     error::status(Code::Unavailable, reason::NO_LEADER, message)
 }
 
+pub(super) fn stopping() -> Status {
+    no_leader("this node is stopping: pull at another node")
+}
+
 pub(super) fn no_replicator(why: impl Display) -> Status {
     let message = format!(
         "the leader cannot ask its replicator, which serves the consumers ({why:#}): try again later"

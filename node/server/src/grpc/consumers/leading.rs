@@ -2,43 +2,41 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use prost::Message as _;
 use raftlog_consumers::start_of;
 use raftlog_core::Role;
-use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
 use raftlog_proto::v1::consumer_start::At;
-use raftlog_proto::v1::replicator_client::ReplicatorClient;
-use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason, v1};
+use raftlog_proto::{error, reason, v1};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::UnixMicros;
 use replicate_log::relayed::{BEFORE_START, OUTSIDE_PREFIXES, UNCHECKED};
 use tokio::time::Instant;
 use tonic::Status;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 
 use super::methods::Kind;
-use super::{ConsumerRouter, errors, identity};
+use super::{ConsumerRouter, encoded, errors, identity};
 use crate::grpc::operations::Route;
 use crate::grpc::origin::Origin;
 
 /// A leader serves consumers only a moment after its election, and after its replicator has connected. A call is repeated for this long.
 const PATIENCE: Duration = Duration::from_secs(1);
 const RETRY_WAIT: Duration = Duration::from_millis(25);
+const CALL_CONSUMERS: &str = "/raftlog.v1.Replicator/CallConsumers";
 
 impl ConsumerRouter {
     /// Has this node's replicator answer a call. The call is repeated briefly while the replicator does not serve consumers yet.
-    pub(super) async fn lead(&self, mut request: Request, origin: &Origin) -> Result<Response, Status> {
+    pub(super) async fn lead(&self, mut request: Request, origin: &Origin) -> Result<Bytes, Status> {
         let guard = &self.node.guard;
         let kind = Kind::of(&request);
         let patient_until = Instant::now() + PATIENCE;
         loop {
             self.check_level(&Route::ThisNode).await?;
             let caller = guard.consumer_caller(identity(origin));
-            // Acknowledgements are not repeated: a replicator that begins to serve consumers knows none of their tokens.
-            if kind == Kind::Acknowledge {
-                return self.ask_replicator(request, caller, origin).await;
-            }
             let answer = tokio::select! {
                 biased;
                 // The access rules have changed while the pull waits. It is sent again with the new permissions, and does not wait again.
@@ -48,7 +46,7 @@ impl ConsumerRouter {
                     }
                     continue;
                 }
-                answer = self.ask_replicator(request.clone(), caller.clone(), origin) => answer,
+                answer = self.ask_replicator(&request, caller.clone(), origin) => answer,
             };
             let reason = answer.as_ref().err().and_then(error::reason_of);
             if !matches!(reason.as_deref(), Some(reason::NO_LEADER | reason::NO_REPLICATOR)) {
@@ -67,28 +65,32 @@ impl ConsumerRouter {
 
     async fn ask_replicator(
         &self,
-        request: Request,
+        request: &Request,
         mut caller: v1::ConsumerCaller,
         origin: &Origin,
-    ) -> Result<Response, Status> {
+    ) -> Result<Bytes, Status> {
         let guard = &self.node.guard;
-        let kind = Kind::of(&request);
         let node = self.node.config.node;
-        let commit = self.commit_index(kind).await?;
+        let commit = self.commit_index(Kind::of(request)).await?;
+        let published = self.node.core.published();
         // After a rollback, version 0.3.0 would lock a client out of a consumer whose owner has several names.
-        if self.node.core.published().feature_level < Some(FeatureLevel::FINE_OWNERS) {
+        if published.feature_level < Some(FeatureLevel::FINE_OWNERS) {
             caller.names_in_rules.clear();
         }
-        let before_start = self.before_start(&request).await;
+        let before_start = self.before_start(request).await;
         let channel = self.upstream.for_consumers().await;
-        let mut client = ReplicatorClient::new(channel.map_err(errors::no_replicator)?)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let mut call = tonic::Request::new(v1::ConsumerCall {
-            member_id: self.node.core.published().member_id.get(),
+        let channel = channel.map_err(errors::no_replicator)?;
+        let without_request = v1::ConsumerCall {
+            member_id: published.member_id.get(),
             caller: Some(caller),
             commit_index: commit.0,
-            request: Some(request),
-        });
+            request: None,
+        };
+        // The request is appended as the last field, so that it need not be copied for each attempt.
+        let mut message = Vec::with_capacity(without_request.encoded_len() + request.encoded_len());
+        without_request.encode(&mut message).expect("a vector grows");
+        request.encode(&mut message);
+        let mut call = tonic::Request::new(message);
         if let Some(index) = before_start {
             call.metadata_mut().insert(BEFORE_START, index.0.into());
         }
@@ -96,15 +98,22 @@ impl ConsumerRouter {
             call.metadata_mut()
                 .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
         }
-        let answer = client.call_consumers(call).await.map_err(|status| {
+        let answer = encoded::call(channel, PathAndQuery::from_static(CALL_CONSUMERS), call).await;
+        let answer = answer.map_err(|status| {
+            let lacks_level = error::reason_of(&status).as_deref() == Some(reason::FEATURE_UNAVAILABLE);
             if let Some(outside) = status.metadata().get_bin(OUTSIDE_PREFIXES) {
                 let outside = outside.to_bytes().unwrap_or_default();
                 guard.outside_prefixes(identity(origin), String::from_utf8_lossy(&outside).lines())
+            } else if lacks_level && self.node.core.published().feature_level >= Some(FeatureLevel::LATEST) {
+                // The call has overtaken the message about the level, which travels on another connection.
+                errors::no_leader(
+                    "the leader's replicator does not know the new feature level yet: try again",
+                )
             } else {
                 errors::of_replicator(&status, node)
             }
         })?;
-        answer.into_inner().response.ok_or_else(errors::broken)
+        encoded::first_field(answer).ok_or_else(errors::broken)
     }
 
     /// If the start of the request is a time, returns an index up to which all operations are earlier: see [`BEFORE_START`].
@@ -118,14 +127,15 @@ impl ConsumerRouter {
 
     /// The index up to which the answer has to take operations into account.
     async fn commit_index(&self, kind: Kind) -> Result<OperationIndex, Status> {
-        if kind == Kind::Acknowledge {
-            return Ok(OperationIndex(0));
-        }
-        let _asking = self.asking.acquire().await;
-        // A pull needs no confirmation that this node still leads: the leases of a deposed leader only cause repeated deliveries. A status
-        // from such a leader would be outdated.
-        let confirms_leadership = kind != Kind::Pull;
-        let index = self.node.core.commit_index(confirms_leadership).await;
+        let index = match kind {
+            // Workers need no confirmation that this node still leads: the leases of a deposed leader only cause repeated deliveries. A
+            // status from such a leader would be outdated.
+            Kind::Pull | Kind::Acknowledge => self.node.core.leader_commit().get(),
+            Kind::View | Kind::Command => {
+                let _asking = self.asking.acquire().await;
+                self.node.core.confirmed_commit_index().await
+            }
+        };
         index.ok_or_else(|| errors::no_leader("this node could not confirm that it still leads: try again"))
     }
 }

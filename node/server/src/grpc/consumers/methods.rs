@@ -1,14 +1,15 @@
 //! The methods of the service Consumers, and what a node has to know about each.
 
 use bytes::Bytes;
+use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use raftlog_proto::v1::ConsumerFilter;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
-use raftlog_proto::v1::consumers_client::ConsumersClient;
 use tonic::Status;
-use tonic::transport::Channel;
+use tonic::codegen::http::uri::PathAndQuery;
 
-use crate::grpc::intake::put_message;
+use super::errors;
 use crate::grpc::refusal;
 
 /// A request of up to this size is harmless, whatever it contains. Only tokens, errors and subjects to retry make a valid one longer.
@@ -42,8 +43,14 @@ impl Kind {
     }
 }
 
+/// The response of a method, as the replicator has encoded it.
+pub(crate) struct Answer {
+    pub(super) method: &'static str,
+    pub(super) message: Bytes,
+}
+
 macro_rules! methods {
-    ($($variant:ident: $name:literal $function:ident,)*) => {
+    ($($variant:ident: $name:literal,)*) => {
         pub(super) fn name(request: &Request) -> &'static str {
             match request {
                 $(Request::$variant(_) => $name,)*
@@ -63,39 +70,40 @@ macro_rules! methods {
             request.map_err(|error| Status::internal(error.to_string()))
         }
 
-        /// Encodes the message, with the prefix that gRPC gives it.
-        pub(super) fn encode(response: &Response) -> Vec<u8> {
-            let mut data = Vec::new();
-            match response {
-                $(Response::$variant(message) => put_message(message, &mut data),)*
+        /// The path and the message for the same call at the leader.
+        pub(super) fn encode(request: &Request) -> (PathAndQuery, Vec<u8>) {
+            match request {
+                $(Request::$variant(message) => {
+                    let path = PathAndQuery::from_static(concat!("/raftlog.v1.Consumers/", $name));
+                    (path, message.encode_to_vec())
+                })*
             }
-            data
         }
 
-        /// Makes the same call to the leader.
-        pub(super) async fn forward(request: tonic::Request<Request>, mut leader: ConsumersClient<Channel>) -> Result<Response, Status> {
-            let (metadata, extensions, request) = request.into_parts();
-            Ok(match request {
-                $(Request::$variant(message) => {
-                    let request = tonic::Request::from_parts(metadata, extensions, message);
-                    Response::$variant(leader.$function(request).await?.into_inner())
-                })*
-            })
+        impl Answer {
+            pub(crate) fn decode(&self) -> Result<Response, Status> {
+                let message = self.message.clone();
+                let response = match self.method {
+                    $($name => prost::Message::decode(message).map(Response::$variant).ok(),)*
+                    _ => None,
+                };
+                response.ok_or_else(errors::broken)
+            }
         }
     };
 }
 
 methods! {
-    Declare: "DeclareConsumer" declare_consumer,
-    Get: "GetConsumer" get_consumer,
-    List: "ListConsumers" list_consumers,
-    Delete: "DeleteConsumer" delete_consumer,
-    Pull: "Pull" pull,
-    Acknowledge: "Acknowledge" acknowledge,
-    Queues: "ListQueues" list_queues,
-    Retry: "RetryQueues" retry_queues,
-    Drop: "DropOperations" drop_operations,
-    Reset: "ResetConsumer" reset_consumer,
+    Declare: "DeclareConsumer",
+    Get: "GetConsumer",
+    List: "ListConsumers",
+    Delete: "DeleteConsumer",
+    Pull: "Pull",
+    Acknowledge: "Acknowledge",
+    Queues: "ListQueues",
+    Retry: "RetryQueues",
+    Drop: "DropOperations",
+    Reset: "ResetConsumer",
 }
 
 /// Refuses a request that would take much memory to decode.
@@ -124,15 +132,17 @@ fn check_size(method: &str, mut message: &[u8]) -> Result<(), Status> {
 
 /// The number of values that a request has allocated, for the limit on requests in progress.
 pub(super) fn elements(request: &Request) -> usize {
+    let entries = |filter: &ConsumerFilter| filter.subjects.len() + filter.prefixes.len();
     1 + match request {
         Request::Acknowledge(request) => request.acks.len(),
         Request::Retry(request) => request.subjects.len(),
+        Request::Pull(request) => request.filter.as_ref().map_or(0, entries),
         Request::Declare(request) => {
             let filter = request
                 .settings
                 .as_ref()
                 .and_then(|settings| settings.filter.as_ref());
-            filter.map_or(0, |filter| filter.subjects.len() + filter.prefixes.len())
+            filter.map_or(0, entries)
         }
         _ => 0,
     }
@@ -171,7 +181,6 @@ pub(super) fn is_audited(response: &Response) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message as _;
     use raftlog_proto::v1;
     use tonic::Code;
 

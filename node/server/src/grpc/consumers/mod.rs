@@ -3,8 +3,10 @@
 //! These calls have their own budgets and connections, so that workers never take those of writers. Dropping a call cancels it at the
 //! leader and at the replicator.
 //!
-//! `methods` has the table of the methods, `service` is the gRPC side, `leading` the leader's part, and `errors` words the failures.
+//! `methods` has the table of the methods, `service` is the gRPC side, `leading` the leader's part, `encoded` makes the calls that
+//! pass a request on, and `errors` words the failures.
 
+mod encoded;
 mod errors;
 mod leading;
 mod methods;
@@ -13,23 +15,23 @@ mod service;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use prost::Message as _;
 use raftlog_access::{Identity, audit_consumer};
 use raftlog_core::Leader;
 use raftlog_net::budget::{Budget, Share};
 use raftlog_net::streams::{self, PIECE_BYTES, Slots};
-use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
-use raftlog_proto::v1::consumers_client::ConsumersClient;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_raft::ids::MemberId;
 use replicate_log::relayed::PULLS_MAX;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
 use crate::grpc::forward::{Forwarder, Hop, Needed};
@@ -39,11 +41,14 @@ use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
 use crate::relay::Upstream;
 use crate::telemetry::metrics::{Reason, reason_of};
-use methods::Kind;
+use methods::{Answer, Kind};
 pub(crate) use service::{ConsumersServer, SERVICE};
 
 /// Maximum time for a call, and the default if the caller sets no deadline. A pull may wait for a minute of it.
 const CALL_MAX: Duration = Duration::from_secs(90);
+/// A pull waits this much longer once the leader has changed or this node drains. Its answer may be on its way, and the leases in it would
+/// outlast the change.
+const ANSWER_GRACE: Duration = Duration::from_millis(250);
 /// Maximum size of a request, which has to fit into a message for the replicator.
 const REQUEST_BYTES_MAX: usize = 6 << 20;
 /// The budget for long answers on their way to clients.
@@ -119,7 +124,7 @@ impl ConsumerRouter {
     }
 
     /// Answers a call that the guard has admitted. The share stands for the memory of a long answer.
-    pub(crate) async fn call(&self, request: Request, origin: &Origin) -> Result<(Response, Share), Status> {
+    pub(crate) async fn call(&self, request: Request, origin: &Origin) -> Result<(Answer, Share), Status> {
         let method = methods::name(&request);
         let kind = Kind::of(&request);
         let changed = methods::changed_consumer(&request).cloned();
@@ -129,7 +134,7 @@ impl ConsumerRouter {
         let answer = answer.unwrap_or_else(|_| Err(refusal::timed_out()));
         let answer = answer.map_err(|status| errors::for_client(kind, status));
         match (&answer, changed) {
-            (Ok((response, _)), Some(name)) if methods::is_audited(response) => {
+            (Ok((answer, _)), Some(name)) if answer.decode().is_ok_and(|it| methods::is_audited(&it)) => {
                 audit_consumer(method, &name, identity(origin), origin.from);
             }
             (Err(status), _) if status.code() == Code::PermissionDenied => {
@@ -147,7 +152,7 @@ impl ConsumerRouter {
         self.metrics.refusals.get_or_create(&Reason { reason }).inc();
     }
 
-    async fn within_limits(&self, request: Request, origin: &Origin) -> Result<(Response, Share), Status> {
+    async fn within_limits(&self, request: Request, origin: &Origin) -> Result<(Answer, Share), Status> {
         let bytes = request.encoded_len();
         if bytes > REQUEST_BYTES_MAX {
             return Err(refusal::invalid(format!(
@@ -157,27 +162,35 @@ impl ConsumerRouter {
         let reservation = self.limits.try_reserve(methods::elements(&request), bytes);
         let _reservation = reservation.ok_or_else(refusal::backpressure)?;
         let mut share = self.answers.share_for(identity(origin).as_client(origin.from));
-        let mut response = if Kind::of(&request) == Kind::Pull {
+        let method = methods::name(&request);
+        let is_pull = Kind::of(&request) == Kind::Pull;
+        let message = if is_pull {
             self.pull(request, origin).await?
         } else {
             let route = self.node.route(origin.is_forwarded)?;
             self.pass_on(request, &route, origin).await?
         };
-        if let Response::Pull(pulled) = &mut response {
-            self.node.guard.check_leases(identity(origin), pulled)?;
+        let mut answer = Answer { method, message };
+        let guard = &self.node.guard;
+        if is_pull
+            && guard.hides_operations_from(Some(identity(origin)))
+            && let Response::Pull(mut pulled) = answer.decode()?
+        {
+            guard.check_leases(identity(origin), &mut pulled)?;
+            answer.message = pulled.encode_to_vec().into();
         }
-        let bytes = response.encoded_len();
+        let bytes = answer.message.len();
         if bytes > PIECE_BYTES && !share.try_grow(bytes) {
             if self.answers.waiting() >= WAITING_ANSWERS_MAX {
                 return Err(errors::slow_clients());
             }
             share.grow(bytes).await;
         }
-        Ok((response, share))
+        Ok((answer, share))
     }
 
     /// Passes on a pull. It may wait for long, so it needs a slot, and it ends if the leader changes or this node stops.
-    async fn pull(&self, request: Request, origin: &Origin) -> Result<Response, Status> {
+    async fn pull(&self, request: Request, origin: &Origin) -> Result<Bytes, Status> {
         let slot = self.pulls.take(streams::Kind::Following, origin.from);
         let _slot = slot.map_err(errors::too_many_pulls)?;
         if self.answers.waiting() > 0 {
@@ -195,20 +208,31 @@ impl ConsumerRouter {
             Route::Leader(leader) => leader.member_id,
         };
         let replaced = async { while leader.changed().await.is_ok() && *leader.borrow() == Some(serving) {} };
+        let drain = &self.node.lifecycle.drain;
+        if drain.is_cancelled() {
+            return Err(errors::stopping());
+        }
+        let ended = async {
+            let why = tokio::select! {
+                () = replaced => errors::no_leader("the leader has changed: pull again"),
+                () = drain.cancelled() => errors::stopping(),
+            };
+            sleep(ANSWER_GRACE).await;
+            why
+        };
         tokio::select! {
             biased;
             answer = self.pass_on(request, &route, origin) => answer,
-            () = replaced => Err(errors::no_leader("the leader has changed: pull again")),
-            () = self.node.lifecycle.drain.cancelled() => Err(errors::no_leader("this node is stopping: pull at another node")),
+            why = ended => Err(why),
         }
     }
 
-    async fn pass_on(&self, request: Request, route: &Route, origin: &Origin) -> Result<Response, Status> {
+    async fn pass_on(&self, request: Request, route: &Route, origin: &Origin) -> Result<Bytes, Status> {
         match route {
             Route::ThisNode => self.lead(request, origin).await,
             Route::Leader(leader) => {
                 self.check_level(route).await?;
-                Box::pin(self.forward(request, leader, origin)).await
+                Box::pin(self.forward(&request, leader, origin)).await
             }
         }
     }
@@ -221,7 +245,7 @@ impl ConsumerRouter {
         why.map_or(Ok(()), |why| Err(errors::feature_unavailable(why)))
     }
 
-    async fn forward(&self, request: Request, leader: &Leader, origin: &Origin) -> Result<Response, Status> {
+    async fn forward(&self, request: &Request, leader: &Leader, origin: &Origin) -> Result<Bytes, Status> {
         let hop = Hop {
             leader,
             origin,
@@ -233,13 +257,10 @@ impl ConsumerRouter {
             timeout: origin.time.map(|(_, timeout)| timeout),
         };
         let connection = self.forwarder.connection(leader)?;
-        let request = self.forwarder.request(request, hop, connection.uses_tls())?;
-        let client = ConsumersClient::new(connection.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        match self
-            .forwarder
-            .answer(leader, methods::forward(request, client))
-            .await
-        {
+        let (path, message) = methods::encode(request);
+        let request = self.forwarder.request(message, hop, connection.uses_tls())?;
+        let call = encoded::call(connection.channel, path, request);
+        match self.forwarder.answer(leader, call).await {
             Err(status) if status.code() == Code::Unimplemented => {
                 Err(errors::feature_unavailable(Holdback::OldNode(leader.node)))
             }

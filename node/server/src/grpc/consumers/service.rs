@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raftlog_net::budget::Share;
 use raftlog_net::streams::Outlet;
+use raftlog_net::streams::grpc::prefix;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
@@ -63,8 +64,8 @@ async fn serve(consumers: &ConsumerRouter, mut request: Request<Body>) -> Result
     let (request, origin) = reading
         .await
         .inspect_err(|status| consumers.count_refusal(status))?;
-    let (response, share) = consumers.call(request, &origin).await?;
-    let data = methods::encode(&response);
+    let (answer, share) = consumers.call(request, &origin).await?;
+    let data = [&prefix(answer.message.len())[..], &answer.message[..]].concat();
     Ok(if share.bytes() == 0 {
         shortcut::with_message(data)
     } else {

@@ -1,0 +1,36 @@
+//! The commit index of a leader, for calls that are too frequent to ask the core task. Unlike the published status, it never lags behind an
+//! answer to a client.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use raftlog_core::{Outline, Role};
+use raftlog_raft::ids::OperationIndex;
+
+/// No log gets this long.
+const UNKNOWN: u64 = u64::MAX;
+
+/// Clones share the index.
+#[derive(Debug, Clone)]
+pub(crate) struct LeaderCommit(Arc<AtomicU64>);
+
+impl Default for LeaderCommit {
+    fn default() -> Self {
+        Self(Arc::new(AtomicU64::new(UNKNOWN)))
+    }
+}
+
+impl LeaderCommit {
+    /// Takes the outline after a batch of inputs, before any output of that batch is carried out.
+    pub(super) fn observe(&self, outline: &Outline) {
+        let leads = outline.standing.role == Role::Leader && outline.standing.leader_is_live;
+        let index = if leads { outline.commit_index.0 } else { UNKNOWN };
+        self.0.store(index, Ordering::Release);
+    }
+
+    /// `None` unless this node leads and has committed an entry of its term. Another member may have been elected without its knowledge.
+    pub(crate) fn get(&self) -> Option<OperationIndex> {
+        let index = self.0.load(Ordering::Acquire);
+        (index != UNKNOWN).then_some(OperationIndex(index))
+    }
+}
