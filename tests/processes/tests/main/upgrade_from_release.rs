@@ -1,5 +1,6 @@
 //! Upgrades and rollbacks under load, with the released binaries.
 
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use raftlog_proto::v1::{RaiseFeatureLevelRequest, RaiseFeatureLevelResponse, Tak
 use serde_json::json;
 use tonic::Status;
 
-use crate::consumers::Consumer;
+use crate::consumers::{Consumer, append_all};
 
 /// Starts three members of a release, with its key-value store.
 async fn start(release: &Released) -> (Cluster, Machines) {
@@ -278,6 +279,39 @@ async fn consumers_work_once_the_level_is_raised_from_3_under_load() {
     let log = check(&cluster, load.finish().await).await;
     delivered.extend(consumer.consume(log.len() - delivered.len()).await);
     assert_eq!(delivered, log.iter().map(|it| it.index).collect::<Vec<_>>());
+}
+
+/// The worker has no name, and knows nothing of leases that outlast their leader.
+#[test_support::test]
+async fn worker_of_0_3_repeats_nothing_when_a_new_leader_hands_over() {
+    const SCRIPT: &str = r#"cd "$0"; echo "$RAFTLOG_SUBJECT" >> began; until [ -e go ]; do sleep 0.05; done"#;
+    let release = Released::unpack(Version::V0_3);
+    let cluster = Cluster::start(Options::with_timings("3s..4s", "100ms").of(3)).await;
+    let consumer = Consumer::at(&cluster, 1, "old")
+        .create(json!({"start": "first", "lease_timeout": "1h"}))
+        .await;
+    append_all(&consumer.http, ["a", "a"]).await;
+    let directory = cluster.directory().to_str().unwrap();
+    let deliver = cluster.with_addresses(&[
+        "deliver",
+        "old",
+        "--attempt-timeout=10m",
+        "--",
+        "sh",
+        "-c",
+        SCRIPT,
+        directory,
+    ]);
+    let _worker = Process::spawn("deliver", &release.path("raftctl"), &deliver);
+    let began = || fs::read_to_string(cluster.directory().join("began")).map_err(|error| error.to_string());
+    eventually("the first attempt", async || began()).await;
+
+    let followers = cluster.others(&[cluster.leader().await]);
+    cluster.make_leader(followers[0]).await;
+    consumer.wait_for(json!({"pending": 2, "leased": 1})).await;
+    fs::write(cluster.directory().join("go"), "").unwrap();
+    consumer.wait_for(json!({"pending": 0})).await;
+    assert_eq!(began().unwrap(), "a\na\n");
 }
 
 /// Waits until a declaration is refused at this node with these words. It must never succeed.

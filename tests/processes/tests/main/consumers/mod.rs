@@ -2,6 +2,7 @@
 
 mod contract;
 mod failover;
+mod handover;
 mod limits;
 mod retention;
 mod unset_fields;
