@@ -1,9 +1,10 @@
 """The endpoint of a team. The official library of Standard Webhooks checks each request.
 
 It writes `OUTCOME MILLISECONDS SUBJECT DATA` for each request into a file. While /state/down exists, it closes connections without an
-answer. It rejects the subject in REJECTED for good.
+answer. It rejects the subject in REJECTED for good. /state/takes may have a JSON object with the milliseconds that each subject takes.
 """
 
+import json
 import os
 import threading
 import time
@@ -28,6 +29,9 @@ class Endpoint(BaseHTTPRequestHandler):
         if outcome == "down":
             self.close_connection = True
             return
+        takes = Path("/state/takes")
+        if takes.exists():
+            time.sleep(json.loads(takes.read_text())[subject] / 1000)
         self.send_response({"taken": 200, "rejected": 422, "forged": 401}[outcome])
         self.send_header("Content-Length", "0")
         self.end_headers()

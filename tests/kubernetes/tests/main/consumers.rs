@@ -30,6 +30,10 @@ const CUSTOMERS: usize = 12;
 const REJECTED: &str = "orders/0";
 /// The longest pause that a failover may cause on a busy host, with a lease that has to expire. An outage lasts much longer.
 const FAILOVER_MS: i64 = 60_000;
+/// The times that the endpoint takes for customers in turn, during a rolling restart.
+const HANDLER_MS: [i64; 3] = [5, 200, 5_000];
+/// Writes its argument into the file with those times.
+const SET_TIMES: &str = "import pathlib, sys; pathlib.Path('/state/takes').write_text(sys.argv[1])";
 /// Pulls with the token, the CA and the URL in its arguments, and prints the status of the answer.
 const PULL: &str = "import http.client, ssl, sys; token, ca, host, path = sys.argv[1:]; \
     connection = http.client.HTTPSConnection(host, context=ssl.create_default_context(cadata=ca)); \
@@ -169,6 +173,73 @@ pub(crate) fn two_teams_get_everything_through_an_outage_and_a_crash(images: &Im
         );
     }
     assert_eq!(teams.each_ref().map(Team::workers), workers);
+}
+
+pub(crate) fn a_rolling_restart_of_members_and_workers_repeats_and_overlaps_nothing(images: &Images) {
+    let python = requirements::image("ledger", images.ledger.as_deref());
+    team::require_library();
+    let installed = Installation::alone("rolling", images);
+    let team = Team::new(&installed, 'b');
+    watch(&installed, &[&team]);
+    let cluster = RaftCluster::create(&installed, "events", &store(&installed, 3, &[&team]));
+    team.create_account();
+    team.create_secret();
+    team.start_endpoint(python, "none");
+    let times: BTreeMap<String, i64> = subjects().zip(HANDLER_MS.into_iter().cycle()).collect();
+    team.at_endpoint(&["python3", "-c", SET_TIMES, &json!(times).to_string()])
+        .unwrap();
+    cluster.until_ready(3);
+    let toolbox = Toolbox::with_token(&installed, "events");
+    team.apply_consumer(installed.namespace(), "events");
+    team.try_patch(&json!({"replicas": 2})).unwrap();
+    team.until("Ready", true, "Running");
+
+    while_writing(&toolbox, || {
+        until_all_subjects_go_on(&team);
+        let members = cluster.pod_uids();
+        installed.kubectl(&["rollout", "restart", "statefulset/events"]);
+        eventually("other members", || {
+            let pods = cluster.pod_uids();
+            let left = members.iter().filter(|uid| pods.contains(uid)).count();
+            (left == 0).then_some(()).ok_or(format!("{left} pods are left"))
+        });
+        cluster.until_ready(3);
+        let selector = "--selector=app.kubernetes.io/component=consumer";
+        for worker in team.kubectl(&["get", "pods", selector, "--output=name"]).lines() {
+            team.kubectl(&["delete", worker]);
+            until_all_subjects_go_on(&team);
+        }
+    });
+
+    let requests = team.requests().unwrap();
+    for (subject, takes_ms) in &times {
+        let own: Vec<_> = requests.iter().filter(|it| it.subject == *subject).collect();
+        let is_each_once = (0_u32..)
+            .zip(&own)
+            .all(|(round, it)| it.data == round.to_string());
+        assert!(is_each_once, "a repeat or a gap: {own:?}");
+        let overlap = own
+            .windows(2)
+            .find(|pair| pair[1].at_ms < pair[0].at_ms + takes_ms);
+        assert_eq!(overlap, None);
+    }
+}
+
+/// Waits until the endpoint gets another request for each subject.
+fn until_all_subjects_go_on(team: &Team) {
+    let since = now_ms();
+    eventually("another delivery for each subject", || {
+        let requests = team.requests()?;
+        let goes_on = |subject: &String| {
+            requests
+                .iter()
+                .any(|it| it.subject == *subject && it.at_ms > since)
+        };
+        match subjects().find(|subject| !goes_on(subject)) {
+            Some(subject) => Err(format!("none for {subject}")),
+            None => Ok(()),
+        }
+    });
 }
 
 /// The number of a node that is alone on its Kubernetes node, and the name of that.

@@ -98,6 +98,7 @@ const TESTS: &[Test] = &[
     test!(consumers::conditions_say_what_is_missing_and_delivery_survives_a_new_ca_and_a_restore),
     // These run alone.
     test!(consumers::two_teams_get_everything_through_an_outage_and_a_crash),
+    test!(consumers::a_rolling_restart_of_members_and_workers_repeats_and_overlaps_nothing),
     test!(life::a_cluster_is_scaled_and_repaired_under_load),
     test!(operators::a_standby_operator_takes_over_within_twenty_seconds),
     test!(life::a_cluster_is_restarted_and_paused_under_load),
