@@ -98,6 +98,14 @@ impl Cluster {
         }
     }
 
+    /// Stops a node and then its replicator with SIGTERM.
+    pub(crate) async fn stop_member(&mut self, member: u16) -> Result<()> {
+        for role in [NODE, REPLICATOR] {
+            self.servers.terminate(&format!("{role}{member}")).await?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn wait_until_ready(&mut self) -> Result<()> {
         for member in self.servers.members() {
             for (role, purpose) in [(NODE, Port::NodeHttp), (REPLICATOR, Port::ReplicatorHttp)] {

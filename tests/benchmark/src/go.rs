@@ -31,6 +31,7 @@ struct Output {
     first_milliseconds: Option<f64>,
     operations_per_second_after_first: Option<f64>,
     delay_milliseconds: Option<f64>,
+    downloaded_per_handled: Option<f64>,
 }
 
 impl Load {
@@ -85,6 +86,7 @@ impl Output {
                 "operations/s after the first",
                 self.operations_per_second_after_first,
             ),
+            ("bytes downloaded per byte handled", self.downloaded_per_handled),
             ("p50 from commit to worker in ms", self.delay_milliseconds),
             (
                 "the same / p50 of a commit",

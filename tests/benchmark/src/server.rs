@@ -170,6 +170,20 @@ impl Servers {
         self.running.retain(|server| server.name != name);
     }
 
+    /// Sends a server SIGTERM, and waits until it has ended.
+    pub(crate) async fn terminate(&mut self, name: &str) -> Result<()> {
+        let position = self.running.iter().position(|server| server.name == name);
+        let mut server = self
+            .running
+            .remove(position.with_context(|| format!("{name} does not run"))?);
+        kill_process_group(Pid::from_child(&server.child), Signal::TERM)?;
+        let has_ended = async |_: &Self| {
+            ensure!(server.child.try_wait()?.is_some(), "it still runs");
+            Ok(())
+        };
+        self.wait_for(&format!("{name} to stop"), has_ended).await
+    }
+
     /// Fails if a server has ended.
     pub(crate) fn check(&mut self) -> Result<()> {
         for server in &mut self.running {

@@ -111,8 +111,11 @@ async fn peers_are_called_through_their_go_clients() {
     )
     .await;
     expect_rows(
-        "consumers --cases workers,nats --operations 1000",
-        &["workers / nats | operations/s"],
+        "consumers --cases workers,nats,many-subjects,nats-many-subjects --operations 1000",
+        &[
+            "workers / nats | operations/s",
+            "many-subjects / nats-many-subjects | operations/s",
+        ],
     )
     .await;
 }
@@ -130,13 +133,18 @@ async fn consumers_compare_with_their_baselines() {
         "idle / writers | operations/s",
         "dead / writers | operations/s",
         "long / workers | peak MiB of the leader's replicator",
+        "downloads | bytes downloaded per byte handled",
     ];
-    let cases = "workers,prefix,one-subject,delay,backlog,slow-backlog,failing,writers,idle,dead,long";
+    let cases =
+        "workers,prefix,one-subject,delay,backlog,slow-backlog,failing,writers,idle,dead,long,downloads";
     let sizes = "--members 1 --operations 1000 --backlog 2000 --duration 500ms --warm-up 100ms";
     expect_rows(&format!("consumers --cases {cases} {sizes}"), &rows).await;
     expect_rows(
-        "consumers --cases kill --operations 1000",
-        &["kill | deliveries in the second before the kill"],
+        "consumers --cases kill,restart-5ms --operations 1000",
+        &[
+            "kill | deliveries in the second before the kill",
+            "restart-5ms | longest pause in ms",
+        ],
     )
     .await;
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,7 +20,7 @@ import (
 
 const (
 	consumerName = "benchmark"
-	// Only the operations of the subjects orders/0 to orders/999 are measured.
+	// Only the operations of the subjects orders/0, orders/1 and so on are measured.
 	ordersPrefix = "orders/"
 	// The handler takes slowTime for each operation of slowSubject, and fails for those of failingPrefix.
 	slowSubject   = "slow"
@@ -29,6 +30,8 @@ const (
 	bystanders = 100
 	// The pause between two operations whose delay is measured.
 	pause = 10 * time.Millisecond
+	// The time of a handler while downloads are measured.
+	downloadsHandlerTime = time.Second
 )
 
 // drain times a worker until it has handled count orders of a backlog. It fails if an order comes twice or before an earlier one of its subject.
@@ -48,7 +51,7 @@ func drain(leader string, count int) (result, error) {
 		return result{}, err
 	}
 	lastIndexes := map[string]*atomic.Uint64{}
-	for number := range subjects {
+	for number := range *subjects {
 		lastIndexes[ordersPrefix+strconv.Itoa(number)] = new(atomic.Uint64)
 	}
 	var handled atomic.Int64
@@ -92,6 +95,48 @@ func disturb(subject string) error {
 	return nil
 }
 
+// downloads runs a worker with slow handlers, and compares all that it receives with the data that it handles.
+func downloads(leader string) (result, error) {
+	client, err := raftlog.New(leader)
+	if err != nil {
+		return result{}, err
+	}
+	before, err := bytesRead()
+	if err != nil {
+		return result{}, err
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	// The time runs from the first operation on.
+	var begin sync.Once
+	var handled atomic.Int64
+	handler := func(_ context.Context, delivery raftlog.Delivery) error {
+		begin.Do(func() { time.AfterFunc(*warmUp+*duration, stop) })
+		handled.Add(int64(len(delivery.Data)))
+		time.Sleep(downloadsHandlerTime)
+		return nil
+	}
+	defer time.AfterFunc(*warmUp+*duration+patience, stop).Stop()
+	settings := raftlog.ConsumerSettings{Start: raftlog.StartFirst()}
+	if err := client.Consume(ctx, consumerName, settings, handler, raftlog.WithConcurrency(*concurrency)); err != nil {
+		return result{}, err
+	}
+	if handled.Load() == 0 {
+		return result{}, errors.New("the worker did not get an operation")
+	}
+	after, err := bytesRead()
+	return result{DownloadedPerHandled: float64(after-before) / float64(handled.Load())}, err
+}
+
+// bytesRead returns the bytes that this process has read so far, nearly all of them from sockets.
+func bytesRead() (count int64, err error) {
+	counters, err := os.ReadFile("/proc/self/io")
+	if err == nil {
+		_, err = fmt.Sscanf(string(counters), "rchar: %d", &count)
+	}
+	return count, err
+}
+
 // delay appends one operation at a time while a worker waits. The moment of a commit is the arrival of its answer at the writer.
 func delay(leader string, operation []byte) (result, error) {
 	writer, err := raftlog.New(leader)
@@ -107,7 +152,7 @@ func delay(leader string, operation []byte) (result, error) {
 	var commits, delays []time.Duration
 	for begin := time.Now().Add(*warmUp); len(commits) == 0 || time.Since(begin) < *duration; time.Sleep(pause) {
 		sent := time.Now()
-		if _, err := writer.Append(ctx, raftlog.NewOperation{Subject: ordersPrefix + strconv.Itoa(rand.N(subjects)), Data: operation}); err != nil {
+		if _, err := writer.Append(ctx, raftlog.NewOperation{Subject: ordersPrefix + strconv.Itoa(rand.N(*subjects)), Data: operation}); err != nil {
 			return result{}, err
 		}
 		committed := time.Now()

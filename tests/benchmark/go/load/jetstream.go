@@ -14,8 +14,6 @@ import (
 const (
 	streamName    = "benchmark"
 	subjectPrefix = "benchmark."
-	// The number of subjects in the backlog of a consumer.
-	subjects = 1000
 	// As far ahead as a replicator executes.
 	acknowledgementsPendingMax = 65_536
 	publishedAtATime           = 256
@@ -128,7 +126,7 @@ func publish(streams jetstream.JetStream, operation []byte, count int) error {
 	for first := 0; first < count; first += publishedAtATime {
 		var pending []jetstream.PubAckFuture
 		for number := first; number < min(first+publishedAtATime, count); number++ {
-			answer, err := streams.PublishAsync(subjectPrefix+strconv.Itoa(number%subjects), operation)
+			answer, err := streams.PublishAsync(subjectPrefix+strconv.Itoa(number%*subjects), operation)
 			if err != nil {
 				return err
 			}

@@ -26,16 +26,19 @@ type result struct {
 	OperationsPerSecondAfterFirst float64 `json:"operations_per_second_after_first,omitempty"`
 	// The median time from a commit to a worker that waits.
 	DelayMilliseconds *float64 `json:"delay_milliseconds,omitempty"`
+	// Of a worker with slow handlers: the bytes that it has received for each byte of data that it has handled.
+	DownloadedPerHandled float64 `json:"downloaded_per_handled,omitempty"`
 }
 
 var (
-	client          = flag.String("client", "raftlog", "raftlog-consumer, raftlog-delay, nats-consumer, or a writer of clients.go")
+	client          = flag.String("client", "raftlog", "raftlog-consumer, raftlog-delay, raftlog-downloads, nats-consumer, or a writer of clients.go")
 	addresses       = flag.String("addresses", "", "HOST:PORT of each member, separated by commas; for raftlog, of the leader")
 	callers         = flag.Int("callers", 256, "number of goroutines")
 	payload         = flag.Int("payload", 256, "bytes of an operation")
 	warmUp          = flag.Duration("warm-up", time.Second, "time before the measurement")
 	duration        = flag.Duration("duration", 2*time.Second, "time of the measurement")
 	operations      = flag.Int("operations", 20_000, "number of operations that a consumer receives")
+	subjects        = flag.Int("subjects", 1000, "number of subjects of those operations")
 	concurrency     = flag.Int("concurrency", 16, "number of queues that raftlog-consumer handles at a time")
 	leaseOperations = flag.Int("lease-operations", 64, "maximum number of operations in a lease of raftlog-consumer")
 	prefix          = flag.String("prefix", "", "the filter of raftlog-consumer")
@@ -44,7 +47,7 @@ var (
 func main() {
 	flag.Parse()
 	log.SetFlags(0)
-	if *addresses == "" || *callers < 1 || *payload < 1 || *duration <= 0 || *operations < 2 {
+	if *addresses == "" || *callers < 1 || *payload < 1 || *duration <= 0 || *operations < 2 || *subjects < 1 {
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -67,6 +70,8 @@ func run(members []string) (result, error) {
 		return consume(members, operation, *operations)
 	case "raftlog-consumer":
 		return drain(members[0], *operations)
+	case "raftlog-downloads":
+		return downloads(members[0])
 	case "raftlog-delay":
 		return delay(members[0], operation)
 	}

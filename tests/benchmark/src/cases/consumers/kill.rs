@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use raftlog_client::consumer::{Delivery, Start, Worker};
 use tokio::{sync::mpsc, time::timeout};
 
-use super::order;
+use super::{SUBJECTS, order};
 use crate::{
     cluster::Cluster,
     figures::Sample,
@@ -29,7 +29,7 @@ pub(super) async fn measure(mut cluster: Cluster, operations: u64, payload: usiz
     );
     let operations = operations.min(OPERATIONS_MAX);
     cluster
-        .fill(operations, payload, |number| Some(order(number)))
+        .fill(operations, payload, |number| Some(order(number, SUBJECTS)))
         .await?;
     let leader = cluster.leader().await?;
     let (handled, mut deliveries) = mpsc::unbounded_channel();

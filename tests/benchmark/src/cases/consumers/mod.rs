@@ -2,8 +2,9 @@
 //! JetStream does. `consumers.go` of the load generator knows the subjects.
 
 mod kill;
+mod restart;
 
-use std::{ffi::OsString, path::Path};
+use std::{ffi::OsString, path::Path, time::Duration};
 
 use anyhow::Result;
 use clap::{Args, ValueEnum, value_parser};
@@ -19,6 +20,12 @@ use crate::{
 };
 
 const SUBJECTS: u64 = 1_000;
+const MANY_SUBJECTS: u64 = 100_000;
+/// In the case of downloads, the worker handles one of these subjects in each of its handlers, and each has a backlog.
+const SLOW_SUBJECTS: u64 = 16;
+/// With smaller operations, their attributes and the calls would make up most of the bytes.
+const SLOW_PAYLOAD: usize = 5_000;
+const SLOW_BACKLOG: u64 = 200;
 
 #[derive(Debug, Args)]
 #[command(mut_arg("members", |members| members.default_value("3")))]
@@ -29,7 +36,8 @@ pub(crate) struct Flags {
         value_name = "CASE,...",
         value_delimiter = ',',
         value_enum,
-        default_value = "workers,prefix,backlog,slow-backlog,failing,one-subject,writers,idle,dead,delay,kill"
+        default_value = "workers,many-subjects,prefix,backlog,slow-backlog,failing,one-subject,downloads,writers,idle,dead,delay,kill,\
+                         restart-5ms,restart-200ms,restart-5s"
     )]
     cases: Vec<Case>,
     /// Number of operations whose handling is timed
@@ -53,7 +61,9 @@ pub(crate) struct Flags {
 pub(crate) enum Case {
     /// A worker with a trivial handler gets the operations of 1,000 subjects
     Workers,
-    /// The same for a consumer with a prefix
+    /// The same for 100,000 subjects in turn
+    ManySubjects,
+    /// Like workers, for a consumer with a prefix
     Prefix,
     /// Like workers, behind the backlog of one other subject, which the same worker handles meanwhile
     Backlog,
@@ -65,8 +75,12 @@ pub(crate) enum Case {
     Long,
     /// A worker gets the operations of one subject, in leases of 100
     OneSubject,
+    /// The bytes that a worker receives for each byte that it handles, with handlers of 1 s, operations of 5 kB and backlogs
+    Downloads,
     /// A durable pull consumer of JetStream, which only acknowledges and keeps no order; needs nats-server on PATH
     Nats,
+    /// The same for 100,000 subjects in turn
+    NatsManySubjects,
     /// 256 goroutines append to a subject each, without consumers
     Writers,
     /// The same beside 100 consumers whose workers wait for other subjects
@@ -77,6 +91,37 @@ pub(crate) enum Case {
     Delay,
     /// The operations that a worker of the Rust SDK gets twice if the leader is killed
     Kill,
+    /// Repeats, overlaps and the longest pause while all members and two workers of the Rust SDK restart in turn, with handlers of 5 ms
+    #[value(name = "restart-5ms")]
+    RestartQuick,
+    /// The same with handlers of 200 ms
+    #[value(name = "restart-200ms")]
+    RestartMedium,
+    /// The same with handlers of 5 s
+    #[value(name = "restart-5s")]
+    RestartSlow,
+}
+
+impl Case {
+    /// The number of subjects over which the measured operations are spread.
+    fn subjects(self) -> u64 {
+        match self {
+            Self::ManySubjects | Self::NatsManySubjects => MANY_SUBJECTS,
+            Self::OneSubject => 1,
+            Self::Downloads => SLOW_SUBJECTS,
+            _ => SUBJECTS,
+        }
+    }
+
+    /// The time of a handler, if this is a rolling restart.
+    fn restart_handler_time(self) -> Option<Duration> {
+        match self {
+            Self::RestartQuick => Some(Duration::from_millis(5)),
+            Self::RestartMedium => Some(Duration::from_millis(200)),
+            Self::RestartSlow => Some(Duration::from_secs(5)),
+            _ => None,
+        }
+    }
 }
 
 pub(crate) async fn run(flags: &Flags) -> Result<()> {
@@ -91,12 +136,13 @@ impl Benchmark for Flags {
     }
 
     fn is_peer(&self, case: Case) -> bool {
-        case == Case::Nats
+        matches!(case, Case::Nats | Case::NatsManySubjects)
     }
 
     fn comparisons(&self) -> Vec<(Case, Case)> {
         let to_nats = [Case::Workers, Case::Prefix].map(|case| (case, Case::Nats));
         let to_workers = [
+            Case::ManySubjects,
             Case::Prefix,
             Case::Backlog,
             Case::SlowBacklog,
@@ -106,6 +152,7 @@ impl Benchmark for Flags {
         let to_writers = [Case::OneSubject, Case::Idle, Case::Dead];
         [
             &to_nats[..],
+            &[(Case::ManySubjects, Case::NatsManySubjects)],
             &to_workers.map(|case| (case, Case::Workers)),
             &to_writers.map(|case| (case, Case::Writers)),
         ]
@@ -114,9 +161,9 @@ impl Benchmark for Flags {
 
     async fn measure(&self, case: Case, programs: &Path) -> Result<Sample> {
         let mut servers = Servers::new(&self.common, self.sizes.members).await?;
-        if case == Case::Nats {
+        if self.is_peer(case) {
             peers::start_nats(&mut servers, Fsync::Default)?;
-            let load = self.go("nats-consumer", servers.members().collect(), None);
+            let load = self.go(case, "nats-consumer", servers.members().collect(), None);
             return load.once(&mut servers).await;
         }
         let flags = ServerFlags {
@@ -127,7 +174,17 @@ impl Benchmark for Flags {
             ],
         };
         let mut cluster = Cluster::start(servers, programs, flags).await?;
+        if let Some(handler_time) = case.restart_handler_time() {
+            return restart::measure(cluster, handler_time, self.sizes.payload).await;
+        }
         let client = match case {
+            Case::Downloads => {
+                let subject = |number| Some(order(number, SLOW_SUBJECTS));
+                cluster
+                    .fill(SLOW_SUBJECTS * SLOW_BACKLOG, SLOW_PAYLOAD, subject)
+                    .await?;
+                "raftlog-downloads"
+            }
             Case::Writers => "raftlog-orders",
             Case::Idle => "raftlog-beside-idle",
             Case::Dead => "raftlog-beside-dead",
@@ -135,15 +192,16 @@ impl Benchmark for Flags {
             Case::Kill => return kill::measure(cluster, self.operations, self.sizes.payload).await,
             _ => return self.drain(case, cluster).await,
         };
-        let load = self.go(client, vec![cluster.leader().await?], None);
+        let load = self.go(case, client, vec![cluster.leader().await?], None);
         load.once(&mut cluster.servers).await
     }
 }
 
 impl Flags {
-    fn go(&self, client: &'static str, members: Vec<u16>, extra: Option<OsString>) -> go::Load {
+    fn go(&self, case: Case, client: &'static str, members: Vec<u16>, extra: Option<OsString>) -> go::Load {
         let mut flags = vec![
             flag("operations", self.operations),
+            flag("subjects", case.subjects()),
             flag("payload", self.sizes.payload),
             flag("concurrency", self.concurrency),
         ];
@@ -166,8 +224,7 @@ impl Flags {
             Case::Backlog if number < others => Some("large".to_owned()),
             Case::SlowBacklog if number < others => Some("slow".to_owned()),
             Case::Failing if number < others => Some(format!("failing/{number}")),
-            Case::OneSubject => Some(order(0)),
-            _ => Some(order(number)),
+            _ => Some(order(number, case.subjects())),
         };
         let all = others + self.operations;
         cluster.fill(all, self.sizes.payload, subject).await?;
@@ -179,7 +236,7 @@ impl Flags {
             _ => None,
         };
         let leader = cluster.leader().await?;
-        let load = self.go("raftlog-consumer", vec![leader], extra);
+        let load = self.go(case, "raftlog-consumer", vec![leader], extra);
         let mut sample = load.once(&mut cluster.servers).await?;
         let replicator = cluster.servers.usage(&format!("{REPLICATOR}{leader}"))?;
         sample.push(("peak MiB of the leader's replicator", replicator.peak_mebibytes()));
@@ -188,6 +245,6 @@ impl Flags {
 }
 
 /// The subject of a measured operation.
-fn order(number: u64) -> String {
-    format!("orders/{}", number % SUBJECTS)
+fn order(number: u64, subjects: u64) -> String {
+    format!("orders/{}", number % subjects)
 }
