@@ -31,7 +31,7 @@ pub(super) struct Health {
     pub(super) replicator_level: Option<FeatureLevel>,
     /// Clients watch the replicator.
     pub(super) is_watched: bool,
-    /// The runtime has entries to append before leadership moves. See [`Raft::set_prepares_transfers`](super::Raft::set_prepares_transfers).
+    /// The runtime has entries to append before leadership moves.
     pub(super) prepares_transfers: bool,
 }
 
