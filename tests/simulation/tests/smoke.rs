@@ -71,7 +71,14 @@ fn delivery_keeps_its_rules_under_faults() {
 #[test]
 fn core_of_consumers_keeps_its_rules_under_faults() {
     let mut coverage = Coverage::default();
-    for seed in 0..40 {
+    let unseen_of_workers = |coverage: &Coverage| {
+        let is_unseen = |seen: &Seen| seen.name().starts_with("workers:") && coverage.of(*seen) == 0;
+        Seen::ALL.iter().copied().filter(is_unseen).collect::<Vec<_>>()
+    };
+    for seed in 0..200 {
+        if seed >= 40 && unseen_of_workers(&coverage).is_empty() {
+            break;
+        }
         let result = run_consumers(seed, Planted::default(), true);
         coverage.add(&result.unwrap_or_else(|violation| panic!("seed {seed} violates {violation}")));
     }
@@ -84,6 +91,7 @@ fn core_of_consumers_keeps_its_rules_under_faults() {
         Seen::ReadFromOtherMember,
     ];
     assert_eq!(unseen_of_consumers(&coverage, &needs_cluster), []);
+    assert_eq!(unseen_of_workers(&coverage), []);
 }
 
 /// The first seeds have seen everything. After a change of the simulator, further seeds take their place, which can take minutes. Then

@@ -1,7 +1,8 @@
 //! Runs the core of consumers without a cluster, so that a run is cheap, and reads can be far worse than those of a replicator.
 //!
 //! A run has three phases. In the first, everything fails. In the second, everything has to be delivered. In the third, nobody calls, and
-//! the core has to come to rest.
+//! the core has to come to rest. In most runs, a [service](super::service) works for one of the consumers. Some of those runs have slow
+//! deployments between the first two phases, in which little happens for long enough that entries are removed from the filter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,19 +13,48 @@ use raftlog_consumers::{Found, Limits, Purpose, Read, weight};
 use raftlog_planted::Planted;
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::Time;
+use raftlog_time::{Time, UnixMicros};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replicate_log::{Checkpoint, ConsumersControl};
 
-use super::{Server, World};
+use super::clients::Errand;
+use super::service::{Service, Version};
+use super::workers::ENTRY_STAYS_FOR;
+use super::{Server, World, decode, filters};
 use crate::coverage::Coverage;
 use crate::verdict::{Verdict, Violation, demand};
 
 const FAULTS_END: Time = Time(30_000_000);
-const END: Time = Time(300_000_000);
+/// The last faults and commands take effect within this time.
+const SETTLING: Duration = Duration::from_secs(2);
+/// When it is calm, everything has to be delivered within this time.
+const DELIVERY_MAX: Duration = Duration::from_secs(270);
+/// Longer than a slow pull of a pod that has ended, its leases, and a few reviews of the workers.
+const REMOVAL_MARGIN: Duration = Duration::from_secs(90);
+/// The time of the log at the beginning. It is far from the replicators' wall clocks, which must not end a wait.
+const LOG_BEGINS: UnixMicros = UnixMicros(1 << 50);
 /// Longer than any timer of the core.
 const REST: Duration = Duration::from_secs(70);
+
+/// How often clients call.
+#[derive(Debug, Clone, Copy)]
+struct Pace {
+    turn_milliseconds_max: u64,
+    /// The wait of the pulls of the service when it is calm.
+    wait_milliseconds: u64,
+}
+
+impl Pace {
+    const BRISK: Self = Self {
+        turn_milliseconds_max: 150,
+        wait_milliseconds: 300,
+    };
+    const SLOW: Self = Self {
+        turn_milliseconds_max: 60_000,
+        wait_milliseconds: 40_000,
+    };
+}
 
 /// Runs the scenario of a seed. If it fails, prints its events if `prints_story`.
 pub fn run_consumers(seed: u64, planted: Planted, prints_story: bool) -> Result<Coverage, Violation> {
@@ -53,6 +83,8 @@ enum Happening {
     /// For the core in this epoch.
     Control(u64, ConsumersControl),
     Fault,
+    /// A pod of the service is replaced.
+    Deploy,
     Begin(u64),
 }
 
@@ -63,7 +95,12 @@ struct Run {
     planted: Planted,
     subjects: u32,
     read_milliseconds_max: u64,
+    fault_milliseconds_max: u64,
+    pace: Pace,
     drops_history: bool,
+    has_level_5: bool,
+    /// The process was asked to stop.
+    is_stopping: bool,
     now: Time,
     /// By time and number.
     agenda: BTreeMap<(Time, u64), Happening>,
@@ -84,13 +121,20 @@ impl Run {
             queues_max: world.clients.one_of(&[2, 12, 10_000, 10_000]),
             cache_bytes: world.clients.one_of(&[0, 3_000, 30_000, 30_000, 8 << 20]),
         };
+        let has_service = !world.clients.goes_wrong(4);
+        world.service = has_service.then(|| Service::new(&mut world.clients));
         let mut run = Self {
             server: Server::new(limits, planted, &mut world),
             limits,
             planted,
             subjects: world.clients.one_of(&[1, 4, 20, 20]),
             read_milliseconds_max: world.clients.one_of(&[0, 20, 20, 1_500]),
+            // A queue becomes a suspect only if a leader stays for several timeouts of leases.
+            fault_milliseconds_max: world.clients.one_of(&[3_000, 3_000, 15_000]),
+            pace: Pace::BRISK,
             drops_history: world.clients.goes_wrong(3),
+            has_level_5: !world.clients.goes_wrong(3),
+            is_stopping: false,
             world,
             now: Time(0),
             agenda: BTreeMap::new(),
@@ -106,6 +150,7 @@ impl Run {
             Happening::Turn,
             Happening::Append,
             Happening::Fault,
+            Happening::Deploy,
         ] {
             run.plan(0, happening);
         }
@@ -122,15 +167,22 @@ impl Run {
         self.run_until(FAULTS_END)?;
         self.world.clients.is_calm = true;
         self.read_milliseconds_max = self.read_milliseconds_max.min(20);
-        // The last faults and commands take effect.
-        self.run_until(self.now + Duration::from_secs(2))?;
+        self.run_until(self.now + SETTLING)?;
         self.plan(0, Happening::Control(self.epoch, ConsumersControl::Full(false)));
-        while self.now < END && self.world.is_delivered().is_err() {
+        if self.world.service.is_some() {
+            self.deploy_last_version()?;
+        }
+        let end = self.now + DELIVERY_MAX;
+        while self.now < end && self.world.is_delivered().is_err() {
             self.run_until(self.now + Duration::from_secs(1))?;
         }
         self.world.is_delivered()?;
-        self.agenda
-            .retain(|_, happening| !matches!(happening, Happening::Turn));
+        if self.drops_history {
+            // The position may still be before a gap without matches, which the owner has yet to hear of.
+            self.run_until(self.now + SETTLING + SETTLING)?;
+        }
+        self.cancel_turn();
+        self.world.service = None;
         self.run_until(self.now + REST)?;
         let planned = self.planned;
         self.run_until(self.now + REST)?;
@@ -141,16 +193,118 @@ impl Run {
         )
     }
 
+    /// Leaves the service with new pods that take everything that its consumer has.
+    fn deploy_last_version(&mut self) -> Verdict {
+        let mut version = Version::TAKING_ALL;
+        if self.world.clients.random.random_ratio(1, 3) {
+            version = Version::any(&mut self.world.clients);
+            self.deploy_slowly(version)?;
+        }
+        self.roll_out(version);
+        self.run_until(self.now + SETTLING)
+    }
+
+    /// Changes versions and leaders a few times, minutes apart. Then the filter has to follow the last version.
+    fn deploy_slowly(&mut self, last: Version) -> Verdict {
+        self.set_pace(Pace::SLOW);
+        for _ in 0..2 {
+            self.append();
+            match self.world.clients.random.random_range(0..5) {
+                0 => self.fail_over()?,
+                1 => self.control(ConsumersControl::Handover)?,
+                2 => self.stop(),
+                _ => {}
+            }
+            self.poll()?;
+            self.roll_one();
+            let pause = self.world.clients.span(800_000);
+            self.run_until(self.now + SETTLING + pause)?;
+        }
+        self.append();
+        self.roll_out(last);
+        self.run_until(self.now + ENTRY_STAYS_FOR + REMOVAL_MARGIN)?;
+        self.set_pace(Pace::BRISK);
+        self.check_filter(last)
+    }
+
+    /// Checks that the committed filter selects just what the only version of the service has declared.
+    fn check_filter(&self, version: Version) -> Verdict {
+        let (Some(service), Some(declared)) = (&self.world.service, version.filter()) else {
+            return Ok(());
+        };
+        let consumers = decode(self.world.table())?;
+        let stored = consumers.get(service.consumer);
+        let filter = stored.and_then(|stored| stored.settings.to_wire().filter);
+        demand(
+            filter.is_some_and(|filter| {
+                filters::covers(&filter, &declared) && filters::covers(&declared, &filter)
+            }),
+            "the entries that no worker has are removed in the end",
+            || format!("{stored:?} instead of {declared:?}"),
+        )
+    }
+
+    fn roll_out(&mut self, version: Version) {
+        if let Some(service) = &mut self.world.service {
+            service.roll_out(self.now, version, &mut self.world.clients);
+        }
+    }
+
+    fn roll_one(&mut self) {
+        if let Some(service) = &mut self.world.service {
+            service.roll_one(self.now, &mut self.world.clients);
+        }
+    }
+
+    fn set_pace(&mut self, pace: Pace) {
+        self.pace = pace;
+        self.cancel_turn();
+        self.plan(0, Happening::Turn);
+    }
+
+    fn cancel_turn(&mut self) {
+        self.agenda
+            .retain(|_, happening| !matches!(happening, Happening::Turn));
+    }
+
     fn run_until(&mut self, end: Time) -> Verdict {
         while self.now < end {
-            let deadline = self.server.core().deadline().min(end);
+            let of_service = self.world.service.as_ref().map_or(Time::NEVER, Service::deadline);
+            let deadline = self.server.core().deadline().min(of_service).min(end);
             if let Some(next) = self.agenda.first_entry().filter(|next| next.key().0 <= deadline) {
                 let ((time, _), happening) = next.remove_entry();
                 self.now = time;
                 self.happen(happening)?;
+                self.poll()?;
+            } else if deadline == of_service {
+                self.now = deadline;
+                self.run_service()?;
             } else {
                 self.now = deadline;
+                self.poll()?;
             }
+        }
+        Ok(())
+    }
+
+    fn run_service(&mut self) -> Verdict {
+        let World {
+            service: Some(service),
+            clients,
+            coverage,
+            ..
+        } = &mut self.world
+        else {
+            return Ok(());
+        };
+        let errands = service.act(self.now, self.pace.wait_milliseconds, clients, coverage);
+        self.call(errands)
+    }
+
+    fn call(&mut self, errands: Vec<Errand>) -> Verdict {
+        let range = [self.first, self.world.log.last()];
+        for errand in errands {
+            self.server.call(self.now, errand, range, &mut self.world)?;
             self.poll()?;
         }
         Ok(())
@@ -159,18 +313,19 @@ impl Run {
     fn happen(&mut self, happening: Happening) -> Verdict {
         match happening {
             Happening::Turn => {
-                self.plan(150, Happening::Turn);
-                let range = [self.first, self.world.log.last()];
-                for errand in self
+                self.plan(self.pace.turn_milliseconds_max, Happening::Turn);
+                let commit = self.world.log.last();
+                let errands = self
                     .world
                     .clients
-                    .turn(self.now, range[1], &mut self.world.coverage)
-                {
-                    self.server.call(self.now, errand, range, &mut self.world)?;
-                    self.poll()?;
-                }
+                    .turn(self.now, commit, &mut self.world.coverage);
+                self.call(errands)?;
             }
-            Happening::Append | Happening::Fault if self.world.clients.is_calm => {}
+            Happening::Append | Happening::Fault | Happening::Deploy if self.world.clients.is_calm => {}
+            Happening::Deploy => {
+                self.plan(8_000, Happening::Deploy);
+                self.roll_one();
+            }
             Happening::Append => self.append(),
             Happening::Learn => self.commit = self.world.log.last(),
             Happening::Found(process, read, found) if process == self.process => {
@@ -181,6 +336,7 @@ impl Run {
             Happening::Begin(epoch) if epoch == self.epoch => {
                 let all = Changes(self.world.table().groups_after("").collect());
                 self.control(ConsumersControl::Load(Arc::new(all)))?;
+                self.send_log_time()?;
                 self.control(ConsumersControl::Begin(epoch))?;
             }
             Happening::Fault => self.fault()?,
@@ -203,8 +359,8 @@ impl Run {
     }
 
     fn fault(&mut self) -> Verdict {
-        self.plan(3_000, Happening::Fault);
-        match self.world.clients.random.random_range(0..10) {
+        self.plan(self.fault_milliseconds_max, Happening::Fault);
+        match self.world.clients.random.random_range(0..12) {
             0 | 1 => self.fail_over(),
             2 => self.control(ConsumersControl::Handover),
             3 => self.control(ConsumersControl::Full(true)),
@@ -214,8 +370,28 @@ impl Run {
                 self.first = OperationIndex(self.world.clients.random.random_range(1..=self.commit.0 + 1));
                 Ok(())
             }
+            7 => {
+                self.stop();
+                Ok(())
+            }
+            8 => {
+                self.has_level_5 |= self.world.clients.goes_wrong(3);
+                self.send_log_time()
+            }
             _ => self.control(ConsumersControl::Full(false)),
         }
+    }
+
+    fn stop(&mut self) {
+        self.is_stopping = true;
+        self.server.stop(self.now, &self.world);
+    }
+
+    fn send_log_time(&mut self) -> Verdict {
+        if !self.has_level_5 {
+            return Ok(());
+        }
+        self.control(ConsumersControl::LogTime(LOG_BEGINS + (self.now - Time(0))))
     }
 
     fn control(&mut self, control: ConsumersControl) -> Verdict {
@@ -227,7 +403,7 @@ impl Run {
             return Ok(());
         };
         self.world.commit(&checkpoint.changes)?;
-        if checkpoint.is_last {
+        if checkpoint.is_last && !self.is_stopping {
             return self.fail_over();
         }
         self.plan(20, Happening::Control(self.epoch, ConsumersControl::Committed));
@@ -245,7 +421,8 @@ impl Run {
         }
         self.epoch += 1;
         self.plan(300, Happening::Begin(self.epoch));
-        if self.world.clients.goes_wrong(2) {
+        if self.is_stopping || self.world.clients.goes_wrong(2) {
+            self.is_stopping = false;
             self.process += 1;
             self.server = Server::new(self.limits, self.planted, &mut self.world);
         }
@@ -273,6 +450,10 @@ impl Run {
                 self.read_milliseconds_max,
                 Happening::Found(self.process, read, found),
             );
+        }
+        if self.server.core().has_stopped() {
+            self.server.check_stop(&mut self.world)?;
+            self.fail_over()?;
         }
         Ok(())
     }

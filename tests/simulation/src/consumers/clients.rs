@@ -10,6 +10,7 @@ use raftlog_time::Time;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
+use super::service::Sender;
 use crate::coverage::{Coverage, Seen};
 
 const LEASE_TIMEOUT_MILLISECONDS: u64 = 2_000;
@@ -22,6 +23,31 @@ pub(crate) struct Errand {
     pub(super) request: Request,
     /// The number of the lease that each acknowledgement is meant for.
     pub(super) leases: Vec<u64>,
+    /// Set if a pod of the service makes the call.
+    pub(super) sender: Option<Sender>,
+}
+
+/// The settings that all declarations of a consumer have in common, and a start.
+pub(super) fn settings_of(order: ConsumerOrder, start: At) -> v1::ConsumerSettings {
+    v1::ConsumerSettings {
+        order: order.into(),
+        start: Some(v1::ConsumerStart { at: Some(start) }),
+        lease_timeout_milliseconds: Some(LEASE_TIMEOUT_MILLISECONDS),
+        backoff_min_milliseconds: Some(50),
+        backoff_max_milliseconds: Some(1_000),
+        ..Default::default()
+    }
+}
+
+/// Who works for a consumer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Staff {
+    /// The workers of its team, which have no names.
+    Team,
+    /// The pods of the [service](super::service).
+    Service,
+    /// The pods, and the workers of the team until it is calm.
+    Both,
 }
 
 /// A lease at its worker.
@@ -38,6 +64,7 @@ struct Held {
 struct Team {
     name: &'static str,
     order: ConsumerOrder,
+    staff: Staff,
     held: Vec<Held>,
     /// The workers say nothing before this time.
     away_until: Time,
@@ -78,6 +105,7 @@ impl Clients {
             } else {
                 ConsumerOrder::Subject
             },
+            staff: Staff::Team,
             held: Vec::new(),
             away_until: Time(0),
             is_neglected: random.random_bool(0.4),
@@ -97,6 +125,14 @@ impl Clients {
 
     pub(super) fn names(&self) -> impl Iterator<Item = &'static str> {
         self.teams.iter().map(|team| team.name)
+    }
+
+    /// Has the service work for the first consumer, whose owner then uses `force` too. Returns the name and the order of that consumer.
+    pub(super) fn leave_to_service(&mut self) -> (&'static str, ConsumerOrder) {
+        let staff = self.one_of(&[Staff::Service, Staff::Service, Staff::Both]);
+        let team = &mut self.teams[0];
+        team.staff = staff;
+        (team.name, team.order)
     }
 
     /// True once in `of` cases, but never when it is calm.
@@ -122,7 +158,13 @@ impl Clients {
         if self.goes_wrong(300) {
             self.teams[at].away_until = now + self.span(20_000);
         }
-        if self.is_calm || now >= self.teams[at].away_until {
+        let is_present = now >= self.teams[at].away_until;
+        let works = match self.teams[at].staff {
+            Staff::Team => is_present || self.is_calm,
+            Staff::Service => false,
+            Staff::Both => is_present && !self.is_calm,
+        };
+        if works {
             errands.extend(self.acknowledge(at, coverage));
             let (leases, max_operations) = if self.is_calm {
                 (64, 500)
@@ -135,12 +177,14 @@ impl Clients {
                 max_operations,
                 wait_milliseconds: Some(self.one_of(&[0, 0, 300])),
                 max_bytes: if self.goes_wrong(10) { 1_000 } else { 0 },
+                ..Default::default()
             }));
         }
         errands.extend(requests.into_iter().map(|request| Errand {
             name,
             request,
             leases: Vec::new(),
+            sender: None,
         }));
         errands
     }
@@ -179,6 +223,7 @@ impl Clients {
             name,
             request,
             leases,
+            sender: None,
         })
     }
 
@@ -208,7 +253,11 @@ impl Clients {
         let change = self
             .goes_wrong(self.changes_of)
             .then(|| self.random.random_range(0..4));
+        let has_service = self.teams[at].staff != Staff::Team;
+        let force = has_service && self.goes_wrong(2);
         Some(match (repair, change) {
+            // The owner's filter would replace that of the pods, which create their consumer themselves.
+            (Some(Repair::Declare), _) if has_service && self.is_calm => return None,
             (Some(Repair::Declare), _) | (None, Some(0 | 1)) => {
                 let [subject, other, prefix] = self.filters;
                 let (subjects, prefixes) = self.one_of(&[(0, 0), (0, 0), (2, 0), (1, 1), (0, 1)]);
@@ -222,18 +271,14 @@ impl Clients {
                 };
                 let settings = v1::ConsumerSettings {
                     filter: Some(filter),
-                    order: self.teams[at].order.into(),
-                    start: start(any),
-                    lease_timeout_milliseconds: Some(LEASE_TIMEOUT_MILLISECONDS),
-                    backoff_min_milliseconds: Some(50),
-                    backoff_max_milliseconds: Some(1_000),
                     max_attempts: Some(self.one_of(&[0, 1, 3])),
-                    owner: None,
+                    ..settings_of(self.teams[at].order, any)
                 };
                 Request::Declare(v1::DeclareConsumerRequest {
                     name,
                     settings: Some(settings),
                     update: true,
+                    worker: String::new(),
                 })
             }
             (Some(Repair::Reset(first)), _) => {
@@ -245,7 +290,9 @@ impl Clients {
                 });
                 Request::Reset(v1::ResetConsumerRequest { name, start })
             }
-            (Some(Repair::Drop(indexes)), _) => Request::Drop(v1::DropOperationsRequest { name, indexes }),
+            (Some(Repair::Drop(indexes)), _) => {
+                Request::Drop(v1::DropOperationsRequest { name, indexes, force })
+            }
             (None, Some(2)) => Request::Reset(v1::ResetConsumerRequest {
                 name,
                 start: start(any),
@@ -257,6 +304,7 @@ impl Clients {
                     name,
                     subjects: Vec::new(),
                     all: true,
+                    force,
                 }),
                 1 => Request::Queues(v1::ListQueuesRequest {
                     name,
@@ -268,16 +316,19 @@ impl Clients {
         })
     }
 
-    /// Gives a lease to a worker, and returns its number.
-    pub(super) fn lease(&mut self, name: &str, lease: &v1::Lease, coverage: &mut Coverage) -> u64 {
+    /// Returns the number of a new lease, and gives it to a worker if one of a team has pulled it.
+    pub(super) fn lease(&mut self, errand: &Errand, lease: &v1::Lease, coverage: &mut Coverage) -> u64 {
         self.last_lease += 1;
+        if errand.sender.is_some() {
+            return self.last_lease;
+        }
         let held = Held {
             number: self.last_lease,
             token: lease.token.clone(),
             indexes: lease.operations.iter().map(|operation| operation.index).collect(),
             answer_at: self.now,
         };
-        self.hold(self.team(name), held, coverage);
+        self.hold(self.team(errand.name), held, coverage);
         self.last_lease
     }
 

@@ -8,29 +8,48 @@
 //! 3. A checkpoint is committed only to the table on which it builds.
 //!
 //! A lease has to have the oldest operations of its queue that are not done, without a gap. So first deliveries are in log order.
+//!
+//! A planned handover repeats nothing, because its last checkpoint has to agree with the models of all consumers. From feature level 5 on,
+//! that includes their running [leases], which the models of the next epoch continue.
 
 mod alone;
 mod clients;
+mod failures;
+mod filters;
+mod lease;
+mod leases;
 mod model;
+mod progress;
 mod server;
+mod service;
 mod subjects;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_application::table::{Changes, Table};
 use raftlog_consumers::stored::{self, Stored};
-use raftlog_time::Time;
+use raftlog_consumers::{Refusal, Response};
+use raftlog_time::{Time, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 
 pub use alone::run_consumers;
-use clients::Clients;
-use model::Model;
+use clients::{Clients, Errand};
+use progress::Progress;
 pub(crate) use server::Server;
+use service::Service;
 use subjects::Subjects;
 
 use crate::coverage::{Coverage, Seen};
 use crate::verdict::{Verdict, Violation, demand};
+
+/// What the clock of a replicator shows, and from feature level 5 on the time of the log.
+#[derive(Debug, Clone, Copy)]
+struct Moment {
+    now: Time,
+    log_time: Option<UnixMicros>,
+}
 
 /// A checkpoint that a core has sent.
 #[derive(Debug)]
@@ -45,6 +64,8 @@ struct Sent {
 pub(crate) struct World {
     pub(crate) log: Subjects,
     pub(crate) clients: Clients,
+    /// Only some runs of the core alone have one.
+    service: Option<Service>,
     pub(crate) coverage: Coverage,
     pub(crate) prints_story: bool,
     /// The empty table, and the table after each committed checkpoint.
@@ -53,6 +74,8 @@ pub(crate) struct World {
     sent: Vec<Sent>,
     last_sent: u64,
     committed: BTreeSet<u64>,
+    /// The number of each lease that a handover may have stored, by its token.
+    handed_over: BTreeMap<String, u64>,
 }
 
 impl World {
@@ -61,12 +84,14 @@ impl World {
         Self {
             log: Subjects::default(),
             clients: Clients::new(random, filters),
+            service: None,
             coverage: Coverage::default(),
             prints_story: false,
             tables: vec![Table::default()],
             sent: Vec::new(),
             last_sent: 0,
             committed: BTreeSet::new(),
+            handed_over: BTreeMap::new(),
         }
     }
 
@@ -112,12 +137,27 @@ impl World {
         Ok(())
     }
 
+    /// Brings an answer to its client. Returns the numbers of its leases.
+    fn deliver(&mut self, now: Time, errand: &Errand, answer: &Result<Response, Refusal>) -> Vec<u64> {
+        self.clients.answered(errand.name, answer);
+        let mut numbers = Vec::new();
+        if let Ok(Response::Pull(response)) = answer {
+            for lease in &response.leases {
+                numbers.push(self.clients.lease(errand, lease, &mut self.coverage));
+            }
+        }
+        if let Some(service) = &mut self.service {
+            service.answered(now, errand, answer, &numbers, &mut self.clients);
+        }
+        numbers
+    }
+
     /// Checks that all consumers are committed, and have done all operations.
     pub(crate) fn is_delivered(&self) -> Verdict {
         let consumers = decode(self.table())?;
         self.clients.names().try_for_each(|name| {
             let stored = consumers.get(name);
-            let pending = stored.map(|it| Model::of(it, &self.log).count(&self.log, u64::MAX));
+            let pending = stored.map(|it| Progress::of(it, &self.log).count(&self.log, u64::MAX));
             demand(
                 pending == Some(0),
                 "every operation reaches each consumer",

@@ -1,222 +1,233 @@
-//! A model of the actions that the workers and the owner of one consumer have really taken. It knows no position, no cache and no open
-//! queues.
-
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+//! A model of the actions that the workers and the owner of one consumer have really taken under one leader.
 
 use raftlog_consumers::stored::Stored;
-use raftlog_proto::v1::{self, ConsumerOrder, ConsumerSettings, LeaseAction};
+use raftlog_proto::v1::{self, ConsumerFilter, ConsumerSettings};
 use raftlog_time::Time;
 
-use super::Subjects;
-use super::clients::LEASE_TIMEOUT;
-use crate::verdict::{Verdict, Violation, demand};
-
-/// A matching subject, with its operations that are done and those that are not.
-type Split<'a> = (&'a str, &'a [u64], &'a [u64]);
-
-/// The last lease of a queue, unless its worker has ended it.
-#[derive(Debug)]
-struct Lease {
-    /// Unique in a run, whatever the token is.
-    number: u64,
-    until: Time,
-    /// Those that are not done.
-    operations: Vec<u64>,
-}
+use super::lease::{Lease, Standing};
+use super::leases::{Leases, Policy};
+use super::progress::{Progress, done_through};
+use super::workers::Workers;
+use super::{Moment, Subjects, World, filters};
+use crate::coverage::{Coverage, Seen};
+use crate::verdict::{Verdict, demand};
 
 #[derive(Debug)]
 pub(super) struct Model {
-    settings: ConsumerSettings,
-    /// The operations of each subject up to this index are done, or from before the start.
-    done: BTreeMap<Arc<str>, u64>,
-    /// The number of operations that were finished or dropped.
-    pub(super) finished: u64,
-    leases: BTreeMap<String, Lease>,
-    acknowledged: BTreeSet<u64>,
-}
-
-/// By the invariant, the operations of this queue up to the result are done, and no others.
-fn done_through(stored: &Stored, queue: &str) -> u64 {
-    let row = stored.rows.get(queue);
-    row.map_or(stored.position, |row| stored.position.min(row.next - 1))
-        .0
+    pub(super) progress: Progress,
+    pub(super) leases: Leases,
+    workers: Workers,
 }
 
 impl Model {
     /// A consumer that gets the operations after `position`.
-    pub(super) fn new(settings: ConsumerSettings, position: u64, log: &Subjects) -> Self {
+    pub(super) fn new(now: Time, settings: &ConsumerSettings, position: u64, log: &Subjects) -> Self {
         Self {
-            settings,
-            done: log
-                .all()
-                .map(|(subject, _)| (Arc::clone(subject), position))
-                .collect(),
-            finished: 0,
-            leases: BTreeMap::new(),
-            acknowledged: BTreeSet::new(),
+            progress: Progress::new(settings, position, log),
+            leases: Leases::new(Policy::default().with(settings)),
+            workers: Workers::new(now),
         }
     }
 
     /// A consumer of a table that was checked.
-    pub(super) fn of(stored: &Stored, log: &Subjects) -> Self {
-        let mut model = Self::new(stored.settings.to_wire(), 0, log);
-        for (subject, _) in log.all() {
-            let done = done_through(stored, model.queue_of(subject));
-            model.done.insert(Arc::clone(subject), done);
+    pub(super) fn of(moment: Moment, stored: &Stored, world: &mut World) -> Self {
+        let progress = Progress::of(stored, &world.log);
+        Self {
+            leases: Leases::of(moment, stored, &progress, world),
+            workers: Workers::of(moment.now, stored),
+            progress,
         }
-        model
     }
 
     pub(super) fn reset(&mut self, position: u64, log: &Subjects) {
-        *self = Self::new(self.settings.clone(), position, log);
+        self.progress.reset(position, log);
+        self.leases = Leases::new(self.leases.policy);
     }
 
-    fn matches(&self, subject: &str) -> bool {
-        match &self.settings.filter {
-            Some(filter) if filter.subjects.len() + filter.prefixes.len() > 0 => {
-                filter.subjects.iter().any(|own| own == subject)
-                    || filter.prefixes.iter().any(|prefix| subject.starts_with(prefix))
-            }
-            _ => !subject.starts_with('$'),
-        }
-    }
-
-    fn queue_of<'a>(&self, subject: &'a str) -> &'a str {
-        if self.settings.order() == ConsumerOrder::Log {
-            ""
-        } else {
-            subject
-        }
-    }
-
-    fn split<'a>(&'a self, log: &'a Subjects) -> impl Iterator<Item = Split<'a>> {
-        log.all()
-            .filter_map(|(subject, indexes)| self.split_one(subject, indexes))
-    }
-
-    fn split_one<'a>(&self, subject: &'a str, indexes: &'a [u64]) -> Option<Split<'a>> {
-        self.matches(subject).then(|| {
-            let last = self.done.get(subject).copied().unwrap_or(0);
-            let (done, pending) = indexes.split_at(indexes.partition_point(|index| *index <= last));
-            (subject, done, pending)
-        })
-    }
-
-    /// The number of pending operations up to an index.
-    pub(super) fn count(&self, log: &Subjects, last: u64) -> u64 {
-        let counts = self
-            .split(log)
-            .map(|(.., pending)| pending.partition_point(|index| *index <= last));
-        counts.sum::<usize>() as u64
-    }
-
-    /// The pending operations of a queue up to an index.
-    fn pending(&self, log: &Subjects, queue: &str, last: u64) -> Vec<u64> {
-        let own: Vec<_> = if self.settings.order() == ConsumerOrder::Log {
-            self.split(log).filter(|_| queue.is_empty()).collect()
-        } else {
-            Vec::from_iter(self.split_one(queue, log.indexes(queue)))
-        };
-        let indexes = own
-            .iter()
-            .flat_map(|(.., pending)| pending.iter().copied().take_while(|index| *index <= last));
-        let mut indexes: Vec<_> = indexes.collect();
-        indexes.sort_unstable();
-        indexes
-    }
-
-    fn finish(&mut self, log: &Subjects, indexes: &[u64]) {
-        self.done
-            .extend(indexes.iter().map(|index| (Arc::clone(log.of(*index)), *index)));
-        self.finished += indexes.len() as u64;
-    }
-
-    /// Checks the invariant in both directions.
+    /// Checks that the core, or a checkpoint, agrees with the model.
     pub(super) fn check(&self, stored: &Stored, log: &Subjects) -> Verdict {
-        let seen = stored.settings.to_wire();
-        let own = &self.settings;
+        let wire = stored.settings.to_wire();
+        let seen = (wire.filter.as_ref(), wire.order(), Policy::default().with(&wire));
+        let own = (
+            Some(self.progress.filter()),
+            self.progress.order(),
+            self.leases.policy,
+        );
         demand(
-            (&seen.filter, seen.order, seen.max_attempts) == (&own.filter, own.order, own.max_attempts),
-            "a consumer has the settings that were declared last",
+            seen == own,
+            "a consumer has the settings that its declarations lead to",
             || format!("{seen:?} instead of {own:?}"),
         )?;
-        demand(stored.position <= log.last(), "a position is committed", || {
-            format!("{stored:?}")
-        })?;
-        self.split(log).try_for_each(|(subject, done, pending)| {
-            let through = done_through(stored, self.queue_of(subject));
-            demand(
-                pending.first().is_none_or(|first| *first > through),
-                "no checkpoint passes an unfinished operation",
-                || format!("{:?} of '{subject}' is not done: {stored:?}", pending.first()),
-            )?;
-            demand(
-                done.last().is_none_or(|last| *last <= through),
-                "a checkpoint has all that is done",
-                || format!("{:?} of '{subject}' is done: {stored:?}", done.last()),
-            )
-        })
+        self.progress.check(stored, log)?;
+        self.leases.check(stored)
     }
 
-    /// Takes the settings of a declaration. Returns whether the filter has changed.
-    pub(super) fn configure(&mut self, settings: ConsumerSettings, before: &Stored, log: &Subjects) -> bool {
-        let kept: BTreeSet<_> = log
-            .all()
-            .filter(|(subject, _)| self.matches(subject))
-            .map(|it| it.0)
-            .collect();
-        if std::mem::replace(&mut self.settings, settings).filter == self.settings.filter {
-            return false;
+    /// Checks what the last checkpoint leaves to the next leader from feature level 5 on.
+    pub(super) fn check_handover(&self, stored: &Stored) -> Verdict {
+        self.leases.check_handover(stored)?;
+        self.workers.check_handover(stored, self.progress.filter())
+    }
+
+    /// The filter and the policy after a declaration with `update`.
+    fn declared(&self, worker: &str, given: &ConsumerSettings) -> (ConsumerFilter, Policy) {
+        let only_adds = !worker.is_empty() && !self.progress.is_one_queue();
+        let filter = match &given.filter {
+            None => self.progress.filter().clone(),
+            Some(declared) if only_adds => filters::widened(self.progress.filter(), declared),
+            Some(declared) => declared.clone(),
+        };
+        (filter, self.leases.policy.with(given))
+    }
+
+    /// Whether a declaration changes the settings. Simulated declarations differ in nothing but the filter and the policy.
+    pub(super) fn is_changed_by(&self, worker: &str, given: &ConsumerSettings) -> bool {
+        let (filter, policy) = self.declared(worker, given);
+        filter != *self.progress.filter() || policy != self.leases.policy
+    }
+
+    /// Takes a declaration with `update`. Returns whether the filter has changed.
+    pub(super) fn declare(
+        &mut self,
+        worker: &str,
+        given: &ConsumerSettings,
+        before: &Stored,
+        world: &mut World,
+    ) -> bool {
+        let (filter, policy) = self.declared(worker, given);
+        self.leases.policy = policy;
+        self.workers.declare(worker, given.filter.as_ref());
+        let changes_filter = filter != *self.progress.filter();
+        if changes_filter {
+            self.set_filter(filter, before, world);
         }
-        let is_one_queue = self.settings.order() == ConsumerOrder::Log;
-        for (subject, _) in log.all().filter(|(subject, _)| !kept.contains(subject)) {
-            let done = if is_one_queue {
-                done_through(before, "")
-            } else {
-                before.position.0
-            };
-            self.done.insert(Arc::clone(subject), done);
+        changes_filter
+    }
+
+    /// Takes the filter that the core has narrowed by itself, if it has. `pulling` are the workers whose pulls wait.
+    pub(super) fn remove_entries(
+        &mut self,
+        now: Time,
+        stored: &Stored,
+        pulling: &[&str],
+        world: &mut World,
+    ) -> Verdict {
+        let filter = stored.settings.to_wire().filter.unwrap_or_default();
+        if filter == *self.progress.filter() {
+            return Ok(());
         }
-        let mut leases = std::mem::take(&mut self.leases);
-        leases.retain(|queue, _| !is_one_queue && self.matches(queue));
-        self.leases = leases;
-        true
+        let is_busy = |worker: &str| {
+            let holds = |lease: &Lease| lease.may_run() && lease.worker == worker;
+            pulling.contains(&worker) || self.leases.all().any(holds)
+        };
+        self.workers
+            .check_removal(now, [self.progress.filter(), &filter], is_busy)?;
+        world.coverage.count(Seen::EntriesRemoved);
+        self.set_filter(filter, stored, world);
+        Ok(())
+    }
+
+    fn set_filter(&mut self, filter: ConsumerFilter, before: &Stored, world: &mut World) {
+        self.progress.set_filter(filter, before, &world.log);
+        if self.progress.is_one_queue() {
+            self.leases.refilter_only_queue();
+        } else {
+            self.leases
+                .give_up(|queue| !self.progress.matches(queue), &mut world.coverage);
+        }
+    }
+
+    /// Takes a retry of all queues.
+    pub(super) fn retry(
+        &mut self,
+        request: &v1::RetryQueuesRequest,
+        before: &Stored,
+        coverage: &mut Coverage,
+    ) {
+        if request.force {
+            self.leases.force(|_| true, coverage);
+        }
+        self.leases.retry(before);
     }
 
     /// Takes what a drop has done: to each queue that it names, nothing, or its next operation, or operations before `first_kept`.
     pub(super) fn drop_operations(
         &mut self,
-        indexes: &[u64],
+        request: &v1::DropOperationsRequest,
         [before, after]: [&Stored; 2],
         first_kept: u64,
-        log: &Subjects,
+        world: &mut World,
     ) -> Verdict {
-        for (queue, row) in before
-            .rows
-            .iter()
-            .filter(|(_, row)| indexes.contains(&row.next.0))
-        {
-            let dropped = self.pending(log, queue, done_through(after, queue));
+        let rows = before.rows.iter();
+        for (queue, row) in rows.filter(|(_, row)| request.indexes.contains(&row.next.0)) {
+            let through = done_through(after, queue);
+            let dropped = self.progress.finish(&world.log, queue, through);
             demand(
                 dropped == [row.next.0] || dropped.iter().all(|index| *index < first_kept),
                 "a drop gives up one operation, or those that are gone",
                 || format!("{dropped:?} of '{queue}', although all from {first_kept} on are kept"),
             )?;
-            self.finish(log, &dropped);
-            if done_through(after, queue) >= row.next.0 {
-                self.leases.remove(&**queue);
+            if through >= row.next.0 {
+                let is_selected = |other: &str| *other == **queue;
+                if request.force {
+                    self.leases.force(is_selected, &mut world.coverage);
+                }
+                self.leases.give_up(is_selected, &mut world.coverage);
             }
+        }
+        if request.force {
+            self.leases.doubt_empty_leases();
         }
         Ok(())
     }
 
-    /// Takes a lease that a worker gets.
-    pub(super) fn lease(&mut self, now: Time, number: u64, lease: &v1::Lease, log: &Subjects) -> Verdict {
+    /// Takes a pull when it arrives.
+    pub(super) fn pull(&mut self, pull: &v1::PullRequest, coverage: &mut Coverage) {
+        if self.workers.pull(pull) {
+            self.leases.abandon(pull, coverage);
+        } else {
+            coverage.count(Seen::PullOvertaken);
+        }
+    }
+
+    /// Notes the workers that hold a lease, and those whose pulls wait. A lease that has ended before does not count.
+    pub(super) fn note_busy_workers(&mut self, now: Time, pulling: &[&str]) {
+        for worker in pulling {
+            self.workers.note_busy(now, worker);
+        }
+        for lease in self.leases.all() {
+            if lease.standing == Standing::Running {
+                self.workers.note_busy(now, &lease.worker);
+            }
+        }
+    }
+
+    /// Takes the answer to a pull. `numbers` has the number of each lease.
+    pub(super) fn lease(
+        &mut self,
+        now: Time,
+        pull: &v1::PullRequest,
+        response: &v1::PullResponse,
+        numbers: &[u64],
+        world: &mut World,
+    ) -> Verdict {
+        let mut leases = Vec::new();
+        for (lease, number) in response.leases.iter().zip(numbers) {
+            world.coverage.count(if lease.attempt > 1 {
+                Seen::LeasedAgain
+            } else {
+                Seen::Leased
+            });
+            self.check_operations(pull, lease, &world.log)?;
+            leases.push((lease.subject.clone(), Lease::issued(now, *number, pull, lease)));
+        }
+        self.leases.issue(now, &pull.worker, leases, &mut world.coverage)
+    }
+
+    fn check_operations(&self, pull: &v1::PullRequest, lease: &v1::Lease, log: &Subjects) -> Verdict {
         let operations: Vec<_> = lease.operations.iter().map(|operation| operation.index).collect();
         let expected = operations
             .last()
-            .map(|last| self.pending(log, &lease.subject, *last));
+            .map(|last| self.progress.pending(log, &lease.subject, *last));
         let has_subjects = lease
             .operations
             .iter()
@@ -226,62 +237,14 @@ impl Model {
             "a lease has the next operations of its queue",
             || format!("'{}' gets {operations:?} instead of {expected:?}", lease.subject),
         )?;
-        let until = now + LEASE_TIMEOUT;
-        let earlier = self.leases.insert(
-            lease.subject.clone(),
-            Lease {
-                number,
-                until,
-                operations,
-            },
-        );
-        demand(
-            earlier.as_ref().is_none_or(|earlier| earlier.until <= now),
-            "a queue has one lease at a time",
-            || format!("'{}' has {earlier:?}", lease.subject),
-        )
-    }
-
-    /// Takes the word of the worker that has the lease with this number. Returns whether that had expired, and still worked.
-    pub(super) fn acknowledge(
-        &mut self,
-        now: Time,
-        (number, ack): (u64, &v1::Acknowledgement),
-        is_lost: bool,
-        log: &Subjects,
-    ) -> Result<bool, Violation> {
-        let action = ack.action();
-        let current = self
-            .leases
-            .extract_if(.., |_, lease| lease.number == number)
-            .next();
-        let acknowledges =
-            action == LeaseAction::Ack || (action == LeaseAction::Release && ack.done_through > 0);
-        let is_repeat = acknowledges && self.acknowledged.contains(&number);
-        // A lease without operations may end with its queue.
-        let is_right = current.as_ref().map_or(is_lost != is_repeat, |(_, it)| {
-            !is_lost || it.operations.is_empty()
-        });
-        demand(
-            is_right,
-            "a token works for its own lease, until that ends",
-            || format!("{ack:?} of {current:?} is lost: {is_lost}"),
-        )?;
-        let Some((queue, mut lease)) = current.filter(|_| !is_lost) else {
-            return Ok(false);
+        let is_declared = |filter: &ConsumerFilter| {
+            let mut operations = lease.operations.iter();
+            operations.all(|operation| filters::selects(filter, &operation.subject))
         };
-        let is_done = |index: &mut u64| action == LeaseAction::Ack || *index <= ack.done_through;
-        let done: Vec<_> = lease.operations.extract_if(.., is_done).collect();
-        self.finish(log, &done);
-        let had_expired = std::mem::replace(&mut lease.until, now + LEASE_TIMEOUT) <= now;
-        match action {
-            LeaseAction::Ack => _ = self.acknowledged.insert(number),
-            LeaseAction::Release if !done.is_empty() && lease.operations.is_empty() => {
-                self.acknowledged.insert(number);
-            }
-            LeaseAction::Extend => _ = self.leases.insert(queue, lease),
-            _ => {}
-        }
-        Ok(had_expired)
+        demand(
+            pull.filter.as_ref().is_none_or(is_declared),
+            "a worker gets nothing outside its filter",
+            || format!("{pull:?} gets {operations:?} of '{}'", lease.subject),
+        )
     }
 }

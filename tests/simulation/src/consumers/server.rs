@@ -1,6 +1,6 @@
 //! The core of one replicator, with the checks of all that it answers and stores.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raftlog_application::table::Table;
@@ -19,7 +19,8 @@ use replicate_log::{Checkpoint, ConsumersControl};
 
 use super::clients::Errand;
 use super::model::Model;
-use super::{World, decode};
+use super::progress::Progress;
+use super::{Moment, World, decode};
 use crate::coverage::Seen;
 use crate::invariants::bounded;
 use crate::verdict::{Verdict, Violation, demand};
@@ -29,12 +30,27 @@ use crate::verdict::{Verdict, Violation, demand};
 struct Asked {
     errand: Errand,
     commit: OperationIndex,
-    /// [`Model::finished`] at its arrival, unless the consumer has had another start or filter since.
+    /// The number of finished operations at its arrival, unless the consumer has had another start or filter since.
     finished: Option<u64>,
+    /// If it asks for a status: the numbers of operations that parked queues have held up since its arrival.
+    parked: BTreeSet<u64>,
     /// It has changed what is stored.
     is_command: bool,
+    /// It needs a higher feature level.
+    is_unavailable: bool,
     /// The first checkpoint since then that has its consumer.
     checkpoint: Option<u64>,
+}
+
+/// How far an epoch is with a handover that passes its leases on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Handover {
+    #[default]
+    NotBegun,
+    /// No lease expires any more.
+    Begun,
+    /// The last checkpoint was sent.
+    Sent,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +66,7 @@ struct Epoch {
     /// The position of each consumer in `table`.
     positions: BTreeMap<Arc<str>, OperationIndex>,
     awaits_commit: bool,
+    handover: Handover,
 }
 
 #[derive(Debug)]
@@ -58,6 +75,8 @@ pub(crate) struct Server {
     limits: Limits,
     loaded: Table,
     epoch: Epoch,
+    /// The node's latest report of the time of the log, and when it came. `None` below feature level 5.
+    log_time: Option<(UnixMicros, Time)>,
     calls: BTreeMap<CallId, Asked>,
     last_call: u64,
     /// Reads that have not begun.
@@ -72,6 +91,7 @@ impl Server {
             limits,
             loaded: Table::default(),
             epoch: Epoch::default(),
+            log_time: None,
             calls: BTreeMap::new(),
             last_call: 0,
             reads: Vec::new(),
@@ -85,6 +105,39 @@ impl Server {
 
     pub(super) fn has_calls(&self) -> bool {
         !self.calls.is_empty()
+    }
+
+    fn moment(&self, now: Time) -> Moment {
+        let log_time = self.log_time.map(|(reported, at)| reported + (now - at));
+        Moment { now, log_time }
+    }
+
+    fn begin_handover(&mut self) {
+        if self.core.is_serving() && self.log_time.is_some() {
+            self.epoch.handover = Handover::Begun;
+        }
+    }
+
+    /// Begins a clean stop of the process.
+    pub(super) fn stop(&mut self, now: Time, world: &World) {
+        world.tell(now, || "the process is asked to stop".into());
+        if !self.epoch.is_full && !self.epoch.models.is_empty() {
+            self.begin_handover();
+        }
+        self.core.stop();
+    }
+
+    /// Checks a core that says that its process may end.
+    pub(super) fn check_stop(&self, world: &mut World) -> Verdict {
+        let is_stored = self.epoch.handover == Handover::Sent && !self.epoch.awaits_commit;
+        if is_stored {
+            world.coverage.count(Seen::StoppedCleanly);
+        }
+        demand(
+            is_stored || self.epoch.is_full || self.epoch.handover == Handover::NotBegun,
+            "a clean stop waits for its last checkpoint",
+            || format!("{:?}", self.epoch),
+        )
     }
 
     pub(crate) fn control(&mut self, now: Time, control: ConsumersControl, world: &mut World) -> Verdict {
@@ -106,9 +159,10 @@ impl Server {
                     Seen::EpochBegun
                 });
                 let positions = positions_of(&consumers);
+                let moment = self.moment(now);
                 let models = consumers
                     .into_iter()
-                    .map(|(name, stored)| (name, Model::of(&stored, &world.log)));
+                    .map(|(name, stored)| (name, Model::of(moment, &stored, world)));
                 self.epoch = Epoch {
                     table,
                     models: models.collect(),
@@ -116,7 +170,8 @@ impl Server {
                     ..Epoch::default()
                 };
             }
-            ConsumersControl::End => (self.loaded, self.epoch) = Default::default(),
+            ConsumersControl::End => (self.loaded, self.epoch, self.log_time) = Default::default(),
+            ConsumersControl::LogTime(time) => self.log_time = Some((*time, now)),
             ConsumersControl::Full(is_full) => {
                 if *is_full {
                     world.coverage.count(Seen::CheckpointsPaused);
@@ -124,7 +179,7 @@ impl Server {
                 self.epoch.is_full = *is_full;
             }
             ConsumersControl::Committed => self.epoch.awaits_commit = false,
-            ConsumersControl::Handover => {}
+            ConsumersControl::Handover => self.begin_handover(),
         }
         let result = self.core.control(now, control);
         demand(result.is_ok(), "the table of consumers is valid", || {
@@ -154,7 +209,15 @@ impl Server {
             errand.request,
             Request::Pull(_) | Request::Acknowledge(_) | Request::Get(_)
         );
-        let peek = |core: &ConsumerCore| is_of_owner.then(|| core.uncommitted(errand.name)).flatten();
+        // No answer waits for the commit of the latest update, unless that has changed the settings.
+        let peek = |core: &ConsumerCore| {
+            let stored = is_of_owner.then(|| core.uncommitted(errand.name)).flatten();
+            stored.map(|stored| Stored {
+                update: None,
+                ..stored
+            })
+        };
+        let is_unavailable = self.log_time.is_none() && has_attempt_timeout(&errand.request);
         let call = Call {
             caller: ConsumerCaller {
                 admin: true,
@@ -168,18 +231,26 @@ impl Server {
         let before = peek(&self.core);
         self.core.call(now, id, call);
         let after = peek(&self.core);
-        if is_of_owner && self.core.is_serving() && !self.epoch.is_full {
+        if is_of_owner && self.core.is_serving() && !is_unavailable {
             let start = match start_of(&errand.request) {
                 Some(At::Index(index)) => index,
                 Some(At::First(_)) => first.min(commit + 1).0,
                 _ => commit.0 + 1,
             };
-            self.command(&errand, start - 1, [before.as_ref(), after.as_ref()], world)?;
+            self.command(now, &errand, start - 1, [before.as_ref(), after.as_ref()], world)?;
+        }
+        let mut model = self.epoch.models.get_mut(errand.name);
+        if let (Request::Pull(pull), Some(model)) = (&errand.request, &mut model)
+            && self.core.is_serving()
+        {
+            model.pull(pull, &mut world.coverage);
         }
         let asked = Asked {
             commit,
-            finished: self.epoch.models.get(errand.name).map(|model| model.finished),
+            finished: model.map(|model| model.progress.finished),
+            parked: BTreeSet::new(),
             is_command: before != after,
+            is_unavailable,
             checkpoint: None,
             errand,
         };
@@ -187,46 +258,57 @@ impl Server {
         Ok(())
     }
 
-    /// Applies a call of the owner to the model, and checks the consumer before and after it.
+    /// Applies a call of the owner or a declaration to the model, and checks the consumer before and after it.
     fn command(
         &mut self,
+        now: Time,
         errand: &Errand,
         position: u64,
         states: [Option<&Stored>; 2],
         world: &mut World,
     ) -> Verdict {
         let name = errand.name;
-        let log = &world.log;
         self.check(name, states[0], world)?;
+        let is_full = self.epoch.is_full;
         let models = &mut self.epoch.models;
         let begins_anew = match (&errand.request, models.get_mut(name), states) {
             (Request::Declare(request), Some(model), [Some(before), _]) => {
-                model.configure(request.settings.clone().unwrap_or_default(), before, log)
+                let given = request.settings.clone().unwrap_or_default();
+                let is_refused = is_full && model.is_changed_by(&request.worker, &given);
+                !is_refused && model.declare(&request.worker, &given, before, world)
             }
+            _ if is_full => false,
             (Request::Declare(request), ..) => {
-                let model = Model::new(request.settings.clone().unwrap_or_default(), position, log);
-                models.insert(name.into(), model);
+                let given = request.settings.clone().unwrap_or_default();
+                models.insert(name.into(), Model::new(now, &given, position, &world.log));
                 true
             }
             (Request::Reset(_), Some(model), _) => {
-                model.reset(position, log);
+                model.reset(position, &world.log);
                 true
             }
             (Request::Delete(_), ..) => models.remove(name).is_some(),
+            (Request::Retry(request), Some(model), [Some(before), _]) => {
+                model.retry(request, before, &mut world.coverage);
+                false
+            }
             (Request::Drop(request), Some(model), [Some(before), Some(after)]) => {
-                model.drop_operations(&request.indexes, [before, after], self.epoch.first_kept.0, log)?;
+                model.drop_operations(request, [before, after], self.epoch.first_kept.0, world)?;
                 false
             }
             _ => false,
         };
-        for asked in self
-            .calls
-            .values_mut()
-            .filter(|asked| begins_anew && asked.errand.name == name)
-        {
-            asked.finished = None;
+        if begins_anew {
+            self.forget_counts(name);
         }
         self.check(name, states[1], world)
+    }
+
+    /// Gives up checking the statuses that were asked for before the consumer got another start or filter.
+    fn forget_counts(&mut self, name: &str) {
+        for asked in self.calls.values_mut().filter(|asked| asked.errand.name == name) {
+            asked.finished = None;
+        }
     }
 
     fn check(&self, name: &str, stored: Option<&Stored>, world: &World) -> Verdict {
@@ -309,27 +391,29 @@ impl Server {
         commit: OperationIndex,
         world: &mut World,
     ) -> Result<Option<Checkpoint>, Violation> {
-        let mut sent = None;
-        for effect in self.core.poll(now, commit) {
-            match effect {
-                Effect::Answer(id, answer) => self.answer(now, id, &answer, world)?,
-                Effect::Read(read) => {
-                    let is_scan = |it: &Read| it.generation == read.generation && it.purpose == Purpose::Scan;
-                    self.reads.retain(|earlier| !(is_scan(earlier) && is_scan(&read)));
-                    self.reads.push(read);
-                }
-                Effect::Forget(generation) => self.reads.retain(|read| read.generation != generation),
-                Effect::Checkpoint(checkpoint) => {
-                    world.tell(now, || format!("{checkpoint:?}"));
-                    self.checkpoint(&checkpoint, world)?;
-                    sent = Some(checkpoint);
-                }
+        // The core has taken acknowledgements and removed entries before it has let leases expire, and has done the rest afterwards.
+        let (early, late): (Vec<_>, Vec<_>) = self.core.poll(now, commit).into_iter().partition(|effect| {
+            matches!(
+                effect,
+                Effect::Answer(_, Ok(Response::Acknowledge(_))) | Effect::Narrowed { .. }
+            )
+        });
+        self.carry_out(now, early, world)?;
+        if self.epoch.handover == Handover::NotBegun {
+            for model in self.epoch.models.values_mut() {
+                model.leases.expire(now);
             }
         }
-        for name in world.clients.names() {
-            let current = self.core.uncommitted(name);
+        let names = world.clients.names();
+        let states: Vec<_> = names.map(|name| (name, self.core.uncommitted(name))).collect();
+        for (name, current) in &states {
             self.check(name, current.as_ref(), world)?;
-            if let Some(current) = current {
+            self.note_parked(name, current.as_ref(), world);
+        }
+        let sent = self.carry_out(now, late, world)?;
+        for (name, current) in states {
+            if let (Some(current), Some(model)) = (current, self.epoch.models.get_mut(name)) {
+                model.note_busy_workers(now, &pulling(&self.calls, name));
                 self.check_position(now, name, current.position, sent.as_ref())?;
             }
         }
@@ -348,16 +432,71 @@ impl Server {
         Ok(sent)
     }
 
+    /// Returns the checkpoint among the effects, if there is one.
+    fn carry_out(
+        &mut self,
+        now: Time,
+        effects: Vec<Effect>,
+        world: &mut World,
+    ) -> Result<Option<Checkpoint>, Violation> {
+        let mut sent = None;
+        for effect in effects {
+            match effect {
+                Effect::Answer(id, answer) => self.answer(now, id, &answer, world)?,
+                Effect::Read(read) => {
+                    let is_scan = |it: &Read| it.generation == read.generation && it.purpose == Purpose::Scan;
+                    self.reads.retain(|earlier| !(is_scan(earlier) && is_scan(&read)));
+                    self.reads.push(read);
+                }
+                Effect::Forget(generation) => self.reads.retain(|read| read.generation != generation),
+                Effect::Checkpoint(checkpoint) => {
+                    world.tell(now, || format!("{checkpoint:?}"));
+                    self.checkpoint(&checkpoint, world)?;
+                    sent = Some(checkpoint);
+                }
+                Effect::Narrowed { consumer, queues } => {
+                    world.tell(now, || {
+                        format!("{consumer} is narrowed, and gives up {queues} queues")
+                    });
+                    self.narrowed(now, &consumer, world)?;
+                }
+            }
+        }
+        Ok(sent)
+    }
+
+    /// Takes the news that a filter has lost entries, by a declaration or because their time is up.
+    fn narrowed(&mut self, now: Time, name: &str, world: &mut World) -> Verdict {
+        self.forget_counts(name);
+        match (self.epoch.models.get_mut(name), self.core.uncommitted(name)) {
+            (Some(model), Some(stored)) => {
+                model.remove_entries(now, &stored, &pulling(&self.calls, name), world)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes how many operations are parked, for the statuses that may show this moment.
+    fn note_parked(&mut self, name: &str, current: Option<&Stored>, world: &World) {
+        let (Some(model), Some(current)) = (self.epoch.models.get(name), current) else {
+            return;
+        };
+        for asked in self.calls.values_mut() {
+            if asked.errand.name == name && matches!(asked.errand.request, Request::Get(_)) {
+                asked
+                    .parked
+                    .insert(model.progress.count_parked(current, &world.log));
+            }
+        }
+    }
+
     fn checkpoint(&mut self, checkpoint: &Checkpoint, world: &mut World) -> Verdict {
         let number = world.send(self.epoch.table.clone(), Arc::clone(&checkpoint.changes));
         self.epoch.table.apply(&checkpoint.changes);
         let consumers = decode(&self.epoch.table)?;
         self.epoch.positions = positions_of(&consumers);
         self.epoch.awaits_commit = true;
-        if checkpoint.is_last {
-            world.coverage.count(Seen::LastCheckpoint);
-        }
-        checkpoint.changes.0.iter().try_for_each(|change| {
+        for change in &checkpoint.changes.0 {
             for asked in self
                 .calls
                 .values_mut()
@@ -365,8 +504,41 @@ impl Server {
             {
                 asked.checkpoint.get_or_insert(number);
             }
-            self.check(&change.name, consumers.get(&change.name), world)
-        })
+            let stored = consumers.get(&change.name);
+            self.check(&change.name, stored, world)?;
+            demand(
+                self.epoch.handover != Handover::NotBegun
+                    || stored.is_none_or(|stored| stored.leases.is_empty()),
+                "only a handover at feature level 5 leaves leases in the table",
+                || format!("{stored:?}"),
+            )?;
+        }
+        if self.epoch.handover != Handover::NotBegun {
+            let leases = self.epoch.models.values().flat_map(|model| model.leases.all());
+            world
+                .handed_over
+                .extend(leases.map(|lease| (lease.token.clone(), lease.number)));
+        }
+        if checkpoint.is_last {
+            world.coverage.count(Seen::LastCheckpoint);
+            self.last_checkpoint(&consumers, world)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the next leader will repeat nothing, if it begins from these consumers.
+    fn last_checkpoint(&mut self, consumers: &BTreeMap<Arc<str>, Stored>, world: &World) -> Verdict {
+        for name in world.clients.names() {
+            self.check(name, consumers.get(name), world)?;
+        }
+        if self.epoch.handover == Handover::NotBegun {
+            return Ok(());
+        }
+        self.epoch.handover = Handover::Sent;
+        for (name, stored) in consumers {
+            self.epoch.models[name].check_handover(stored)?;
+        }
+        Ok(())
     }
 
     fn answer(
@@ -385,7 +557,7 @@ impl Server {
             );
         };
         let name = asked.errand.name;
-        world.clients.answered(name, answer);
+        let numbers = world.deliver(now, &asked.errand, answer);
         if asked.is_command && answer.is_ok() {
             world.coverage.count(Seen::CommandCommitted);
             let is_committed = asked
@@ -395,31 +567,21 @@ impl Server {
                 format!("{asked:?}")
             })?;
         }
+        let moment = self.moment(now);
         match (answer, &asked.errand.request, self.epoch.models.get_mut(name)) {
-            (Ok(Response::Pull(response)), _, Some(model)) => {
-                for lease in &response.leases {
-                    world.coverage.count(if lease.attempt > 1 {
-                        Seen::LeasedAgain
-                    } else {
-                        Seen::Leased
-                    });
-                    let number = world.clients.lease(name, lease, &mut world.coverage);
-                    model.lease(now, number, lease, &world.log)?;
-                }
+            (Ok(Response::Pull(response)), Request::Pull(pull), Some(model)) => {
+                model.lease(now, pull, response, &numbers, world)?;
             }
             (Ok(Response::Acknowledge(response)), Request::Acknowledge(request), Some(model)) => {
+                let Model { leases, progress, .. } = model;
                 for (number, ack) in asked.errand.leases.iter().zip(&request.acks) {
                     let is_lost = response.lost.contains(&ack.token);
-                    if model.acknowledge(now, (*number, ack), is_lost, &world.log)? {
-                        world.coverage.count(Seen::LateTokenWorked);
-                    } else if is_lost {
-                        world.coverage.count(Seen::TokenLost);
-                    }
+                    leases.acknowledge(moment, (*number, ack), is_lost, progress, world)?;
                 }
             }
             (Ok(Response::Get(response)), _, Some(model)) => {
                 let status = response.consumer.as_ref().and_then(|consumer| consumer.status);
-                check_status(&status.unwrap_or_default(), &asked, model, world)?;
+                check_status(&status.unwrap_or_default(), &asked, &model.progress, world)?;
             }
             (Ok(Response::Drop(v1::DropOperationsResponse { queues: 1.. })), ..) => {
                 world.coverage.count(Seen::OperationDropped);
@@ -437,6 +599,9 @@ impl Server {
             (Err(Refusal::Busy(_)), ..) if self.epoch.is_full => {
                 world.coverage.count(Seen::CommandRefusedFull);
             }
+            (Err(Refusal::FeatureUnavailable), ..) if asked.is_unavailable => {
+                world.coverage.count(Seen::SettingUnavailable);
+            }
             (Err(Refusal::LeadershipLost), ..) => world.coverage.count(Seen::CommandInterrupted),
             (Err(Refusal::NotLeading | Refusal::NoSuchConsumer(_)) | Ok(_), ..) => {}
             (Err(refusal), ..) => demand(false, "a valid call is served", || {
@@ -447,6 +612,23 @@ impl Server {
     }
 }
 
+/// The workers whose pulls wait at a consumer.
+fn pulling<'a>(calls: &'a BTreeMap<CallId, Asked>, name: &str) -> Vec<&'a str> {
+    let workers = calls.values().filter_map(|asked| match &asked.errand.request {
+        Request::Pull(pull) if pull.name == name => Some(pull.worker.as_str()),
+        _ => None,
+    });
+    workers.collect()
+}
+
+fn has_attempt_timeout(request: &Request) -> bool {
+    let Request::Declare(declare) = request else {
+        return false;
+    };
+    let settings = declare.settings.as_ref();
+    settings.is_some_and(|settings| settings.attempt_timeout_milliseconds > Some(0))
+}
+
 fn positions_of(consumers: &BTreeMap<Arc<str>, Stored>) -> BTreeMap<Arc<str>, OperationIndex> {
     consumers
         .iter()
@@ -455,17 +637,29 @@ fn positions_of(consumers: &BTreeMap<Arc<str>, Stored>) -> BTreeMap<Arc<str>, Op
 }
 
 /// A status shows one moment between its call and its answer.
-fn check_status(status: &v1::ConsumerStatus, asked: &Asked, model: &Model, world: &mut World) -> Verdict {
+fn check_status(
+    status: &v1::ConsumerStatus,
+    asked: &Asked,
+    progress: &Progress,
+    world: &mut World,
+) -> Verdict {
     let (Some(pending), Some(finished)) = (status.pending, asked.finished) else {
         return Ok(());
     };
-    let count = |last| model.count(&world.log, last);
-    let truth = count(asked.commit.0)..=count(u64::MAX) + model.finished - finished;
+    let count = |last| progress.count(&world.log, last);
+    let truth = count(asked.commit.0)..=count(u64::MAX) + progress.finished - finished;
     world.coverage.count(Seen::PendingChecked);
     demand(
         truth.contains(&pending),
         "a status counts the pending operations",
         || format!("{pending} instead of {truth:?}"),
+    )?;
+    let unparked = status.pending_unparked;
+    let leaves_out = |parked: &u64| unparked == Some(pending.saturating_sub(*parked));
+    demand(
+        asked.parked.iter().any(leaves_out),
+        "a status counts the pending operations that are not parked",
+        || format!("{unparked:?} of {pending}, with one of {:?} parked", asked.parked),
     )
 }
 

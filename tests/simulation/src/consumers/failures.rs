@@ -1,0 +1,125 @@
+//! The failed attempts of one queue since its last progress, and what the rules conclude from them.
+
+use std::time::Duration;
+
+use raftlog_consumers::stored::Row;
+use raftlog_time::{Time, UnixMicros};
+
+use super::Moment;
+use super::lease::{Counted, Lease};
+use crate::verdict::{Verdict, demand};
+
+/// A queue is a suspect after this many expiries in a row.
+const SUSPECT_EXPIRIES: u32 = 2;
+/// From feature level 5 on, a wait of at least this length is stored.
+const LONG_WAIT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Failure {
+    Expired,
+    /// By `attempt_timeout`.
+    TimedOut,
+    /// By a nack, or by parking.
+    Reported,
+}
+
+/// The delay of a nack.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wait {
+    pub(super) until: Time,
+    /// The same as a time of the log, if the wait has to be stored.
+    stored_until: Option<UnixMicros>,
+}
+
+impl Wait {
+    pub(super) fn new(moment: Moment, delay: Duration) -> Self {
+        let log_time = moment.log_time.filter(|_| delay >= LONG_WAIT);
+        Self {
+            until: moment.now + delay,
+            stored_until: log_time.map(|time| time + delay),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    /// The number of leases of named workers that have expired in a row.
+    expiries: u32,
+    /// The queue has been no suspect before this time, or under another leader.
+    pub(super) suspect_since: Time,
+    /// The number of failures that count towards `max_attempts`.
+    faults: u32,
+    /// The faults before a retry. It passes over a queue that is ready and has only the late nack of an attempt that it has forgiven.
+    earlier_faults: u32,
+    pub(super) may_be_parked: bool,
+    pub(super) wait: Option<Wait>,
+}
+
+impl Failures {
+    /// What a new leader knows from a row that was checked.
+    pub(super) fn of(moment: Moment, row: &Row) -> Self {
+        let wait = row.wait.zip(moment.log_time).map(|(wait, log_time)| Wait {
+            until: moment.now + (wait.until - log_time),
+            stored_until: Some(wait.until),
+        });
+        Self {
+            expiries: row.wait.map_or(0, |wait| wait.expiries.into()),
+            suspect_since: moment.now,
+            faults: row.wait.map_or(0, |wait| wait.blamed),
+            earlier_faults: 0,
+            may_be_parked: row.is_parked,
+            wait,
+        }
+    }
+
+    pub(super) fn is_suspect(&self) -> bool {
+        self.expiries >= SUSPECT_EXPIRIES
+    }
+
+    /// Whether the queue is a suspect that its next fault parks.
+    pub(super) fn has_last_attempt(&self, max_attempts: u32) -> bool {
+        self.is_suspect() && max_attempts > 0 && self.faults + 1 >= max_attempts
+    }
+
+    /// Counts the failure of a lease that has operations left. It is the fault of an operation only if that was alone in the lease. An
+    /// expiry is its fault only if the worker has no name, or if the queue is a suspect.
+    pub(super) fn count(&mut self, now: Time, failure: Failure, lease: &mut Lease, max_attempts: u32) {
+        let is_new = lease.counted == Counted::Nothing;
+        let is_fault = failure != Failure::Expired || (is_new && (self.is_suspect() || !lease.is_named()));
+        if is_fault && lease.is_single && lease.counted != Counted::Fault {
+            self.faults += 1;
+            lease.counted = Counted::Fault;
+        } else if is_new {
+            lease.counted = Counted::Failure;
+        }
+        if !self.is_suspect() {
+            self.suspect_since = now;
+            if failure == Failure::Reported {
+                self.expiries = 0;
+            }
+        }
+        if failure == Failure::Expired && is_new && lease.is_named() {
+            self.expiries += 1;
+        }
+        self.may_be_parked |= max_attempts > 0 && self.faults + self.earlier_faults >= max_attempts;
+    }
+
+    /// Takes a retry of a queue that is not parked.
+    pub(super) fn forgive(&mut self) {
+        *self = Self {
+            earlier_faults: self.earlier_faults + self.faults,
+            ..Self::default()
+        };
+    }
+
+    /// Checks that the row has the wait, if that has to be stored.
+    pub(super) fn check_wait(&self, queue: &str, row: Option<&Row>) -> Verdict {
+        let Some(until) = self.wait.and_then(|wait| wait.stored_until) else {
+            return Ok(());
+        };
+        let is_stored = |row: &Row| row.is_parked || row.wait.is_some_and(|wait| wait.until >= until);
+        demand(row.is_some_and(is_stored), "a long wait is stored", || {
+            format!("'{queue}' waits until {until:?}, and has {row:?}")
+        })
+    }
+}

@@ -1,0 +1,115 @@
+//! The last lease of one queue, as the model knows it.
+
+use raftlog_consumers::stored;
+use raftlog_proto::v1;
+use raftlog_time::Time;
+
+use super::clients::LEASE_TIMEOUT;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// It has run since it was issued or inherited.
+    Running,
+    /// It runs again, because its worker has extended it after its end.
+    Revived,
+    /// It has expired or timed out, or may have been ended by force. Its token may still work.
+    Ended,
+}
+
+/// What the failure of a lease was counted as. A lease is one attempt until it makes progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Counted {
+    Nothing,
+    Failure,
+    /// A failure that counts towards `max_attempts`.
+    Fault,
+}
+
+#[derive(Debug)]
+pub(super) struct Lease {
+    /// Unique in a run, whatever the token is.
+    pub(super) number: u64,
+    pub(super) token: String,
+    /// Empty if the worker has no name.
+    pub(super) worker: String,
+    /// The number of the pull that got it, or 0.
+    pub(super) pull: u64,
+    /// Those that are not done.
+    pub(super) operations: Vec<u64>,
+    pub(super) standing: Standing,
+    pub(super) until: Time,
+    /// When it began, or an operation of it was last done.
+    pub(super) progress_at: Time,
+    /// If it is the last attempt of a suspect, its worker gets no other lease before this time.
+    pub(super) alone_until: Time,
+    /// It began with one operation.
+    pub(super) is_single: bool,
+    /// With the order `log`, its operations may be those of another filter. It is then forgotten soon after its end.
+    pub(super) may_be_outdated: bool,
+    pub(super) counted: Counted,
+}
+
+impl Lease {
+    pub(super) fn issued(now: Time, number: u64, pull: &v1::PullRequest, lease: &v1::Lease) -> Self {
+        let operations = lease.operations.iter().map(|operation| operation.index);
+        Self {
+            token: lease.token.clone(),
+            worker: pull.worker.clone(),
+            pull: pull.number,
+            ..Self::new(now, number, operations.collect())
+        }
+    }
+
+    pub(super) fn inherited(now: Time, number: u64, stored: &stored::Lease) -> Self {
+        let operations = stored.operations.iter().map(|index| index.0);
+        Self {
+            token: stored.token.clone(),
+            worker: stored.worker.as_str().to_owned(),
+            pull: stored.pull,
+            ..Self::new(now, number, operations.collect())
+        }
+    }
+
+    fn new(now: Time, number: u64, operations: Vec<u64>) -> Self {
+        Self {
+            number,
+            token: String::new(),
+            worker: String::new(),
+            pull: 0,
+            is_single: operations.len() == 1,
+            operations,
+            standing: Standing::Running,
+            until: now + LEASE_TIMEOUT,
+            progress_at: now,
+            alone_until: Time(0),
+            may_be_outdated: false,
+            counted: Counted::Nothing,
+        }
+    }
+
+    pub(super) fn is_named(&self) -> bool {
+        !self.worker.is_empty()
+    }
+
+    pub(super) fn runs(&self) -> bool {
+        self.standing != Standing::Ended
+    }
+
+    /// The model cannot tell whether a forced drop has ended a lease without operations.
+    pub(super) fn may_run(&self) -> bool {
+        self.runs() || self.operations.is_empty()
+    }
+
+    /// Whether its token has to work. An ended lease without operations may have gone with its queue.
+    pub(super) fn has_valid_token(&self) -> bool {
+        self.runs() || !(self.operations.is_empty() || self.may_be_outdated)
+    }
+
+    pub(super) fn is_stored_as(&self, stored: &stored::Lease) -> bool {
+        let operations = stored.operations.iter().map(|index| &index.0);
+        self.token == stored.token
+            && self.worker == stored.worker.as_str()
+            && self.pull == stored.pull
+            && operations.eq(&self.operations)
+    }
+}

@@ -1,0 +1,414 @@
+//! Who may have which queue of one consumer: the leases that its workers have got and answered, and their failures.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use raftlog_consumers::stored::Stored;
+use raftlog_proto::v1::{self, LeaseAction};
+use raftlog_time::Time;
+
+use super::clients::LEASE_TIMEOUT;
+use super::failures::{Failure, Failures, Wait};
+use super::lease::{Counted, Lease, Standing};
+use super::progress::Progress;
+use super::{Moment, Subjects, World};
+use crate::coverage::{Coverage, Seen};
+use crate::verdict::{Verdict, demand};
+
+/// The settings that limit attempts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Policy {
+    max_attempts: u32,
+    /// 0 if there is none.
+    attempt_timeout_milliseconds: u64,
+}
+
+impl Policy {
+    /// The policy after a declaration.
+    pub(super) fn with(self, given: &v1::ConsumerSettings) -> Self {
+        let attempt_timeout = given.attempt_timeout_milliseconds;
+        Self {
+            max_attempts: given.max_attempts.unwrap_or(self.max_attempts),
+            attempt_timeout_milliseconds: attempt_timeout.unwrap_or(self.attempt_timeout_milliseconds),
+        }
+    }
+
+    fn has_timed_out(self, now: Time, lease: &Lease) -> bool {
+        let timeout = Duration::from_millis(self.attempt_timeout_milliseconds);
+        !timeout.is_zero() && now >= lease.progress_at + timeout
+    }
+}
+
+/// A worker that does not get a queue until it has answered its lease.
+#[derive(Debug)]
+struct Bar {
+    queue: String,
+    worker: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    pub(super) policy: Policy,
+    /// The last lease of each queue, unless its worker or a command has ended it.
+    by_queue: BTreeMap<String, Lease>,
+    /// The numbers of the leases that were acknowledged.
+    acknowledged: BTreeSet<u64>,
+    failures: BTreeMap<String, Failures>,
+    /// By the number of the lease.
+    bars: BTreeMap<u64, Bar>,
+}
+
+impl Leases {
+    pub(super) fn new(policy: Policy) -> Self {
+        Self {
+            policy,
+            ..Self::default()
+        }
+    }
+
+    /// What a new leader has to continue from a table that was checked.
+    pub(super) fn of(moment: Moment, stored: &Stored, progress: &Progress, world: &mut World) -> Self {
+        let mut leases = Self::new(Policy::default().with(&stored.settings.to_wire()));
+        for (queue, row) in &stored.rows {
+            let mut failures = Failures::of(moment, row);
+            // With the order `log`, the failure of an operation outside the filter is forgotten.
+            let has_ended = stored.leases.contains_key(queue) || !progress.matches(world.log.of(row.next.0));
+            if has_ended {
+                failures.wait = None;
+            }
+            if failures.wait.is_some_and(|wait| wait.until > moment.now) {
+                world.coverage.count(Seen::WaitInherited);
+            }
+            leases.failures.insert(queue.to_string(), failures);
+        }
+        for (queue, lease) in &stored.leases {
+            world.coverage.count(Seen::LeaseInherited);
+            let mut lease = Lease::inherited(moment.now, world.handed_over[&lease.token], lease);
+            lease.may_be_outdated = progress.is_one_queue();
+            leases.by_queue.insert(queue.to_string(), lease);
+        }
+        leases
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Lease> {
+        self.by_queue.values()
+    }
+
+    /// The running leases of a worker, with their queues.
+    fn held_by<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = (&'a String, &'a Lease)> {
+        let leases = self.by_queue.iter();
+        leases.filter(move |(_, lease)| lease.runs() && lease.worker == worker)
+    }
+
+    fn is_suspect(&self, queue: &str) -> bool {
+        self.failures.get(queue).is_some_and(Failures::is_suspect)
+    }
+
+    /// Takes the leases of one answer, which all belong to this worker, with their queues.
+    pub(super) fn issue(
+        &mut self,
+        now: Time,
+        worker: &str,
+        leases: Vec<(String, Lease)>,
+        coverage: &mut Coverage,
+    ) -> Verdict {
+        let runs_alone =
+            |(queue, lease): &(&String, &Lease)| now < lease.alone_until && self.is_suspect(queue);
+        let alone = self.held_by(worker).find(runs_alone);
+        demand(
+            leases.is_empty() || alone.is_none(),
+            "the last attempt of a suspect runs alone",
+            || format!("{worker} gets {leases:?} beside {alone:?}"),
+        )?;
+        let mut last_attempt = None;
+        for (queue, mut lease) in leases {
+            self.check_issue(now, &queue, &lease)?;
+            if let Some(failures) = self.failures.get_mut(&queue) {
+                failures.wait = None;
+                failures.may_be_parked = false;
+                if lease.is_named() && failures.has_last_attempt(self.policy.max_attempts) {
+                    coverage.count(Seen::LastAttemptLeased);
+                    lease.alone_until = now + LEASE_TIMEOUT;
+                    last_attempt = Some(failures.suspect_since);
+                } else if lease.is_named() && failures.is_suspect() {
+                    coverage.count(Seen::SuspectLeased);
+                }
+            }
+            self.by_queue.insert(queue, lease);
+        }
+        let is_early = last_attempt.is_some_and(|suspect_since| now < suspect_since + LEASE_TIMEOUT);
+        demand(
+            !is_early || self.held_by(worker).count() == 1,
+            "the last attempt of a suspect waits for an idle worker",
+            || format!("{worker} has {:?}", self.held_by(worker).collect::<Vec<_>>()),
+        )
+    }
+
+    fn check_issue(&self, now: Time, queue: &str, lease: &Lease) -> Verdict {
+        let worker = &lease.worker;
+        let earlier = self.by_queue.get(queue);
+        demand(
+            !earlier.is_some_and(Lease::runs),
+            "a queue has one lease at a time",
+            || format!("'{queue}' has {earlier:?}"),
+        )?;
+        let is_barred = |bar: &Bar| bar.queue == queue && bar.worker == *worker;
+        demand(
+            !self.bars.values().any(is_barred),
+            "a worker answers a lease that was taken from it before it gets the queue again",
+            || format!("{worker} gets '{queue}' despite {:?}", self.bars),
+        )?;
+        let wait = self.failures.get(queue).and_then(|failures| failures.wait);
+        demand(
+            wait.is_none_or(|wait| wait.until <= now),
+            "a wait does not end early",
+            || format!("'{queue}' has {wait:?}"),
+        )?;
+        if !lease.is_named() || !self.is_suspect(queue) {
+            return Ok(());
+        }
+        let other = self.held_by(worker).find(|(other, _)| self.is_suspect(other));
+        demand(other.is_none(), "a worker gets one suspect at a time", || {
+            format!("{worker} gets '{queue}' beside {other:?}")
+        })
+    }
+
+    /// Ends the leases whose time has passed.
+    pub(super) fn expire(&mut self, now: Time) {
+        for (queue, lease) in &mut self.by_queue {
+            if !lease.runs() || now < lease.until {
+                continue;
+            }
+            lease.standing = Standing::Ended;
+            if !lease.operations.is_empty() {
+                let failures = self.failures.entry(queue.clone()).or_default();
+                failures.count(now, Failure::Expired, lease, self.policy.max_attempts);
+            }
+        }
+    }
+
+    /// Ends the leases of the pulls that a worker has given up before this one.
+    pub(super) fn abandon(&mut self, pull: &v1::PullRequest, coverage: &mut Coverage) {
+        let abandoned = pull.last_answered + 1..pull.number;
+        let never_arrived = self.by_queue.extract_if(.., |_, lease| {
+            lease.runs() && lease.worker == pull.worker && abandoned.contains(&lease.pull)
+        });
+        for _ in never_arrived {
+            coverage.count(Seen::LeaseAbandoned);
+        }
+    }
+
+    /// Takes the word of the worker that has the lease with this number.
+    pub(super) fn acknowledge(
+        &mut self,
+        moment: Moment,
+        (number, ack): (u64, &v1::Acknowledgement),
+        is_lost: bool,
+        progress: &mut Progress,
+        world: &mut World,
+    ) -> Verdict {
+        let action = ack.action();
+        if action != LeaseAction::Extend {
+            self.bars.remove(&number);
+        }
+        let current = self
+            .by_queue
+            .extract_if(.., |_, lease| lease.number == number)
+            .next();
+        let is_done = |index: &u64| action == LeaseAction::Ack || *index <= ack.done_through;
+        let times_out = current.as_ref().is_some_and(|(_, lease)| {
+            action == LeaseAction::Extend
+                && !lease.operations.iter().any(is_done)
+                && self.policy.has_timed_out(moment.now, lease)
+        });
+        let acknowledges =
+            action == LeaseAction::Ack || (action == LeaseAction::Release && ack.done_through > 0);
+        let is_right = match &current {
+            None => is_lost != (acknowledges && self.acknowledged.contains(&number)),
+            Some(_) if times_out => is_lost,
+            Some((_, lease)) => !is_lost || !lease.has_valid_token(),
+        };
+        demand(
+            is_right,
+            "a token works for its own lease, until that ends",
+            || format!("{ack:?} of {current:?} is lost: {is_lost}"),
+        )?;
+        if is_lost {
+            world.coverage.count(Seen::TokenLost);
+        }
+        let Some((queue, mut lease)) = current.filter(|_| times_out || !is_lost) else {
+            return Ok(());
+        };
+        if times_out {
+            world.coverage.count(Seen::AttemptTimedOut);
+            self.time_out(moment.now, queue, lease);
+            return Ok(());
+        }
+        if !lease.runs() {
+            world.coverage.count(Seen::LateTokenWorked);
+        }
+        let last_done = lease.operations.extract_if(.., |index| is_done(index)).last();
+        if let Some(last_done) = last_done {
+            // With the order `log`, a wider filter does not apply among the operations of a lease that began before it.
+            let through = lease.operations.first().map_or(last_done, |next| next - 1);
+            progress.finish(&world.log, &queue, through);
+            self.failures.remove(&queue);
+            lease.counted = Counted::Nothing;
+            lease.progress_at = moment.now;
+        }
+        let is_finished = last_done.is_some() && lease.operations.is_empty();
+        match action {
+            LeaseAction::Ack => _ = self.acknowledged.insert(number),
+            LeaseAction::Release => self.acknowledged.extend(is_finished.then_some(number)),
+            LeaseAction::Nack | LeaseAction::Park => {
+                self.report(moment, (queue, lease), ack, progress, &world.log);
+            }
+            LeaseAction::Extend => {
+                if !lease.runs() {
+                    lease.standing = Standing::Revived;
+                }
+                lease.until = moment.now + LEASE_TIMEOUT;
+                self.by_queue.insert(queue, lease);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a nack, or the parking of a queue.
+    fn report(
+        &mut self,
+        moment: Moment,
+        (queue, mut lease): (String, Lease),
+        ack: &v1::Acknowledgement,
+        progress: &Progress,
+        log: &Subjects,
+    ) {
+        let failures = self.failures.entry(queue).or_default();
+        if let Some(next) = lease.operations.first().copied() {
+            failures.count(
+                moment.now,
+                Failure::Reported,
+                &mut lease,
+                self.policy.max_attempts,
+            );
+            // With the order `log`, the failure of an operation outside the filter is forgotten.
+            let waits = ack.action() == LeaseAction::Nack && progress.matches(log.of(next));
+            let delay = ack.delay_milliseconds.filter(|_| waits);
+            failures.wait = delay.map(|delay| Wait::new(moment, Duration::from_millis(delay)));
+        }
+        failures.may_be_parked |= ack.action() == LeaseAction::Park;
+    }
+
+    /// Takes an extension that `attempt_timeout` has refused.
+    fn time_out(&mut self, now: Time, queue: String, mut lease: Lease) {
+        if lease.has_valid_token() {
+            self.bar(&queue, &lease);
+        }
+        if lease.runs() && !lease.operations.is_empty() {
+            let failures = self.failures.entry(queue.clone()).or_default();
+            failures.count(now, Failure::TimedOut, &mut lease, self.policy.max_attempts);
+        }
+        lease.standing = Standing::Ended;
+        self.by_queue.insert(queue, lease);
+    }
+
+    fn bar(&mut self, queue: &str, lease: &Lease) {
+        if lease.is_named() {
+            let bar = Bar {
+                queue: queue.to_owned(),
+                worker: lease.worker.clone(),
+            };
+            self.bars.insert(lease.number, bar);
+        }
+    }
+
+    /// Ends the running leases of the selected queues, as a command with `force` does.
+    pub(super) fn force(&mut self, is_selected: impl Fn(&str) -> bool, coverage: &mut Coverage) {
+        let ended = self
+            .by_queue
+            .extract_if(.., |queue, lease| lease.runs() && is_selected(queue));
+        let ended: Vec<_> = ended.collect();
+        for (queue, lease) in ended {
+            coverage.count(Seen::LeaseForced);
+            self.bar(&queue, &lease);
+        }
+    }
+
+    /// Allows for the end of the leases without operations. A forced drop ends them if it names the operation that they have lost.
+    pub(super) fn doubt_empty_leases(&mut self) {
+        for lease in self.by_queue.values_mut() {
+            if lease.operations.is_empty() {
+                lease.standing = Standing::Ended;
+            }
+        }
+    }
+
+    /// Takes a retry of all queues. It leaves those with a running lease alone.
+    pub(super) fn retry(&mut self, before: &Stored) {
+        self.failures.retain(|queue, failures| {
+            if !self.by_queue.get(queue).is_some_and(Lease::runs) {
+                failures.forgive();
+            }
+            !before.rows.get(queue.as_str()).is_some_and(|row| row.is_parked)
+        });
+    }
+
+    /// Takes the operations and the failures from the selected queues. Their running leases go on.
+    pub(super) fn give_up(&mut self, is_selected: impl Fn(&str) -> bool, coverage: &mut Coverage) {
+        self.failures.retain(|queue, _| !is_selected(queue));
+        for (queue, lease) in &mut self.by_queue {
+            if is_selected(queue) {
+                lease.operations.clear();
+                if lease.runs() {
+                    coverage.count(Seen::LeaseEmptied);
+                }
+            }
+        }
+    }
+
+    /// Takes another filter with the order `log`. A running lease keeps its operations. The failures may be forgotten, and stay here as
+    /// upper bounds.
+    pub(super) fn refilter_only_queue(&mut self) {
+        for lease in self.by_queue.values_mut() {
+            lease.may_be_outdated = true;
+            if !lease.runs() {
+                lease.operations.clear();
+            }
+        }
+        for failures in self.failures.values_mut() {
+            failures.wait = None;
+        }
+    }
+
+    /// Checks the parked queues and the waits of a consumer.
+    pub(super) fn check(&self, stored: &Stored) -> Verdict {
+        for (queue, _) in stored.rows.iter().filter(|(_, row)| row.is_parked) {
+            let failures = self.failures.get(&**queue);
+            demand(
+                failures.is_some_and(|failures| failures.may_be_parked),
+                "only an operation at fault is parked",
+                || format!("'{queue}' has {failures:?} with {:?}", self.policy),
+            )?;
+        }
+        self.failures
+            .iter()
+            .try_for_each(|(queue, failures)| failures.check_wait(queue, stored.rows.get(queue.as_str())))
+    }
+
+    /// Checks that a handover has stored the running leases, and no others.
+    pub(super) fn check_handover(&self, stored: &Stored) -> Verdict {
+        let has_all = self
+            .by_queue
+            .iter()
+            .all(|(queue, lease)| !lease.runs() || stored.leases.contains_key(queue.as_str()));
+        let has_no_other = stored.leases.iter().all(|(queue, stored)| {
+            let own = self.by_queue.get(&**queue);
+            own.is_some_and(|own| own.may_run() && own.is_stored_as(stored))
+        });
+        demand(
+            has_all && has_no_other,
+            "a handover stores the running leases",
+            || format!("{:?} instead of {:?}", stored.leases, self.by_queue),
+        )
+    }
+}

@@ -1,0 +1,171 @@
+//! The operations of one consumer that are done. This knows no position, no cache and no open queues.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raftlog_consumers::stored::Stored;
+use raftlog_proto::v1::{ConsumerFilter, ConsumerOrder, ConsumerSettings};
+
+use super::{Subjects, filters};
+use crate::verdict::{Verdict, demand};
+
+/// A matching subject, with its operations that are done and those that are not.
+type Split<'a> = (&'a str, &'a [u64], &'a [u64]);
+
+#[derive(Debug)]
+pub(super) struct Progress {
+    filter: ConsumerFilter,
+    order: ConsumerOrder,
+    /// The operations of each subject up to this index are done, or from before the start.
+    done: BTreeMap<Arc<str>, u64>,
+    /// The number of operations that were finished or dropped.
+    pub(super) finished: u64,
+}
+
+/// By the invariant, the operations of this queue up to the result are done, and no others.
+pub(super) fn done_through(stored: &Stored, queue: &str) -> u64 {
+    let row = stored.rows.get(queue);
+    row.map_or(stored.position, |row| stored.position.min(row.next - 1))
+        .0
+}
+
+impl Progress {
+    /// A consumer that gets the operations after `position`.
+    pub(super) fn new(settings: &ConsumerSettings, position: u64, log: &Subjects) -> Self {
+        let mut progress = Self {
+            filter: settings.filter.clone().unwrap_or_default(),
+            order: settings.order(),
+            done: BTreeMap::new(),
+            finished: 0,
+        };
+        progress.reset(position, log);
+        progress
+    }
+
+    /// A consumer of a table that was checked.
+    pub(super) fn of(stored: &Stored, log: &Subjects) -> Self {
+        let mut progress = Self::new(&stored.settings.to_wire(), 0, log);
+        for (subject, _) in log.all() {
+            let done = done_through(stored, progress.queue_of(subject));
+            progress.done.insert(Arc::clone(subject), done);
+        }
+        progress
+    }
+
+    pub(super) fn reset(&mut self, position: u64, log: &Subjects) {
+        let subjects = log.all().map(|(subject, _)| (Arc::clone(subject), position));
+        self.done = subjects.collect();
+        self.finished = 0;
+    }
+
+    pub(super) fn filter(&self) -> &ConsumerFilter {
+        &self.filter
+    }
+
+    pub(super) fn order(&self) -> ConsumerOrder {
+        self.order
+    }
+
+    pub(super) fn is_one_queue(&self) -> bool {
+        self.order == ConsumerOrder::Log
+    }
+
+    pub(super) fn matches(&self, subject: &str) -> bool {
+        filters::selects(&self.filter, subject)
+    }
+
+    fn queue_of<'a>(&self, subject: &'a str) -> &'a str {
+        if self.is_one_queue() { "" } else { subject }
+    }
+
+    fn split<'a>(&'a self, log: &'a Subjects) -> impl Iterator<Item = Split<'a>> {
+        log.all()
+            .filter_map(|(subject, indexes)| self.split_one(subject, indexes))
+    }
+
+    fn split_one<'a>(&self, subject: &'a str, indexes: &'a [u64]) -> Option<Split<'a>> {
+        self.matches(subject).then(|| {
+            let last = self.done.get(subject).copied().unwrap_or(0);
+            let (done, pending) = indexes.split_at(indexes.partition_point(|index| *index <= last));
+            (subject, done, pending)
+        })
+    }
+
+    /// The number of pending operations up to an index.
+    pub(super) fn count(&self, log: &Subjects, last: u64) -> u64 {
+        let counts = self
+            .split(log)
+            .map(|(.., pending)| pending.partition_point(|index| *index <= last));
+        counts.sum::<usize>() as u64
+    }
+
+    /// The number of pending operations that `pending_unparked` leaves out: those of parked queues that the position has passed. With the
+    /// order `log`, a parked queue holds up any number.
+    pub(super) fn count_parked(&self, stored: &Stored, log: &Subjects) -> u64 {
+        let mut parked = stored.rows.iter().filter(|(_, row)| row.is_parked);
+        if self.is_one_queue() {
+            return parked.next().map_or(0, |_| u64::MAX);
+        }
+        let counts = parked.map(|(queue, _)| self.pending(log, queue, stored.position.0).len());
+        counts.sum::<usize>() as u64
+    }
+
+    /// The pending operations of a queue up to an index.
+    pub(super) fn pending(&self, log: &Subjects, queue: &str, last: u64) -> Vec<u64> {
+        let own: Vec<_> = if self.is_one_queue() {
+            self.split(log).filter(|_| queue.is_empty()).collect()
+        } else {
+            Vec::from_iter(self.split_one(queue, log.indexes(queue)))
+        };
+        let indexes = own
+            .iter()
+            .flat_map(|(.., pending)| pending.iter().copied().take_while(|index| *index <= last));
+        let mut indexes: Vec<_> = indexes.collect();
+        indexes.sort_unstable();
+        indexes
+    }
+
+    /// Counts the operations of a queue up to an index as done. Returns those that were not done before.
+    pub(super) fn finish(&mut self, log: &Subjects, queue: &str, last: u64) -> Vec<u64> {
+        let indexes = self.pending(log, queue, last);
+        self.done
+            .extend(indexes.iter().map(|index| (Arc::clone(log.of(*index)), *index)));
+        self.finished += indexes.len() as u64;
+        indexes
+    }
+
+    /// Takes another filter, which applies from the position on. With the order `log`, it applies from the next operation of the queue on.
+    pub(super) fn set_filter(&mut self, filter: ConsumerFilter, before: &Stored, log: &Subjects) {
+        let done = if self.is_one_queue() {
+            done_through(before, "")
+        } else {
+            before.position.0
+        };
+        for (subject, _) in log.all() {
+            if !self.matches(subject) {
+                self.done.insert(Arc::clone(subject), done);
+            }
+        }
+        self.filter = filter;
+    }
+
+    /// Checks the invariant in both directions.
+    pub(super) fn check(&self, stored: &Stored, log: &Subjects) -> Verdict {
+        demand(stored.position <= log.last(), "a position is committed", || {
+            format!("{stored:?}")
+        })?;
+        self.split(log).try_for_each(|(subject, done, pending)| {
+            let through = done_through(stored, self.queue_of(subject));
+            demand(
+                pending.first().is_none_or(|first| *first > through),
+                "no checkpoint passes an unfinished operation",
+                || format!("{:?} of '{subject}' is not done: {stored:?}", pending.first()),
+            )?;
+            demand(
+                done.last().is_none_or(|last| *last <= through),
+                "a checkpoint has all that is done",
+                || format!("{:?} of '{subject}' is done: {stored:?}", done.last()),
+            )
+        })
+    }
+}

@@ -1,0 +1,140 @@
+//! The workers that have used one consumer under this leader, and the rule by which entries are removed from its filter.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog_consumers::stored::Stored;
+use raftlog_proto::v1::{self, ConsumerFilter};
+use raftlog_time::Time;
+
+use super::filters::{covers, samples, selects};
+use crate::verdict::{Verdict, demand};
+
+/// An entry stays this long after the last worker that has it has held a pull or a lease.
+pub(super) const ENTRY_STAYS_FOR: Duration = Duration::from_mins(10);
+
+#[derive(Debug, Default)]
+struct Worker {
+    /// The filter of its latest pull. Without one, it has every entry.
+    filter: Option<ConsumerFilter>,
+    /// When it last held a pull or a lease.
+    busy_at: Option<Time>,
+    /// The highest number of its pulls since its declaration.
+    last_pull: u64,
+}
+
+/// A declaration with `update` and a filter.
+#[derive(Debug, PartialEq, Eq)]
+struct Update {
+    worker: String,
+    filter: ConsumerFilter,
+}
+
+#[derive(Debug)]
+pub(super) struct Workers {
+    /// This leader has served the consumer since this time.
+    since: Time,
+    by_name: BTreeMap<String, Worker>,
+    latest_update: Option<Update>,
+}
+
+fn update_of(stored: &Stored) -> Option<Update> {
+    stored.update.as_ref().map(|update| Update {
+        worker: update.worker.as_str().to_owned(),
+        filter: (*update.filter).clone(),
+    })
+}
+
+impl Workers {
+    pub(super) fn new(now: Time) -> Self {
+        Self {
+            since: now,
+            by_name: BTreeMap::new(),
+            latest_update: None,
+        }
+    }
+
+    /// What a new leader knows from a table that was checked.
+    pub(super) fn of(now: Time, stored: &Stored) -> Self {
+        Self {
+            latest_update: update_of(stored),
+            ..Self::new(now)
+        }
+    }
+
+    /// Takes a declaration with `update`.
+    pub(super) fn declare(&mut self, name: &str, filter: Option<&ConsumerFilter>) {
+        if let Some(worker) = self.by_name.get_mut(name) {
+            worker.last_pull = 0;
+        }
+        if let Some(filter) = filter {
+            self.latest_update = Some(Update {
+                worker: name.to_owned(),
+                filter: filter.clone(),
+            });
+        }
+    }
+
+    /// Takes a pull. Returns false if a later pull of its worker has overtaken it, so that it has no effect.
+    pub(super) fn pull(&mut self, pull: &v1::PullRequest) -> bool {
+        let worker = self.by_name.entry(pull.worker.clone()).or_default();
+        if pull.number < worker.last_pull {
+            return false;
+        }
+        worker.last_pull = pull.number;
+        worker.filter.clone_from(&pull.filter);
+        true
+    }
+
+    /// Notes that a worker holds a pull or a lease. Does nothing if it has not pulled under this leader.
+    pub(super) fn note_busy(&mut self, now: Time, name: &str) {
+        if let Some(worker) = self.by_name.get_mut(name) {
+            worker.busy_at = Some(now);
+        }
+    }
+
+    /// Checks a change of the filter without a declaration. `is_busy` tells whether a worker holds a pull or a lease now.
+    pub(super) fn check_removal(
+        &self,
+        now: Time,
+        [before, after]: [&ConsumerFilter; 2],
+        is_busy: impl Fn(&str) -> bool,
+    ) -> Verdict {
+        let describe = || format!("{before:?} becomes {after:?} with {self:?}");
+        let permits = |update: &Update| covers(after, &update.filter) && is_busy(&update.worker);
+        demand(
+            covers(before, after) && self.latest_update.as_ref().is_some_and(permits),
+            "an entry is removed only if the latest update lacks it, and its worker still pulls",
+            describe,
+        )?;
+        let loses_subjects = |worker: &Worker| {
+            let own = worker.filter.as_ref().unwrap_or(before);
+            let mut subjects = samples(own).chain(samples(before));
+            subjects.any(|subject| {
+                selects(own, &subject) && selects(before, &subject) && !selects(after, &subject)
+            })
+        };
+        let losers = self.by_name.values().filter(|worker| loses_subjects(worker));
+        let last_needed = losers
+            .filter_map(|worker| worker.busy_at)
+            .fold(self.since, Ord::max);
+        demand(
+            now >= last_needed + ENTRY_STAYS_FOR,
+            "an entry is removed only after ten minutes without a worker under this leader",
+            describe,
+        )
+    }
+
+    /// Checks that a handover has stored the latest update, unless the consumer has just its filter.
+    pub(super) fn check_handover(&self, stored: &Stored, filter: &ConsumerFilter) -> Verdict {
+        let expected = self
+            .latest_update
+            .as_ref()
+            .filter(|update| update.filter != *filter);
+        demand(
+            update_of(stored).as_ref() == expected,
+            "a handover stores the latest update",
+            || format!("{:?} instead of {expected:?}", stored.update),
+        )
+    }
+}
