@@ -48,9 +48,25 @@ pub(crate) fn union(first: &ConsumerFilter, second: &ConsumerFilter) -> Option<C
     if covers(first, second) {
         return Some(first.clone());
     }
-    let both = merged(first, second);
-    let have_entries = entry_count(first) > 0 && entry_count(second) > 0;
-    (have_entries && entry_count(&both) <= FILTERS_MAX).then_some(both)
+    if entry_count(first) == 0 || entry_count(second) == 0 {
+        return None;
+    }
+    let mut both = merged(first, second);
+    if entry_count(&both) > FILTERS_MAX {
+        both = without_covered_entries(&both);
+    }
+    (entry_count(&both) <= FILTERS_MAX).then_some(both)
+}
+
+/// The same filter without the entries that another of its prefixes covers.
+fn without_covered_entries(filter: &ConsumerFilter) -> ConsumerFilter {
+    let mut shorter = filter.clone();
+    shorter.subjects.retain(|subject| !covers_prefix(filter, subject));
+    shorter.prefixes.retain(|prefix| {
+        let mut others = filter.prefixes.iter().filter(|other| *other != prefix);
+        !others.any(|other| prefix.starts_with(other))
+    });
+    shorter
 }
 
 /// The filter that selects what both select, or `None` if that is nothing.
@@ -151,5 +167,13 @@ mod tests {
             )
         };
         assert_eq!(union(&many('a'), &many('b')), None);
+        let mut covering = many('a');
+        covering.prefixes.push("b".into());
+        let mut covered = many('b');
+        covered.subjects.push("c".into());
+        assert_eq!(
+            union(&covering, &covered).map(|both| entry_count(&both)),
+            Some(35)
+        );
     }
 }

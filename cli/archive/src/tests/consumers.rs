@@ -154,6 +154,7 @@ fn with_workers() -> StoredConsumers {
         pull: 1,
         since: UnixMicros(1),
         timeout: Duration::from_secs(30),
+        emptied_at: None,
         operations: vec![OperationIndex(3)],
     };
     consumer.rows.insert("b".into(), waiting);

@@ -117,7 +117,7 @@ impl Consumer {
                 note_obstacle(queue, &ack.error);
                 return Some(true);
             }
-            self.bars.add(lease.terms.number, subject, &lease.terms.worker);
+            self.bars.add(subject, &lease.terms);
             if queue.is_leased() && queue.has_leased_operations() {
                 queue.fail();
                 queue.blame();

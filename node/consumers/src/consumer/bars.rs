@@ -5,15 +5,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::lease::Terms;
 use crate::worker_name::WorkerName;
 
 /// Maximum number of bars. The oldest makes room for a new one.
 const BARS_MAX: usize = 4_096;
 
+#[derive(Debug)]
+pub(super) struct Bar {
+    subject: Arc<str>,
+    pub(super) worker: WorkerName,
+    /// The number of the pull that got the lease, or 0.
+    pub(super) pull: u64,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Bars {
-    /// The subject and the worker of each bar, by the number of its lease.
-    by_lease: BTreeMap<u64, (Arc<str>, WorkerName)>,
+    /// By the number of the lease that was ended.
+    by_lease: BTreeMap<u64, Bar>,
     by_subject: BTreeMap<Arc<str>, BTreeSet<WorkerName>>,
 }
 
@@ -22,8 +31,13 @@ impl Bars {
         self.by_lease.is_empty()
     }
 
-    /// Does nothing for a worker without a name, which cannot be told from others.
-    pub(super) fn add(&mut self, lease: u64, subject: &Arc<str>, worker: &WorkerName) {
+    pub(super) fn len(&self) -> usize {
+        self.by_lease.len()
+    }
+
+    /// Bars the worker of a lease. Does nothing for a worker without a name, which cannot be told from others.
+    pub(super) fn add(&mut self, subject: &Arc<str>, lease: &Terms) {
+        let worker = &lease.worker;
         if !worker.is_named() || self.holds(subject, worker) {
             return;
         }
@@ -32,14 +46,19 @@ impl Bars {
         {
             self.lift(oldest);
         }
-        self.by_lease.insert(lease, (Arc::clone(subject), worker.clone()));
+        let bar = Bar {
+            subject: Arc::clone(subject),
+            worker: worker.clone(),
+            pull: lease.pull,
+        };
+        self.by_lease.insert(lease.number, bar);
         let workers = self.by_subject.entry(Arc::clone(subject)).or_default();
         workers.insert(worker.clone());
     }
 
     /// Ends the bar that began with this lease, if there is one.
     pub(super) fn lift(&mut self, lease: u64) {
-        let Some((subject, worker)) = self.by_lease.remove(&lease) else {
+        let Some(Bar { subject, worker, .. }) = self.by_lease.remove(&lease) else {
             return;
         };
         if let Some(workers) = self.by_subject.get_mut(&subject) {
@@ -50,10 +69,10 @@ impl Bars {
         }
     }
 
-    /// Ends the bars of the workers that have gone.
-    pub(super) fn lift_for(&mut self, has_gone: impl Fn(&WorkerName) -> bool) {
-        let of_gone = self.by_lease.iter().filter(|(_, (_, worker))| has_gone(worker));
-        let leases: Vec<u64> = of_gone.map(|(lease, _)| *lease).collect();
+    /// Ends the bars whose tokens will never be answered.
+    pub(super) fn lift_if(&mut self, is_void: impl Fn(&Bar) -> bool) {
+        let void = self.by_lease.iter().filter(|(_, bar)| is_void(bar));
+        let leases: Vec<u64> = void.map(|(lease, _)| *lease).collect();
         for lease in leases {
             self.lift(lease);
         }

@@ -124,6 +124,11 @@ impl Consumer {
         pull.wants(&first.operation.subject) && !self.bars.holds(&first.queue, &pull.worker)
     }
 
+    /// With the order `subject`: whether a pull may get a lease of this queue.
+    pub(super) fn may_take_subject(&self, pull: &Pull, subject: &str) -> bool {
+        pull.wants(subject) && !self.bars.holds(subject, &pull.worker)
+    }
+
     /// Returns the turn and the subject of the first queue in a list of ready queues that the pull may take. The search begins at the turn
     /// `from`, and moves it past the other queues.
     pub(super) fn first_for(&self, pull: &Pull, list: List, from: &mut u64) -> Option<(u64, Arc<str>)> {
@@ -133,6 +138,9 @@ impl Consumer {
         }
         let found = queues.range((*from, Arc::default())..).find(|(turn, subject)| {
             *from = *turn;
+            if self.settings.order == Order::Subject {
+                return self.may_take_subject(pull, subject);
+            }
             let first = self
                 .queues
                 .all()

@@ -246,7 +246,7 @@ impl Consumer {
             let ended = queue.lease.take_if(|_| is_leased);
             plant!(context.planted, HungWorkerNotBarred, let ended = None);
             if let Some(lease) = ended {
-                self.bars.add(lease.terms.number, subject, &lease.terms.worker);
+                self.bars.add(subject, &lease.terms);
             }
             queue.rewind();
             queue.state = State::Held { command };

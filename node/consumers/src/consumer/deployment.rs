@@ -68,8 +68,10 @@ impl Consumer {
         // A declaration without a name may come from an administrator, which is no worker.
         if name.is_named() {
             self.note_worker(now, name, filter);
-            // A worker that starts again under the same name numbers its pulls from 1.
+            // A worker that starts again under the same name numbers its pulls from 1, and has no hung handlers.
             self.workers.see(now, name).last_pull = 0;
+            self.bars.lift_if(|bar| bar.worker == *name);
+            self.deadline = AT_ONCE;
         }
     }
 
@@ -96,7 +98,7 @@ impl Consumer {
             self.workers.see(now, name);
         }
         self.workers.forget_before(before(now, ENTRY_STAYS_FOR));
-        self.bars.lift_for(|name| self.workers.get(name).is_none());
+        self.bars.lift_if(|bar| self.workers.get(&bar.worker).is_none());
         let served = self.filters_of_present_workers(now);
         if served == self.served {
             return;
@@ -149,7 +151,10 @@ impl Consumer {
     /// Returns the settings without the entries whose time is up, if there are such entries. It has to follow a review.
     pub(crate) fn settings_without_old_entries(&self, now: Time, context: &Context) -> Option<Settings> {
         let update = self.update.as_ref()?;
-        let is_updater_working = self.is_working(&update.worker);
+        // The pod that has declared last is often the first that an autoscaler removes, so its siblings speak for it.
+        let mut siblings = self.workers.with_filter(&update.filter);
+        let is_updater_working =
+            self.is_working(&update.worker) || siblings.any(|name| self.is_working(name));
         // A new leader does not know which workers the leader before it has seen.
         let knows_workers = now >= self.served_since + ENTRY_STAYS_FOR;
         plant!(context.planted, NewLeaderRemovesEntries, let knows_workers = true);
@@ -167,7 +172,7 @@ impl Consumer {
             return None;
         }
         let mut settings = self.settings.clone();
-        settings.filter = Arc::new(kept);
+        settings.filter = filter::checked(&kept).ok()?;
         Some(settings)
     }
 

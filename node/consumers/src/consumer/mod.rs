@@ -23,7 +23,7 @@ mod suspects;
 mod tokens;
 mod workers;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +74,8 @@ pub(crate) struct Consumer {
     /// The latest update, if it lacks entries that the filter still has.
     update: Option<Update>,
     bars: Bars,
-    reservation: Option<Reservation>,
+    /// By the subject of the suspect.
+    reservations: BTreeMap<Arc<str>, Reservation>,
     /// It is the turn of a queue that is not open yet to get the next lease.
     opens_next: bool,
     retry_share: RetryShare,
@@ -129,7 +130,7 @@ impl Consumer {
             is_review_due: false,
             update: None,
             bars: Bars::default(),
-            reservation: None,
+            reservations: BTreeMap::new(),
             opens_next: true,
             retry_share: RetryShare::default(),
             done: 0,
@@ -214,6 +215,7 @@ impl Consumer {
             self.expire(now, context);
         }
         self.pass_open_queues(budget, WhenFull::Wait);
+        self.end_needless_reservations();
         self.serve_pulls(now, budget, context);
         self.begin_reads(now, budget, context);
         self.continue_tally(context);
@@ -221,7 +223,7 @@ impl Consumer {
         let timers = timers.filter_map(|list| Some(Time(self.queues.list(list).first()?.0)));
         let times = timers.chain(self.pulls.iter().flat_map(Pull::times));
         let times = times.chain(self.reads.times()).chain(self.active_until);
-        let times = times.chain(self.reservation.as_ref().map(|reservation| reservation.until));
+        let times = times.chain(self.admission_times());
         self.deadline = times.filter(|time| *time > now).min().unwrap_or(Time::NEVER);
     }
 

@@ -162,6 +162,8 @@ impl Consumer {
             }
             !is_abandoned
         });
+        self.bars
+            .lift_if(|bar| bar.worker == *worker && abandoned.contains(&bar.pull));
         self.account_retries(now, context);
         let never_arrived = |_: &str, queue: &Queue| {
             let terms = queue.running_lease().map(|lease| &lease.terms);
@@ -195,6 +197,7 @@ impl Consumer {
                 return;
             }
             let pull = pull.clone();
+            let reservations = self.reservations.len();
             let leases = self.lease_for(now, &pull, budget, context);
             if leases.is_empty() {
                 if self.treats_like_others(&pull) {
@@ -204,6 +207,11 @@ impl Consumer {
             } else {
                 self.pulls.remove(at);
                 context.answer(pull.id, Ok(self.pull_response(leases)));
+                self.end_needless_reservations();
+                if self.reservations.len() < reservations {
+                    // The pull of the worker that was reserved may have been passed over.
+                    at = 0;
+                }
             }
         }
         self.end_expired_pulls(now, context);
@@ -214,6 +222,22 @@ impl Consumer {
         self.bars.is_empty()
             && self.queues.list(List::Suspect).is_empty()
             && self.queues.load_of(&pull.worker).suspects == 0
+    }
+
+    /// A queue that a waiting pull could take if its next operation were read. The caches may be full of operations for other workers.
+    pub(super) fn awaited_queue(&self) -> Option<Arc<str>> {
+        let unread = || {
+            let lists = [List::Unread, List::UnreadRetry].into_iter();
+            lists
+                .flat_map(|list| self.queues.list(list))
+                .map(|(_, subject)| subject)
+        };
+        let is_suspect = |subject: &str| self.queues.all().get(subject).is_some_and(Queue::is_suspect);
+        let mut pulls = self.pulls.iter().filter(|pull| !self.is_restricted(&pull.worker));
+        let awaited = pulls.find_map(|pull| {
+            unread().find(|subject| self.may_take_subject(pull, subject) && !is_suspect(subject))
+        });
+        awaited.filter(|_| self.held_by.is_none()).cloned()
     }
 
     fn end_expired_pulls(&mut self, now: Time, context: &mut Context) {

@@ -248,9 +248,9 @@ impl Consumer {
         let queues = &self.queues;
         let cached = self.queues.cached_bytes();
         // Returns the first queue of the list `unread`. If more than `share` is cached, it does so only if no queue of the lists `leasable`
-        // is left.
+        // is left, besides those that may be barred.
         let first = |unread, leasable: &[List], share| {
-            let has_room = cached < share || queues.count(leasable) == 0;
+            let has_room = cached < share || queues.count(leasable) <= self.bars.len();
             queues.list(unread).first().filter(|_| has_room)
         };
         let candidates = [
@@ -263,7 +263,14 @@ impl Consumer {
             // A search for operations that are gone may take long, so it begins only while no other refill is in progress.
             first(List::Gone, &[List::First], budget).filter(|_| self.reads.refills == 0),
         ];
-        let subject = Arc::clone(&candidates.into_iter().flatten().min()?.1);
+        let subject = match candidates.into_iter().flatten().min() {
+            Some((_, subject)) => Arc::clone(subject),
+            // One such read at a time keeps the memory bounded, because the pull takes its result at once.
+            None if self.reads.refills == 0 && queues.count(&[List::Unread, List::UnreadRetry]) > 0 => {
+                self.awaited_queue()?
+            }
+            None => return None,
+        };
         let queue = queues.all().get(&subject)?;
         let from = queue.read_through + 1;
         let last = queue.last;

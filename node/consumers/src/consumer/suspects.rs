@@ -11,6 +11,7 @@ use raftlog_time::Time;
 
 use super::Consumer;
 use super::pulls::Pull;
+use super::queue::State;
 use super::queues::List;
 use crate::Context;
 use crate::worker_name::WorkerName;
@@ -19,12 +20,8 @@ use crate::worker_name::WorkerName;
 #[derive(Debug)]
 pub(super) struct Reservation {
     worker: WorkerName,
-    /// The subject of the suspect.
-    subject: Arc<str>,
-    /// The failures of the suspect so far, which tell this attempt from a later one.
-    failures: u32,
     /// From this time on, the attempt no longer waits for an idle worker.
-    pub(super) until: Time,
+    until: Time,
 }
 
 /// The leases that a pull may get now.
@@ -52,24 +49,23 @@ impl Consumer {
             return Admission::Others { suspect: None };
         }
         let suspect = self.first_for(pull, List::Suspect, &mut 0);
-        let last_attempt = suspect.as_ref().filter(|_| pull.worker.is_named());
-        let last_attempt = last_attempt.and_then(|(_, subject)| {
-            let queue = self.queues.all().get(subject)?;
-            let would_park = self.settings.parks_after(queue.blamed.saturating_add(1));
-            would_park.then(|| (Arc::clone(subject), queue.failures))
-        });
-        let Some((subject, failures)) = last_attempt else {
+        let Some(subject) = suspect.as_ref().map(|(_, subject)| Arc::clone(subject)) else {
             return Admission::Others { suspect };
         };
-        let reservation = self.reservation.as_ref().filter(|reservation| {
-            reservation.subject == subject
-                && reservation.failures == failures
-                && self.is_working(&reservation.worker)
-        });
+        if !pull.worker.is_named() {
+            return Admission::Others { suspect };
+        }
+        let queue = self.queues.all().get(&subject);
+        if !queue.is_some_and(|queue| self.settings.parks_after(queue.blamed.saturating_add(1))) {
+            self.workers.see(now, &pull.worker).alone_until = Time::default();
+            return Admission::Others { suspect };
+        }
+        let reservation = self.reservations.get(&subject);
+        let reservation = reservation.filter(|reservation| self.is_working(&reservation.worker));
         let is_overdue = reservation.is_some_and(|reservation| now >= reservation.until);
         let until = now + self.settings.lease_timeout;
         if load.leases == 0 || is_overdue {
-            self.reservation = None;
+            self.reservations.remove(&subject);
             self.workers.see(now, &pull.worker).alone_until = until;
             return Admission::LastAttempt(subject);
         }
@@ -77,14 +73,32 @@ impl Consumer {
             Some(reservation) if reservation.worker == pull.worker => Admission::Nothing,
             Some(_) => Admission::Others { suspect: None },
             None => {
-                self.reservation = Some(Reservation {
-                    worker: pull.worker.clone(),
-                    subject,
-                    failures,
-                    until,
-                });
+                let worker = pull.worker.clone();
+                self.reservations.insert(subject, Reservation { worker, until });
                 Admission::Nothing
             }
         }
+    }
+
+    /// Ends the reservations for queues that no longer wait for a last attempt, for example after a retry or a late acknowledgement.
+    pub(super) fn end_needless_reservations(&mut self) {
+        self.reservations.retain(|subject, _| {
+            let queue = self.queues.all().get(subject);
+            queue.is_some_and(|queue| queue.is_suspect() && matches!(queue.state, State::Ready { .. }))
+        });
+    }
+
+    /// Whether these rules may keep a worker from leases that others could get.
+    pub(super) fn is_restricted(&self, worker: &WorkerName) -> bool {
+        let mut reservations = self.reservations.values();
+        self.queues.load_of(worker).suspects > 0 || reservations.any(|it| it.worker == *worker)
+    }
+
+    /// The times at which a waiting pull may be admitted again.
+    pub(super) fn admission_times(&self) -> impl Iterator<Item = Time> {
+        let has_retries = !self.queues.list(List::LeasedRetry).is_empty();
+        let pulls = self.pulls.iter().filter(move |_| has_retries);
+        let alone = pulls.filter_map(|pull| Some(self.workers.get(&pull.worker)?.alone_until));
+        alone.chain(self.reservations.values().map(|reservation| reservation.until))
     }
 }

@@ -46,6 +46,12 @@ impl Workers {
         self.by_name.values().filter(move |worker| worker.seen >= time)
     }
 
+    /// The names of the workers that have just this filter.
+    pub(super) fn with_filter(&self, filter: &ConsumerFilter) -> impl Iterator<Item = &WorkerName> {
+        let workers = self.by_name.iter();
+        workers.filter_map(move |(name, worker)| (worker.filter.as_deref() == Some(filter)).then_some(name))
+    }
+
     /// Notes that a worker is there, and returns it.
     pub(super) fn see(&mut self, now: Time, name: &WorkerName) -> &mut Worker {
         if !self.by_name.contains_key(name) {

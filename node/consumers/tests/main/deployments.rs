@@ -104,7 +104,7 @@ fn an_entry_is_removed_ten_minutes_after_its_last_worker_even_across_leaders() {
 #[test]
 fn an_entry_stays_if_the_updater_has_gone_or_a_worker_takes_everything() {
     let others: [&[(&str, &[&str])]; 3] = [
-        &[("third", OLD)],
+        &[("third", &["a/", "c/"])],
         &[("old", OLD), ("", &[])],
         &[("old", OLD), ("any", &[])],
     ];
@@ -114,6 +114,34 @@ fn an_entry_stays_if_the_updater_has_gone_or_a_worker_takes_everything() {
         idle(&mut rig, 30, workers);
         assert_eq!(prefixes(&rig), "a/ b/", "{workers:?}");
     }
+}
+
+#[test]
+fn an_entry_is_removed_if_only_a_sibling_of_the_updater_is_left() {
+    let mut rig = Rig::with("", filtered(&[], NEW));
+    start(&mut rig, "scaled-away", OLD);
+    idle(&mut rig, 11, &[("sibling", OLD)]);
+    assert_eq!(prefixes(&rig), "a/");
+}
+
+#[test]
+fn the_backlog_of_a_slow_worker_does_not_keep_the_operations_of_another_from_being_read() {
+    let mut rig = Rig::with("", filtered(&[], NEW));
+    rig.data = vec![0; 100_000].into();
+    let backlog: Vec<_> = (0..400).map(|number| format!("a/{number}")).collect();
+    rig.be("slow", OLD).pull(1, 1);
+    rig.append(&backlog.join(" "));
+    rig.append("b/1 b/1 b/1");
+    rig.pull(1, 1);
+    for index in 401..=403 {
+        let lease = rig.be("quick", &["b/"]).lease(1, &format!("b/1:{index}"));
+        rig.end(&lease, Ack);
+    }
+    assert!(
+        rig.cost.cached_bytes_max <= Limits::default().cache_bytes * 3 / 2,
+        "{:?}",
+        rig.cost
+    );
 }
 
 #[test]

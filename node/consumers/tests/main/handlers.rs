@@ -16,6 +16,17 @@ fn with_attempts(max_attempts: u32) -> ConsumerSettings {
     }
 }
 
+fn numbered_pull(rig: &mut Rig, number: u64, last_answered: u64) -> String {
+    let Request::Pull(request) = rig.pulling(1, 1, 0) else {
+        panic!()
+    };
+    shown(&leases_of(rig.ask(Request::Pull(v1::PullRequest {
+        number,
+        last_answered,
+        ..request
+    }))))
+}
+
 /// Lets all leases expire twice.
 fn crash_twice(rig: &mut Rig) {
     for worker in ["first", "second"] {
@@ -167,6 +178,22 @@ fn force_ends_a_lease_and_only_other_workers_get_the_queue() {
 }
 
 #[test]
+fn a_bar_ends_if_its_worker_starts_again_or_has_never_got_the_token() {
+    for starts_again in [false, true] {
+        let mut rig = Rig::with("a", defaults());
+        assert_eq!(numbered_pull(rig.be("only", &[]), 1, 0), "a:1");
+        rig.affected(forced(rig.retrying(&["a"])));
+        if starts_again {
+            assert_eq!(numbered_pull(&mut rig, 2, 1), "");
+            rig.declare(defaults()).unwrap();
+            assert_eq!(numbered_pull(&mut rig, 1, 0), "a:1");
+        } else {
+            assert_eq!(numbered_pull(&mut rig, 2, 0), "a:1");
+        }
+    }
+}
+
+#[test]
 fn force_ends_a_lease_that_an_earlier_drop_has_left_running() {
     let mut rig = Rig::with("a a", with_attempts(0));
     let first = rig.lease(1, "a:1");
@@ -234,22 +261,12 @@ fn pending_unparked_leaves_out_all_operations_of_parked_queues() {
 fn the_leases_of_a_pull_whose_answer_was_lost_come_again_at_once() {
     let mut rig = Rig::with("a b c", defaults());
     rig.be("worker", &[]);
-    let pull = |rig: &mut Rig, number, last_answered| {
-        let Request::Pull(request) = rig.pulling(1, 1, 0) else {
-            panic!()
-        };
-        shown(&leases_of(rig.ask(Request::Pull(v1::PullRequest {
-            number,
-            last_answered,
-            ..request
-        }))))
-    };
-    assert_eq!(pull(&mut rig, 1, 0), "a:1");
-    assert_eq!(pull(&mut rig, 2, 1), "b:2");
+    assert_eq!(numbered_pull(&mut rig, 1, 0), "a:1");
+    assert_eq!(numbered_pull(&mut rig, 2, 1), "b:2");
     rig.hand_over();
-    assert_eq!(pull(&mut rig, 4, 1), "c:3");
-    assert_eq!(pull(&mut rig, 3, 1), "", "it was overtaken");
-    assert_eq!(pull(&mut rig, 5, 4), "b:2");
+    assert_eq!(numbered_pull(&mut rig, 4, 1), "c:3");
+    assert_eq!(numbered_pull(&mut rig, 3, 1), "", "it was overtaken");
+    assert_eq!(numbered_pull(&mut rig, 5, 4), "b:2");
 }
 
 #[test]

@@ -44,6 +44,8 @@ impl Policy {
 struct Bar {
     queue: String,
     worker: String,
+    /// The number of the pull that got the lease.
+    pull: u64,
 }
 
 #[derive(Debug, Default)]
@@ -196,6 +198,13 @@ impl Leases {
         for _ in never_arrived {
             coverage.count(Seen::LeaseAbandoned);
         }
+        self.bars
+            .retain(|_, bar| bar.worker != pull.worker || !abandoned.contains(&bar.pull));
+    }
+
+    /// Takes the declaration of a worker, which has thus started again.
+    pub(super) fn start(&mut self, worker: &str) {
+        self.bars.retain(|_, bar| bar.worker != worker);
     }
 
     /// Takes the word of the worker that has the lease with this number.
@@ -317,6 +326,7 @@ impl Leases {
             let bar = Bar {
                 queue: queue.to_owned(),
                 worker: lease.worker.clone(),
+                pull: lease.pull,
             };
             self.bars.insert(lease.number, bar);
         }

@@ -95,6 +95,7 @@ impl Model {
     ) -> bool {
         let (filter, policy) = self.declared(worker, given);
         self.leases.policy = policy;
+        self.leases.start(worker);
         self.workers.declare(worker, given.filter.as_ref());
         let changes_filter = filter != *self.progress.filter();
         if changes_filter {

@@ -101,10 +101,15 @@ impl Workers {
         is_busy: impl Fn(&str) -> bool,
     ) -> Verdict {
         let describe = || format!("{before:?} becomes {after:?} with {self:?}");
-        let permits = |update: &Update| covers(after, &update.filter) && is_busy(&update.worker);
+        let permits = |update: &Update| {
+            let has_filter = |worker: &Worker| worker.filter.as_ref() == Some(&update.filter);
+            let mut siblings = self.by_name.iter().filter(|(_, worker)| has_filter(worker));
+            let is_wanted = is_busy(&update.worker) || siblings.any(|(name, _)| is_busy(name));
+            covers(after, &update.filter) && is_wanted
+        };
         demand(
             covers(before, after) && self.latest_update.as_ref().is_some_and(permits),
-            "an entry is removed only if the latest update lacks it, and its worker still pulls",
+            "an entry is removed only if the latest update lacks it, and a worker with its filter still pulls",
             describe,
         )?;
         let loses_subjects = |worker: &Worker| {
