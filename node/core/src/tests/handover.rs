@@ -35,6 +35,13 @@ impl Pair {
         controls.collect()
     }
 
+    /// Like [`Pair::told`], up to the end of the epoch. A successor without a replicator hands leadership back, which begins another.
+    fn told_in_epoch(&mut self, span: Duration) -> Vec<ConsumersControl> {
+        let told = self.told(span);
+        let mut epochs = told.split_inclusive(|control| *control == End);
+        epochs.next().unwrap_or_default().to_vec()
+    }
+
     /// A leader in its first epoch with these groups, and another voter that has started from its snapshot.
     fn with_groups(config: NodeConfig, names: &[&str]) -> Self {
         let mut pair = Self::led_by(config, 1);
@@ -117,6 +124,7 @@ fn load_of_both() -> ConsumersControl {
 fn transfer_waits_for_the_last_checkpoint() {
     for (config, delay) in [(at_level_4(pair_config(1)), MOMENT), (pair_config(1), SECOND)] {
         let mut pair = Pair::with_groups(config, &["a"]);
+        let term = pair.leader.status().term;
         for no_target in [1, 7] {
             assert_told(&pair.transfer(no_target), &[]);
         }
@@ -124,8 +132,8 @@ fn transfer_waits_for_the_last_checkpoint() {
         pair.leader.handle(received(checkpoint(1, setting("b", 1))));
         assert_told(&pair.told(delay), &[Committed]);
         pair.leader.handle(received(last_checkpoint(1, setting("c", 1))));
-        assert_told(&pair.told(MOMENT), &[Committed, End]);
-        assert!(pair.has_moved());
+        assert_told(&pair.told_in_epoch(MOMENT), &[Committed, End]);
+        assert!(pair.learner.status().term > term);
         assert_eq!(groups(&pair.learner), ["a", "b", "c"]);
     }
 }
@@ -139,7 +147,7 @@ fn transfer_waits_as_long_as_the_level_allows_and_not_at_all_without_consumers()
         let mut pair = Pair::with_groups(config, &["a"]);
         assert_told(&pair.transfer(2), &[Handover]);
         assert_told(&pair.told(wait / 2), &[]);
-        assert_told(&pair.told(wait / 2), &[End]);
+        assert_told(&pair.told_in_epoch(wait / 2), &[End]);
     }
 
     let mut pair = Pair::with_groups(pair_config(1), &[]);
