@@ -134,6 +134,7 @@ impl ObservedConsumer {
         let queues = [
             (status.leased, "leased"),
             (status.waiting, "waiting"),
+            (status.failing, "failing"),
             (status.parked, "parked"),
         ];
         let queues = queues.into_iter().filter(|(queues, _)| *queues > 0);
@@ -148,7 +149,7 @@ impl ObservedConsumer {
     }
 
     /// The milliseconds from this time to that of the status. It is `None` for the time 0, which stands for no time.
-    fn milliseconds_since(&self, time_micros: u64) -> Option<u64> {
+    pub(crate) fn milliseconds_since(&self, time_micros: u64) -> Option<u64> {
         (time_micros > 0).then(|| self.time_micros.saturating_sub(time_micros) / words::MICROS_PER_MILLI)
     }
 }

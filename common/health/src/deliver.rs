@@ -71,7 +71,9 @@ pub struct ConsumerFigures {
     pub position: u64,
     /// Operations that are not done; `None` until they are counted.
     pub pending: Option<u64>,
-    /// The time of the oldest of them in RFC 3339; `None` if there is none, or its time is not known.
+    /// The same without the operations of parked queues; also `None` if the leader is too old to count them.
+    pub pending_unparked: Option<u64>,
+    /// The time of the oldest pending operation in RFC 3339; `None` if there is none, or its time is not known.
     pub oldest_pending_time: Option<String>,
     /// The age of the oldest pending operation.
     pub oldest_pending_seconds: Option<u64>,
@@ -79,6 +81,8 @@ pub struct ConsumerFigures {
     pub leased: u32,
     /// Queues that wait after a failed attempt.
     pub waiting: u32,
+    /// Queues that have failed or are held up, and are not parked, whether they wait or not.
+    pub failing: u32,
     /// Queues that wait for `retry` or `drop`.
     pub parked: u32,
     /// `OUT_OF_RANGE` or `TOO_MANY_QUEUES`.
@@ -89,11 +93,11 @@ pub struct ConsumerFigures {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EndpointState {
-    /// It has answered the latest attempt, if only to reject an operation.
+    /// It accepts operations, though it may have rejected one or two since the last.
     Up,
-    /// The latest attempt got no answer, or one that speaks of the endpoint, such as 503.
+    /// The latest attempt has failed in a way that may point to the endpoint, or it rejects all operations.
     Failing,
-    /// That has happened for ten queues in a row, so it gets one request at a time.
+    /// It has failed for ten queues in a row, so it gets one request at a time.
     Down,
     /// No attempt has ended yet.
     #[default]

@@ -1,11 +1,10 @@
 //! Consumers that do not get through their operations.
 //!
-//! Each finding is a notice: a consumer belongs to the team that runs its workers, and holds up neither writers nor other consumers. The
-//! sentences have no subjects and no errors of workers, so they need no escaping.
+//! Each finding is a notice: a consumer belongs to the team that runs its workers, and holds up neither writers nor other consumers.
 
 use raftlog_proto::v1::ConsumerStall;
 
-use super::{Finding, Impact, Problem};
+use super::{Finding, Impact, Problem, consumer_causes};
 use crate::{
     consumers::{ConsumersView, ObservedConsumer},
     words,
@@ -30,19 +29,19 @@ impl ObservedConsumer {
         let stalled = stalled(self);
         let without_workers = without_workers(self);
         let is_explained = stalled.is_some() || without_workers.is_some();
-        let behind = behind(self).filter(|_| !is_explained);
-        let findings = [
-            stalled,
-            near_retention(self),
-            without_workers,
-            parked(self),
-            behind,
-        ];
-        findings.into_iter().flatten().collect()
+        let causes = consumer_causes::findings(self);
+        let behind = behind(self, causes.first()).filter(|_| !is_explained);
+        let findings = [stalled, near_retention(self), without_workers, parked(self)];
+        findings
+            .into_iter()
+            .flatten()
+            .chain(causes)
+            .chain(behind)
+            .collect()
     }
 }
 
-fn notice(problem: Problem, cause: String, consequence: &str, next: String) -> Finding {
+pub(super) fn notice(problem: Problem, cause: String, consequence: &str, next: String) -> Finding {
     Finding {
         problem,
         impact: Impact::Notice,
@@ -67,11 +66,20 @@ fn stalled(observed: &ObservedConsumer) -> Option<Finding> {
                 way_past_gap(observed)
             ),
         ),
+        ConsumerStall::TooManyQueues if status.unserved_queues > 0 => notice(
+            Problem::ConsumerTooManyQueues,
+            format!(
+                "Consumer {name} cannot open another queue, next to {} that no worker has in its filter",
+                status.unserved_queues
+            ),
+            "Its workers get no operations of other subjects until those queues are done, or removed with their entries of the filter",
+            consumer_causes::way_past_unserved(name),
+        ),
         ConsumerStall::TooManyQueues => notice(
             Problem::ConsumerTooManyQueues,
             format!(
                 "Consumer {name} cannot open another queue, next to {} that fail",
-                status.waiting.saturating_add(status.parked)
+                status.waiting.max(status.failing).saturating_add(status.parked)
             ),
             "Its workers get no operations of other subjects",
             format!(
@@ -155,7 +163,8 @@ fn parked(observed: &ObservedConsumer) -> Option<Finding> {
     })
 }
 
-fn behind(observed: &ObservedConsumer) -> Option<Finding> {
+/// More workers do not help a consumer that has another `cause`.
+fn behind(observed: &ObservedConsumer, cause: Option<&Finding>) -> Option<Finding> {
     let name = &observed.consumer.name;
     let status = observed.status();
     let age = observed
@@ -166,13 +175,20 @@ fn behind(observed: &ObservedConsumer) -> Option<Finding> {
     if status.parked > 0 && observed.parked.first().is_none_or(|queue| is_oldest(queue.index)) {
         return None;
     }
-    let next = if status.waiting > 0 {
+    let next = if let Some(cause) = cause {
+        cause.next.clone()
+    } else if status.waiting > 0 {
         format!(
             "`raftctl consumer queues {name} --state waiting` shows the errors; correct the failure, or, if no worker need ever get the \
              operation, run `raftctl consumer drop {name} INDEX`"
         )
     } else if observed.has_workers().is_none() {
         "check that its workers run: none has pulled from this leader yet".to_owned()
+    } else if observed.consumer.causes.is_none() {
+        // A leader of version 0.3.0 does not count the queues that have failed and are ready again.
+        format!(
+            "`raftctl consumer queues {name}` shows the oldest queues; correct their errors, or, if they have none, speed up the workers"
+        )
     } else {
         format!("add workers, or make them faster; `raftctl consumer queues {name}` shows the oldest queues")
     };

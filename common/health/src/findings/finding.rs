@@ -63,6 +63,10 @@ pub enum Problem {
     ConsumerNearRetention,
     ConsumerWithoutWorkers,
     ConsumerParked,
+    ConsumerFailing,
+    ConsumerLongLease,
+    ConsumerWaitsForWorker,
+    ConsumerUnserved,
     ConsumerBehind,
 }
 

@@ -1,6 +1,7 @@
 //! Says what is wrong with a cluster, what follows from it, and what to do. `raftctl health`, `raftctl explain` and the live page show
 //! the same findings. A problem that another finding explains gets no finding of its own.
 
+mod consumer_causes;
 mod consumers;
 mod execution;
 mod features;

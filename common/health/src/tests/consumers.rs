@@ -1,6 +1,8 @@
 //! The rules about consumers.
 
-use raftlog_proto::v1::{Consumer, ConsumerStall, ConsumerStatus, Queue};
+use raftlog_proto::v1::{
+    Consumer, ConsumerCauses, ConsumerFilter, ConsumerSettings, ConsumerStall, ConsumerStatus, Queue,
+};
 
 use super::fixture::{changed, leaderless, unreachable, with};
 use crate::{ConsumersView, Impact, Observation, ObservedConsumer, Situation};
@@ -26,8 +28,12 @@ fn mailer(change: impl FnOnce(&mut ConsumerStatus)) -> ObservedConsumer {
     ObservedConsumer {
         consumer: Consumer {
             name: "mailer".to_owned(),
-            settings: None,
+            settings: Some(ConsumerSettings {
+                lease_timeout_milliseconds: Some(30_000),
+                ..ConsumerSettings::default()
+            }),
             status: Some(status),
+            causes: Some(ConsumerCauses::default()),
         },
         parked: Vec::new(),
         time_micros: NOW_MICROS,
@@ -190,6 +196,122 @@ fn each_problem_of_a_consumer_is_a_notice_with_a_next_step() {
         assert!(findings.iter().all(|it| it.impact == Impact::Notice), "{case}");
         let rendered: String = findings.iter().map(crate::Finding::render).collect();
         assert!(rendered.contains(text), "{case}: {rendered}");
+    }
+}
+
+#[test]
+fn a_cause_is_named_and_then_no_finding_advises_more_workers() {
+    type Change = fn(&mut ConsumerStatus, &mut ConsumerCauses);
+    fn queue() -> Queue {
+        Queue {
+            subject: "users/\u{202e}7".to_owned(),
+            index: 7,
+            ..Queue::default()
+        }
+    }
+    fn leased(seconds: u64) -> Queue {
+        Queue {
+            worker: "pod-1".to_owned(),
+            leased_since_micros: ago(seconds),
+            ..queue()
+        }
+    }
+    let rows: [(Change, &str, &[&str]); 7] = [
+        (
+            |status, causes| {
+                status.failing = 10;
+                causes.oldest_failing = Some(Queue {
+                    error: "refused\n\u{1b}[2J".to_owned(),
+                    ..queue()
+                });
+            },
+            "failing behind",
+            &[
+                r#"10 failing queues, first at operation 7 of "users/\u{202e}7": "refused\n\u{1b}[2J""#,
+                "queues mailer --failing",
+            ],
+        ),
+        (
+            |status, causes| {
+                status.failing = 1;
+                causes.oldest_failing = Some(Queue {
+                    attempts: 2,
+                    suspect: true,
+                    ..queue()
+                });
+            },
+            "failing behind",
+            &["after 2 attempts", "may be what kills"],
+        ),
+        (
+            |status, causes| {
+                status.failing = 1;
+                causes.oldest_failing = Some(Queue {
+                    waits_for: "pod-1".to_owned(),
+                    ..queue()
+                });
+            },
+            "waits-for-worker behind",
+            &[r#"from worker "pod-1""#, "restart that worker"],
+        ),
+        (
+            |_, causes| causes.longest_leased = Some(leased(600)),
+            "long-lease behind",
+            &[
+                r#"worker "pod-1""#,
+                "10 minutes",
+                "drop mailer 7 --force",
+                "attempt_timeout",
+            ],
+        ),
+        (
+            |_, causes| causes.longest_leased = Some(leased(89)),
+            "behind",
+            &["add workers"],
+        ),
+        (
+            |_, causes| {
+                causes.unserved = Some(ConsumerFilter {
+                    subjects: vec!["a".to_owned()],
+                    prefixes: ["b/", "c/", "d/", "e/"].map(str::to_owned).into(),
+                });
+            },
+            "unserved behind",
+            &[
+                r#"subject "a", prefix "b/", prefix "c/" and 2 more"#,
+                "add mailer --update",
+            ],
+        ),
+        (
+            |status, _| {
+                status.unserved_queues = 10_000;
+                status.set_stalled(ConsumerStall::TooManyQueues);
+            },
+            "too-many-queues unserved",
+            &["10000 that no worker has", "add mailer --update"],
+        ),
+    ];
+    for (change, problems, texts) in rows {
+        let mut observed = late(|_| ());
+        let consumer = &mut observed.consumer;
+        change(
+            consumer.status.as_mut().unwrap(),
+            consumer.causes.as_mut().unwrap(),
+        );
+        let findings = observed.findings();
+        let names: Vec<String> = findings.iter().map(|it| it.problem.to_string()).collect();
+        assert_eq!(names.join(" ").replace("consumer-", ""), problems);
+        assert!(
+            findings.iter().all(|it| it.impact == Impact::Notice),
+            "{problems}"
+        );
+        let rendered: String = findings.iter().map(crate::Finding::render).collect();
+        assert!(texts.iter().all(|text| rendered.contains(text)), "{rendered}");
+        assert_eq!(
+            rendered.contains("add workers"),
+            problems == "behind",
+            "{rendered}"
+        );
     }
 }
 

@@ -125,7 +125,8 @@ fn delivery(context: Context<'_>, report: Option<(&DeliverStatus, &ConsumerFigur
     let cause = status.last_failure.as_deref().map(excerpt);
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     let has_work = figures.pending != Some(0);
-    let is_failing = figures.waiting > 0 || (has_work && status.endpoint == EndpointState::Failing);
+    let has_failing_queues = figures.waiting > 0 || figures.failing > 0;
+    let is_failing = has_failing_queues || (has_work && status.endpoint == EndpointState::Failing);
     let is_late = figures
         .oldest_pending_seconds
         .is_none_or(|age| age >= FAILING_SECONDS);

@@ -328,7 +328,7 @@ fn an_obstacle_says_what_to_add_and_stalls_only_if_it_lasts() {
 
 #[test]
 fn failing_deliveries_set_only_degraded() {
-    let rows: [(Change, &str, &str); 9] = [
+    let rows: [(Change, &str, &str); 11] = [
         (|_| {}, "Ready", "Fine"),
         (|world| world.worker().status = None, "Ready", "NoStatus"),
         (
@@ -346,6 +346,16 @@ fn failing_deliveries_set_only_degraded() {
         ),
         (
             |world| (world.figures().waiting, world.figures().oldest_pending_seconds) = (1, Some(30)),
+            "Ready Degraded",
+            "QueuesFailing",
+        ),
+        (
+            |world| (world.figures().failing, world.figures().oldest_pending_seconds) = (1, Some(29)),
+            "Ready",
+            "Fine",
+        ),
+        (
+            |world| (world.figures().failing, world.figures().oldest_pending_seconds) = (1, Some(30)),
             "Ready Degraded",
             "QueuesFailing",
         ),

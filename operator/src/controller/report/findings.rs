@@ -80,6 +80,10 @@ fn shown_by(problem: Problem) -> ShownBy {
         | Problem::ConsumerNearRetention
         | Problem::ConsumerWithoutWorkers
         | Problem::ConsumerParked
+        | Problem::ConsumerFailing
+        | Problem::ConsumerLongLease
+        | Problem::ConsumerWaitsForWorker
+        | Problem::ConsumerUnserved
         | Problem::ConsumerBehind => ShownBy::RaftConsumer,
         Problem::LogTimeAhead => ShownBy::Finding {
             reason: "LogTimeAhead",

@@ -1,0 +1,151 @@
+//! Why the workers of a consumer do not get its operations done: the causes that the leader names.
+//!
+//! Subjects, errors and the names of workers are text of users. They are quoted by `Debug`, which escapes whatever a terminal would obey.
+//! They are never part of a next step, whose commands people copy.
+
+use raftlog_proto::v1::{ConsumerCauses, Queue};
+
+use super::{Finding, Problem, consumers::notice};
+use crate::{consumers::ObservedConsumer, words};
+
+/// A lease is long once it has run for this many times its timeout.
+const LONG_LEASE_TIMEOUTS: u64 = 3;
+/// Maximum number of entries of a filter that a sentence names.
+const ENTRIES_SHOWN_MAX: usize = 3;
+
+pub(super) fn findings(observed: &ObservedConsumer) -> Vec<Finding> {
+    let Some(causes) = &observed.consumer.causes else {
+        return Vec::new();
+    };
+    let oldest = causes.oldest_failing.as_ref();
+    let longest = causes.longest_leased.as_ref();
+    let findings = [
+        oldest.and_then(|queue| waits_for_worker(observed, queue)),
+        oldest.and_then(|queue| failing(observed, queue)),
+        longest.and_then(|queue| long_lease(observed, queue)),
+        unserved(observed, causes),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+/// The next operation of a queue, with its subject.
+fn operation(queue: &Queue) -> String {
+    if queue.subject.is_empty() {
+        format!("operation {}", queue.index)
+    } else {
+        format!("operation {} of {:?}", queue.index, queue.subject)
+    }
+}
+
+fn failing(observed: &ObservedConsumer, oldest: &Queue) -> Option<Finding> {
+    let name = &observed.consumer.name;
+    let failing = observed.status().failing;
+    let only_waits = oldest.attempts == 0 && oldest.error.is_empty();
+    if only_waits && failing == 1 {
+        return None;
+    }
+    let mut cause = format!(
+        "Consumer {name} has {}, first at {}",
+        words::count(failing.into(), "failing queue"),
+        operation(oldest)
+    );
+    if oldest.attempts > 0 {
+        cause += &format!(" after {}", words::count(oldest.attempts.into(), "attempt"));
+    }
+    if !oldest.error.is_empty() {
+        cause += &format!(": {:?}", oldest.error);
+    }
+    let consequence = if oldest.suspect {
+        "Its leases expire again and again, so that operation may be what kills the workers"
+    } else {
+        "A failing queue is tried again, and its later operations wait meanwhile"
+    };
+    let next = format!(
+        "`raftctl consumer queues {name} --failing` shows the errors; correct the failure, or, if no worker need ever get the operation, \
+         run `raftctl consumer drop {name} INDEX`"
+    );
+    Some(notice(Problem::ConsumerFailing, cause, consequence, next))
+}
+
+fn waits_for_worker(observed: &ObservedConsumer, queue: &Queue) -> Option<Finding> {
+    let name = &observed.consumer.name;
+    let worker = &queue.waits_for;
+    (!worker.is_empty()).then(|| {
+        notice(
+            Problem::ConsumerWaitsForWorker,
+            format!(
+                "Consumer {name} keeps {} from worker {worker:?}, whose handler has not returned since its lease was ended",
+                operation(queue)
+            ),
+            "Only other workers get that queue until the handler returns",
+            "restart that worker, and give the calls of its handler a timeout".to_owned(),
+        )
+    })
+}
+
+fn long_lease(observed: &ObservedConsumer, queue: &Queue) -> Option<Finding> {
+    let name = &observed.consumer.name;
+    let settings = observed.consumer.settings.as_ref()?;
+    let usual_max = settings
+        .lease_timeout_milliseconds()
+        .saturating_mul(LONG_LEASE_TIMEOUTS)
+        .max(settings.attempt_timeout_milliseconds());
+    let age = observed.milliseconds_since(queue.leased_since_micros)?;
+    (age > usual_max).then(|| {
+        let worker = if queue.worker.is_empty() {
+            "a worker without a name".to_owned()
+        } else {
+            format!("worker {:?}", queue.worker)
+        };
+        notice(
+            Problem::ConsumerLongLease,
+            format!(
+                "Consumer {name} has leased {} to {worker} for {}",
+                operation(queue),
+                words::time(age)
+            ),
+            "Its handler may hang, and the later operations of that queue wait for as long as the worker extends the lease",
+            format!(
+                "if it hangs, end the lease with `raftctl consumer retry {name} --subject SUBJECT --force`, or give the operation up with \
+                 `raftctl consumer drop {name} {} --force`; the setting attempt_timeout ends such leases by itself",
+                queue.index
+            ),
+        )
+    })
+}
+
+fn unserved(observed: &ObservedConsumer, causes: &ConsumerCauses) -> Option<Finding> {
+    let name = &observed.consumer.name;
+    let queues = observed.status().unserved_queues;
+    let filter = causes.unserved.clone().unwrap_or_default();
+    let subjects = filter.subjects.iter().map(|it| format!("subject {it:?}"));
+    let prefixes = filter.prefixes.iter().map(|it| format!("prefix {it:?}"));
+    let mut entries = subjects.chain(prefixes);
+    let mut parts: Vec<String> = entries.by_ref().take(ENTRIES_SHOWN_MAX).collect();
+    let others = entries.count();
+    parts.extend((others > 0).then(|| format!("{others} more")));
+    let cause = match (words::list(&parts).as_str(), queues) {
+        ("", 0) => return None,
+        ("", _) => format!(
+            "Consumer {name} has {} that no worker has in its filter",
+            words::count(queues.into(), "queue")
+        ),
+        (entries, _) => format!(
+            "Consumer {name} has no worker for {entries}, with {}",
+            words::count(queues.into(), "open queue")
+        ),
+    };
+    Some(notice(
+        Problem::ConsumerUnserved,
+        cause,
+        "Those operations wait; if the latest update lacks their entries of the filter, they are given up after ten minutes",
+        way_past_unserved(name),
+    ))
+}
+
+pub(super) fn way_past_unserved(name: &str) -> String {
+    format!(
+        "start a worker whose filter has them, or give them up at once: run `raftctl consumer add {name} --update` with the --subject and \
+         --prefix that are to stay"
+    )
+}
