@@ -14,7 +14,7 @@ use crate::probing::Probing;
 pub(crate) struct Gate {
     probing: Mutex<Probing>,
     concurrency: Concurrency,
-    /// Wakes `keep_time` when the limit falls to 0, so that it sets its timer for the next probe.
+    /// Wakes `keep_time` when the limit falls to 0, so that it sets its timer for the end of the pause.
     paused: Notify,
     monitor: Arc<Monitor>,
 }
@@ -54,11 +54,11 @@ impl Gate {
         result
     }
 
-    /// Ends each pause when its probe is due.
+    /// Ends each pause when its time is up.
     pub(crate) async fn keep_time(&self) -> Infallible {
         loop {
-            match self.with(|probing, now| probing.next_probe(now)) {
-                // A later outage may have an earlier probe.
+            match self.with(|probing, now| probing.next_rise(now)) {
+                // A later outage may have a shorter pause.
                 Some(due) => tokio::select! {
                     () = sleep_until(due.into()) => {}
                     () = self.paused.notified() => {}

@@ -8,20 +8,25 @@ use raftlog_delivery::{
     BATCH_BYTES_MAX, Call, Caller, Endpoint, Failed, Fields, Headers, Kind, Operation, batch_bytes, rfc3339,
 };
 use raftlog_proto::v1::LoggedOperation;
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::gate::Gate;
-use crate::probing::Blame;
+use crate::probing::{Blame, Sign, Turn};
 use crate::{Monitor, Settings};
 
 /// After this time, a lease begins no further request, and its remaining operations are released. So other queues get a slot, and a crash
 /// repeats little. A request in progress is not interrupted.
 const LEASE_USE_MAX: Duration = Duration::from_secs(1);
+/// After a signal has ended a command, this process waits so long for the same signal, before it counts a failed attempt.
+const OWN_SIGNAL_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Leases<E> {
     endpoints: Mutex<Endpoints<E>>,
     settings: Settings,
     pub(crate) gate: Gate,
     monitor: Arc<Monitor>,
+    is_stopping: watch::Sender<bool>,
 }
 
 struct Endpoints<E> {
@@ -41,14 +46,16 @@ pub(crate) enum Next {
 }
 
 impl Next {
-    fn after(kind: Kind, operations: usize, blame: Blame) -> Self {
+    /// `backoff` is the wait that the queue would get by itself. `Retry-After` can only lengthen it.
+    fn after(kind: Kind, operations: usize, blame: Blame, backoff: Duration) -> Self {
         match (blame, kind) {
             (Blame::Endpoint, _) => Self::Release,
             (Blame::Queue, Kind::Never) if operations == 1 => Self::Park,
             // It is unknown which operation of the batch was refused. The next leases have one operation each, so the right one is parked
             // then. They come at once, because waiting would not change the answer.
             (Blame::Queue, Kind::Never) => Self::Retry(Some(Duration::ZERO)),
-            (Blame::Queue, _) => Self::Retry(Some(kind.retry_after()).filter(|wait| !wait.is_zero())),
+            (Blame::Queue, _) if kind.retry_after().is_zero() => Self::Retry(None),
+            (Blame::Queue, _) => Self::Retry(Some(kind.retry_after().max(backoff))),
         }
     }
 
@@ -57,7 +64,7 @@ impl Next {
             Self::Retry(None) => Outcome::nack(why),
             Self::Retry(Some(wait)) => Outcome::nack(why).delay(wait),
             Self::Park => Outcome::park(why),
-            Self::Release => Outcome::release(),
+            Self::Release => Outcome::release_because(why),
         }
     }
 }
@@ -70,41 +77,85 @@ impl<E: Endpoint> Leases<E> {
             settings,
             gate,
             monitor,
+            is_stopping: watch::Sender::new(false),
         }
+    }
+
+    /// From now on, no further request begins.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.send_replace(true);
     }
 
     /// Delivers the operations of a lease in order. If the future is dropped, so is the endpoint of its attempt, which closes the
     /// connection or kills the command.
     pub(crate) async fn deliver(self: Arc<Self>, lease: Lease) -> Outcome {
         let began = Instant::now();
+        let mut attempt = lease.attempt;
         let mut rest = lease.operations.as_slice();
         while let Some(first) = rest.first() {
-            let turn = self
-                .gate
-                .with(|probing, now| probing.take_turn(now, &lease.subject));
-            let Some(turn) = turn.filter(|_| !lease.is_stopping() && began.elapsed() < LEASE_USE_MAX) else {
+            if *self.is_stopping.borrow() || began.elapsed() >= LEASE_USE_MAX {
                 return Outcome::release();
+            }
+            let turn = self.gate.with(|probing, now| probing.take_turn(now, first.index));
+            let Some(turn) = turn else {
+                return self.held_up(attempt);
             };
             let count = self.settings.batch.map_or(1, |_| batch_length(rest));
             let (operations, later) = rest.split_at(count);
             if let Err(failed) = self.attempt(operations).await {
-                let blame = self.gate.with(|probing, now| {
-                    if failed.is_about_endpoint() {
-                        return probing.failed(now, turn, &lease.subject, failed.kind.retry_after());
-                    }
-                    probing.answered(&lease.subject);
-                    Blame::Queue
-                });
-                let next = Next::after(failed.kind, count, blame);
-                self.monitor.attempt_failed(first.index, &failed, next);
-                return next.outcome(&failed.why);
+                if self.is_due_to_stop(&failed).await {
+                    return Outcome::release();
+                }
+                return self.fail(turn, &failed, count, attempt);
             }
-            self.gate.with(|probing, _| probing.answered(&lease.subject));
+            self.gate.with(|probing, now| probing.accepted(now, turn));
             self.monitor.metrics.delivered.inc_by(count as u64);
             lease.done_through(operations.last().unwrap_or(first).index);
+            attempt = 1;
             rest = later;
         }
         Outcome::ack()
+    }
+
+    /// Gives a lease back without a request, because the endpoint is down. A queue that has failed keeps its own error.
+    fn held_up(&self, attempt: u32) -> Outcome {
+        if attempt > 1 {
+            return Outcome::release();
+        }
+        Outcome::release_because(self.monitor.obstacle())
+    }
+
+    /// Whether the stop of this process may have caused the failure: an init system stops the command or a local endpoint with it.
+    async fn is_due_to_stop(&self, failed: &Failed) -> bool {
+        if failed.kind == Kind::Never || !failed.kind.retry_after().is_zero() {
+            return false;
+        }
+        if failed.is_interrupted() {
+            let mut is_stopping = self.is_stopping.subscribe();
+            let stop = async { drop(is_stopping.wait_for(|is_stopping| *is_stopping).await) };
+            let _ = timeout(OWN_SIGNAL_WAIT, stop).await;
+        }
+        *self.is_stopping.borrow()
+    }
+
+    /// Ends a lease after the failure of a request with this many operations.
+    fn fail(&self, turn: Turn, failed: &Failed, operations: usize, attempt: u32) -> Outcome {
+        let sign = if failed.is_about_endpoint() {
+            Sign::Clear
+        } else {
+            Sign::Doubtful
+        };
+        let next = self.gate.with(|probing, now| {
+            let blame = if failed.kind == Kind::Never {
+                probing.rejected(now, turn);
+                Blame::Queue
+            } else {
+                probing.failed(now, turn, sign, failed.kind.retry_after())
+            };
+            Next::after(failed.kind, operations, blame, probing.backoff_after(attempt))
+        });
+        self.monitor.attempt_failed(turn.index, failed, next);
+        next.outcome(&failed.why)
     }
 
     async fn attempt(&self, operations: &[LoggedOperation]) -> Result<(), Failed> {
@@ -184,6 +235,8 @@ mod tests {
     fn only_a_single_operation_that_is_rejected_parks_its_queue() {
         let zero = Duration::ZERO;
         let seconds = Duration::from_secs(7);
+        let backoff = Duration::from_secs(4);
+        let shorter = Duration::from_secs(1);
         for (kind, operations, blame, expected) in [
             (Kind::Never, 1, Blame::Queue, Next::Park),
             (Kind::Never, 2, Blame::Queue, Next::Retry(Some(zero))),
@@ -196,9 +249,14 @@ mod tests {
                 Blame::Queue,
                 Next::Retry(Some(RETRY_AFTER_MAX)),
             ),
+            (Kind::Later(shorter), 1, Blame::Queue, Next::Retry(Some(backoff))),
             (Kind::Later(seconds), 1, Blame::Endpoint, Next::Release),
         ] {
-            assert_eq!(Next::after(kind, operations, blame), expected, "{kind:?}");
+            assert_eq!(
+                Next::after(kind, operations, blame, backoff),
+                expected,
+                "{kind:?}"
+            );
         }
     }
 

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use gate::Gate;
 use leases::Leases;
 pub use monitor::Monitor;
-use probing::Probing;
+use probing::{Probing, Waits};
 
 /// The wait between two requests for the status of the consumer, and between two declarations that get no answer.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -53,12 +53,7 @@ pub async fn run(
         declared = declare(client, settings, monitor) => declared?,
         _ = &mut stop => return Ok(()),
     };
-    let own = consumer.settings.clone().unwrap_or_default();
-    let probing = Probing::new(
-        settings.parallel,
-        Duration::from_millis(own.backoff_min_milliseconds()),
-        Duration::from_millis(own.backoff_max_milliseconds()),
-    );
+    let probing = Probing::new(settings.parallel, waits_of(&consumer));
     monitor.declared(consumer, &endpoint);
     let gate = Gate::new(probing, Arc::clone(monitor));
     let mut worker = Worker::with_declaration(settings.declaration.clone()).concurrency(gate.concurrency());
@@ -67,31 +62,62 @@ pub async fn run(
     }
     let leases = Arc::new(Leases::new(endpoint, settings.clone(), gate, Arc::clone(monitor)));
     let shared = Arc::clone(&leases);
+    let stop = async {
+        stop.await;
+        leases.stop();
+    };
     tokio::select! {
         ended = client.consume_leases(worker, stop, move |lease| Arc::clone(&shared).deliver(lease)) => ended,
         never = leases.gate.keep_time() => match never {},
-        never = observe(client, settings, monitor) => match never {},
+        never = observe(client, settings, monitor, &leases.gate) => match never {},
     }
 }
 
-/// Declares the consumer, and tries again for as long as the cluster is unreachable. The SDK's worker would declare it too, but that tells
-/// nobody about an outage, and ends if no endpoint is a node yet, as behind a proxy.
+/// Whether an error passes by itself, so that [`run`] should be called again.
+pub fn is_temporary(error: &Error) -> bool {
+    monitor::reason_of(error) == DeliverReason::Unreachable
+}
+
+/// Declares the consumer, and tries again for as long as the cluster is unreachable. This declaration names no worker, so its update
+/// replaces the filter at once. The SDK's worker then declares the same again, which changes nothing. That alone would only add to the
+/// filter, tell nobody about an outage, and end if no endpoint is a node yet, as behind a proxy.
 async fn declare(client: &Client, settings: &Settings, monitor: &Monitor) -> Result<Consumer, Error> {
     loop {
         match client.declare_consumer(settings.declaration.clone()).await {
             Ok(declared) => return Ok(declared.consumer.unwrap_or_default()),
-            Err(error) if monitor::reason_of(&error) == DeliverReason::Unreachable => monitor.failed(&error),
+            Err(error) if is_temporary(&error) => monitor.failed(&error),
             Err(error) => return Err(error),
         }
         sleep(INTERVAL).await;
     }
 }
 
-async fn observe(client: &Client, settings: &Settings, monitor: &Monitor) -> Infallible {
+fn waits_of(consumer: &Consumer) -> Waits {
+    let settings = consumer.settings.clone().unwrap_or_default();
+    Waits {
+        first: Duration::from_millis(settings.backoff_min_milliseconds()),
+        longest: Duration::from_millis(settings.backoff_max_milliseconds()),
+    }
+}
+
+async fn observe(client: &Client, settings: &Settings, monitor: &Monitor, gate: &Gate) -> Infallible {
     loop {
         sleep(INTERVAL).await;
         match client.get_consumer(&settings.declaration.name).await {
-            Ok(consumer) => monitor.observed(consumer),
+            Ok(consumer) => {
+                // A leader of version 0.3.0 has no causes, and counts no failing queues.
+                let looks_fine = consumer
+                    .causes
+                    .as_ref()
+                    .is_some_and(|it| it.oldest_failing.is_none());
+                gate.with(|probing, now| {
+                    probing.waits = waits_of(&consumer);
+                    if looks_fine {
+                        probing.report_again(now);
+                    }
+                });
+                monitor.observed(consumer);
+            }
             Err(error) => monitor.failed(&error),
         }
     }

@@ -23,6 +23,8 @@ raftlog_metrics::declare! {
         down: Gauge = "raftlog_deliver_endpoint_down",
         /// By consumer, for all its workers: operations that are not done; absent while that is not known
         pending: Family<Labels<1>, Gauge> = "raftlog_deliver_pending_operations",
+        /// By consumer, for all its workers: operations that are not done and not in parked queues, for autoscalers; absent while that is not known
+        pending_unparked: Family<Labels<1>, Gauge> = "raftlog_deliver_pending_unparked",
         /// By consumer, for all its workers: the age of the oldest operation that is not done; 0 if there is none, and absent while that is not known
         oldest_age: Family<Labels<1>, Gauge> = "raftlog_deliver_oldest_pending_age_seconds",
         /// By consumer, for all its workers: open queues, by state `leased`, `waiting` or `parked`; absent while that is not known
@@ -40,6 +42,8 @@ impl Metrics {
         let pending = figures.and_then(|figures| figures.pending);
         let age = figures.and_then(|figures| figures.oldest_pending_seconds);
         set(&self.pending, &[consumer()], pending);
+        let unparked = figures.and_then(|figures| figures.pending_unparked);
+        set(&self.pending_unparked, &[consumer()], unparked);
         set(
             &self.oldest_age,
             &[consumer()],

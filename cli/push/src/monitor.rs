@@ -118,12 +118,14 @@ impl Monitor {
         status.figures = Some(ConsumerFigures {
             position: own.position,
             pending: own.pending,
+            pending_unparked: own.pending_unparked,
             oldest_pending_time: Some(own.oldest_pending_time_micros)
                 .filter(|time| *time > 0)
                 .and_then(rfc3339),
             oldest_pending_seconds: observed.age_milliseconds().map(|age| age / 1_000),
             leased: own.leased,
             waiting: own.waiting,
+            failing: own.failing,
             parked: own.parked,
             stalled: observed.stall().map(str::to_owned),
         });
@@ -138,9 +140,16 @@ impl Monitor {
             (_, EndpointState::Down) => {
                 warn!("the endpoint is down: it gets one request at a time until it answers");
             }
-            (EndpointState::Down, EndpointState::Up) => info!("the endpoint answers again"),
+            (EndpointState::Down, _) => info!("the endpoint answers again"),
             _ => {}
         }
+    }
+
+    /// Why a queue gets no request, for the cluster. It does not quote the endpoint, whose answer was about another queue.
+    pub(crate) fn obstacle(&self) -> String {
+        let state = self.state();
+        let failure = state.status.last_failure.as_deref().unwrap_or("it fails");
+        format!("the endpoint is down: {failure}")
     }
 
     /// `index` is the first operation of the attempt.
@@ -198,7 +207,12 @@ pub(crate) fn reason_of(error: &Error) -> DeliverReason {
         Error::NoLeader(_) | Error::Unknown { .. } | Error::Failed(_) => DeliverReason::Unreachable,
         Error::NoLongerHeld { .. } => DeliverReason::OutOfRange,
         Error::OtherPast(_) => DeliverReason::Refused,
-        Error::Refused { reason, .. } => match reason.as_str() {
+        Error::Refused { reason, message } => match reason.as_str() {
+            // The client names a reason in the message only if the cluster has given it. Otherwise it has taken the reason from the 401 or
+            // 403 of a gateway, which denies every request while its authorizer is down.
+            reason::UNAUTHENTICATED | reason::FORBIDDEN if !message.contains(reason.as_str()) => {
+                DeliverReason::Unreachable
+            }
             reason::BACKPRESSURE | reason::DISK_FULL => DeliverReason::Unreachable,
             reason::UNAUTHENTICATED => DeliverReason::Unauthenticated,
             reason::FORBIDDEN => DeliverReason::Forbidden,
@@ -217,6 +231,23 @@ mod tests {
 
     fn monitor() -> Monitor {
         Monitor::new("a", &Lines::to(std::io::sink()).unwrap())
+    }
+
+    #[test]
+    fn only_a_denial_by_the_cluster_is_a_refusal() {
+        for (message, expected) in [
+            (
+                "cannot pull: a: no permission [FORBIDDEN]",
+                DeliverReason::Forbidden,
+            ),
+            ("cannot pull: a: 403 Forbidden", DeliverReason::Unreachable),
+        ] {
+            let error = Error::Refused {
+                reason: reason::FORBIDDEN.to_owned(),
+                message: message.to_owned(),
+            };
+            assert_eq!(reason_of(&error), expected, "{message}");
+        }
     }
 
     #[test]

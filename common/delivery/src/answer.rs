@@ -54,6 +54,7 @@ pub struct Failed {
     /// Present where `why` quotes the endpoint or command, which may repeat subjects and data.
     summary: Option<String>,
     is_about_endpoint: bool,
+    is_interrupted: bool,
 }
 
 /// Whether another attempt can succeed.
@@ -101,6 +102,7 @@ impl Failed {
             kind,
             summary: None,
             is_about_endpoint: !kind.is_answered(),
+            is_interrupted: false,
         }
     }
 
@@ -156,6 +158,18 @@ impl Failed {
     /// Whether the cause is the endpoint or command and not the operation, so that other operations would probably fail too.
     pub fn is_about_endpoint(&self) -> bool {
         self.is_about_endpoint
+    }
+
+    /// Marks the failure as the effect of a signal: see [`Failed::is_interrupted`].
+    #[must_use]
+    pub(crate) fn interrupted(mut self) -> Self {
+        self.is_interrupted = true;
+        self
+    }
+
+    /// Whether the command was ended by a signal that stops a whole service, so that the caller may be about to get it too.
+    pub fn is_interrupted(&self) -> bool {
+        self.is_interrupted
     }
 
     /// `why`, without what the endpoint or command has said.

@@ -7,9 +7,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
+use rustix::process::Signal;
 use serde::Deserialize;
 use serde::de::{self, Deserializer, Visitor};
 
+use super::guard::SIGNALLED;
 use crate::answer::{Executed, Failed, Outcome};
 use crate::endpoint::printable_line;
 
@@ -17,6 +19,8 @@ use crate::endpoint::printable_line;
 const NEVER: i32 = 65;
 /// `EX_TEMPFAIL`: a command that gets the leader's term has seen a later leader.
 const FENCED: i32 = 75;
+/// The signals with which init systems and terminals stop all processes of a service.
+const STOPPING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
 /// An error message quotes at most this many characters of an invalid line.
 const QUOTED_CHARS_MAX: usize = 100;
 
@@ -25,6 +29,14 @@ const QUOTED_CHARS_MAX: usize = 100;
 pub(super) enum End {
     Exit(i32),
     Signal(i32),
+}
+
+impl End {
+    /// Whether one of the [`STOPPING`] signals has ended the guard, or the command as the guard or a shell reports it.
+    pub(super) fn is_by_stopping_signal(self) -> bool {
+        let mut signals = STOPPING.into_iter().map(Signal::as_raw);
+        signals.any(|signal| self == Self::Signal(signal) || self == Self::Exit(SIGNALLED + signal))
+    }
 }
 
 impl fmt::Display for End {

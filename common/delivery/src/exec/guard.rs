@@ -35,7 +35,7 @@ pub(super) const NOT_RUNNABLE: u8 = 126;
 /// The command does not exist.
 pub(super) const NOT_FOUND: u8 = 127;
 /// A shell adds this to the number of the signal that ended a command.
-const SIGNALLED: i32 = 128;
+pub(super) const SIGNALLED: i32 = 128;
 
 /// How often the guard reaps orphans while the command runs.
 const REAP_EVERY: Timespec = Timespec {

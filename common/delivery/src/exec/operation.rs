@@ -82,6 +82,7 @@ impl PerOperation {
                 let summary = format!("{end}: cannot run {}, or a command in it", self.command);
                 failed.about_endpoint().summarized(summary)
             }
+            _ if end.is_by_stopping_signal() => failed.interrupted(),
             End::Exit(_) | End::Signal(_) => failed,
         })
     }

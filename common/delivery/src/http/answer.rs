@@ -15,7 +15,7 @@
 //! | other 4xx | not retried |
 //! | any other | retried |
 //!
-//! No retry of a 4xx or 503 comes before its `Retry-After`.
+//! No retry of a 4xx or 503 comes before its `Retry-After`. The caller may name further statuses that are retried like 503.
 
 use std::time::{Duration, SystemTime};
 
@@ -39,9 +39,16 @@ pub(super) enum Meaning {
     Failed(Kind, Option<String>),
 }
 
+impl Head<'_> {
+    /// The wait that `Retry-After` asks for.
+    pub(super) fn asked_wait(&self, now: SystemTime) -> Option<Duration> {
+        self.retry_after.and_then(|text| wait(text, now))
+    }
+}
+
 /// Interprets a response. `leader_term` is the term that the request carried, if any.
 pub(super) fn meaning(head: Head<'_>, leader_term: Option<u64>, now: SystemTime) -> Meaning {
-    let retry_after = head.retry_after.and_then(|text| wait(text, now));
+    let retry_after = head.asked_wait(now);
     let later = Meaning::Failed(Kind::Later(retry_after.unwrap_or_default()), None);
     match head.status {
         200..=299 => Meaning::Executed,

@@ -26,7 +26,7 @@ use rustls::ClientConfig;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use crate::answer::{AttemptOutcomes, Executed, Failed, Outcome};
+use crate::answer::{AttemptOutcomes, Executed, Failed, Kind, Outcome};
 use crate::endpoint::{Call, Caller, Endpoint, printable_line};
 use answer::{Head, Meaning, is_about_endpoint, meaning};
 use connection::{Connection, OpenClient};
@@ -48,6 +48,8 @@ pub struct Http {
     url: SecretUrl,
     content_type: String,
     key_format: KeyFormat,
+    /// Statuses of failures that count like 503.
+    down_statuses: Vec<u16>,
     /// Shared by all values for the same URL.
     files: Arc<Mutex<Files>>,
 }
@@ -142,6 +144,7 @@ impl Http {
             url,
             content_type: flags.content_type().to_owned(),
             key_format: flags.key_format(),
+            down_statuses: Vec::new(),
             files: Arc::new(Mutex::new(Files {
                 trust,
                 headers: lines.into_iter().chain(token).collect(),
@@ -149,6 +152,13 @@ impl Http {
                 last: None,
             })),
         })
+    }
+
+    /// Makes these statuses of failures mean that the endpoint is down, as 503 does.
+    #[must_use]
+    pub fn down_at(mut self, statuses: Vec<u16>) -> Self {
+        self.down_statuses = statuses;
+        self
     }
 
     /// Fails with one line if a file of the flags cannot be used. After one success, no attempt fails for that reason.
@@ -243,7 +253,10 @@ impl Http {
         };
         let (response, open, settings) = sent?;
         let head = head(&response, &self.url);
-        let (kind, message) = match meaning(head, call.leader_term, SystemTime::now()) {
+        let now = SystemTime::now();
+        let asked_wait = head.asked_wait(now).unwrap_or_default();
+        let is_down = self.down_statuses.contains(&head.status);
+        let (kind, message) = match meaning(head, call.leader_term, now) {
             // The endpoint has executed the operation, even where its body breaks off.
             Meaning::Executed => {
                 let result = match body(response, RESULT_BYTES_MAX, until).await {
@@ -253,6 +266,7 @@ impl Http {
                 self.connection.keep(open);
                 return Ok(Executed { result });
             }
+            Meaning::Failed(..) if is_down => (Kind::Later(asked_wait), None),
             Meaning::Failed(kind, message) => (kind, message),
         };
         let status = response.status();
@@ -267,7 +281,7 @@ impl Http {
             _ => status.to_string(),
         };
         let mut failed = Failed::new(kind, why);
-        if is_about_endpoint(status.as_u16()) {
+        if is_down || is_about_endpoint(status.as_u16()) {
             failed = failed.about_endpoint();
         }
         Err(failed.quoting(&reason))
@@ -281,6 +295,7 @@ impl Endpoint for Http {
             url: self.url.clone(),
             content_type: self.content_type.clone(),
             key_format: self.key_format,
+            down_statuses: self.down_statuses.clone(),
             files: Arc::clone(&self.files),
         }
     }

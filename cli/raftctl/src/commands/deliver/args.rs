@@ -14,6 +14,15 @@ pub(crate) struct DeliverArgs {
     pub(super) declaration: DeclarationFlags,
     #[command(flatten)]
     pub(super) http: HttpFlags,
+    /// Statuses from 300 to 599 that mean that --http-url is down, as 503 does, and so park no queue; such as 410,302 [default: none]
+    #[arg(
+        long,
+        env = "REPLICATOR_HTTP_DOWN_STATUS",
+        value_name = "STATUS",
+        value_delimiter = ','
+    )]
+    #[arg(value_parser = clap::value_parser!(u16).range(300..=599))]
+    pub(super) http_down_status: Vec<u16>,
     /// Attempts at a time, from 1 to 1024. The operations of a subject stay in order
     #[arg(long, env = "REPLICATOR_PARALLEL", value_name = "N", default_value_t = 16)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1024))]
@@ -41,6 +50,13 @@ pub(crate) struct DeliverArgs {
 }
 
 impl DeliverArgs {
+    /// The first flag that is given and applies only to a URL.
+    pub(super) fn first_for_url(&self) -> Option<&'static str> {
+        let batch = self.batch.map(|_| "--batch");
+        let down_status = self.http_down_status.first().map(|_| "--http-down-status");
+        self.http.first_given().or(batch).or(down_status)
+    }
+
     pub(super) fn request(&self) -> DeclareConsumerRequest {
         self.declaration.request(ConsumerSettings {
             backoff_min_milliseconds: self.retry_backoff.map(|backoff| milliseconds(backoff.first)),

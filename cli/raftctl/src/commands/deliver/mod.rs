@@ -11,7 +11,7 @@ use raftlog_health::DeliverReason;
 use raftlog_net::listener::Connections;
 use raftlog_process::signals::Signals;
 use raftlog_proto::reason;
-use raftlog_push::{Monitor, Settings};
+use raftlog_push::{Monitor, Settings, is_temporary};
 use raftlog_telemetry::http;
 use tokio::{sync::watch, time::sleep};
 
@@ -23,7 +23,7 @@ use crate::{common::Common, failure::Failure, text::count};
 const CONNECTIONS_MAX: usize = 64;
 /// An outage of the cluster is reported after this time. A change of leader takes less.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// With `--http-listen`: the pause after a refusal.
+/// The pause before the worker starts again.
 const PAUSE: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(common: &Common, arguments: &DeliverArgs) -> Result<(), Failure> {
@@ -33,16 +33,13 @@ pub(crate) async fn run(common: &Common, arguments: &DeliverArgs) -> Result<(), 
     ) {
         (Some(url), None) => {
             let http = Http::new(url.clone(), &arguments.http).map_err(Failure::usage)?;
+            let http = http.down_at(arguments.http_down_status.clone());
             serve(common, arguments, &http, async || http.check_files().await).await
         }
         (None, None) => Err(Failure::usage(
             "there is nowhere to deliver to: give --http-url URL, or a command after --",
         )),
-        (_, Some(command)) => match arguments
-            .http
-            .first_given()
-            .or(arguments.batch.map(|_| "--batch"))
-        {
+        (_, Some(command)) => match arguments.first_for_url() {
             Some(flag) => Err(Failure::usage(format!(
                 "{flag} does not apply to a command: remove it and its variable, or the command"
             ))),
@@ -115,7 +112,9 @@ async fn work(
             Ok(client) => {
                 match raftlog_push::run(&client, endpoint.another(), &settings, monitor, stop()).await {
                     Ok(()) => return Ok(()),
-                    Err(error) if keeps_trying && !is_deleted(&error) => monitor.failed(&error),
+                    Err(error) if is_temporary(&error) || (keeps_trying && !is_deleted(&error)) => {
+                        monitor.failed(&error);
+                    }
                     Err(error) => return Err(arguments.declaration.failure(error)),
                 }
             }

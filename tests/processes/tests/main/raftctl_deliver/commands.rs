@@ -7,7 +7,7 @@ use processes::cluster::{Cluster, Options};
 use processes::process::Process;
 use processes::wait::eventually;
 use raftlog_client::NewOperation;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::json;
 use test_support::requirements;
 
@@ -105,6 +105,16 @@ async fn a_command_gets_each_operation_and_may_finish_at_a_stop() {
             2,
             "--http-token-file",
         ),
+        (
+            "m --http-down-status 410 -- true",
+            2,
+            "--http-down-status does not apply",
+        ),
+        (
+            "m --http-down-status 410,200 --http-url http://127.0.0.1:1",
+            2,
+            "--http-down-status",
+        ),
         ("m --on-failure park -- true", 2, "--on-failure"),
         ("new -- true", 3, "start"),
         ("m --prefix other -- true", 3, "--update"),
@@ -122,4 +132,29 @@ async fn a_command_gets_each_operation_and_may_finish_at_a_stop() {
     wait_for_status(port, json!({"/problem": null, "/figures/pending": 0})).await;
     stop(&mut refused).await;
     stop(&mut updating).await;
+}
+
+#[test_support::test]
+async fn a_signal_to_every_process_counts_no_failed_attempt() {
+    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let script = cluster.directory().join("script");
+    let guard = cluster.directory().join("guard");
+    fs::write(&script, r#"echo $PPID > "$(dirname "$0")/guard"; exec sleep 600"#).unwrap();
+    append(&cluster, [NewOperation::new("x").subject("a")]).await;
+    let flags = "m --start first --attempts-max 1 --attempt-timeout 10m";
+    let mut process = deliver(&cluster, &format!("{flags} -- sh {}", script.display()));
+    // The guard leads the group of the command.
+    let group = eventually("the command", async || {
+        let text = fs::read_to_string(&guard).unwrap_or_default();
+        let number = text.strip_suffix('\n').and_then(|line| line.parse().ok());
+        number.and_then(Pid::from_raw).ok_or(text)
+    })
+    .await;
+    let consumer = Consumer::at(&cluster, 1, "m");
+    assert!(consumer.queues("state=leased").await[0]["worker"].is_string());
+    kill_process_group(group, Signal::TERM).unwrap();
+    let log = stop(&mut process).await;
+    assert!(!log.contains("has failed"), "{log}");
+    let expected = json!({"pending": 1, "leased": 0, "failing": 0, "parked": 0});
+    consumer.wait_for(expected).await;
 }
