@@ -225,6 +225,10 @@ pub struct ConsumerHttp {
     #[serde(default = "attempt_timeout")]
     #[x_kube(validation = Rule::new(ATTEMPT_TIMEOUT).message("http.timeout must lie between 10ms and 60m"))]
     pub timeout: DurationText,
+    /// Statuses that mean that the endpoint is down, as 503 does, and so park no queue, such as [410, 302].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(range(min = 300, max = 599)))]
+    pub down_statuses: Vec<i32>,
     /// How failed attempts are retried. Later operations of the same queue wait meanwhile.
     #[serde(default)]
     pub retry: ConsumerRetry,

@@ -219,6 +219,8 @@ fn arguments(consumer: &RaftConsumer) -> Vec<String> {
     ];
     let requests = request_flags(&http.requests());
     arguments.extend(given(subjects.chain(prefixes).chain(others).chain(requests)));
+    let down_statuses = http.down_statuses.iter();
+    arguments.extend(down_statuses.map(|status| format!("--http-down-status={status}")));
     arguments
 }
 
@@ -279,6 +281,10 @@ pub(crate) mod tests {
             (
                 "{subjects: ['-$(A)'], prefixes: [a/, b/], order: Log, start: First}",
                 format!("--subject=-$$(A) --prefix=a/ --prefix=b/ --order=log --start=first {defaults}"),
+            ),
+            (
+                "{start: First, http: {downStatuses: [410, 302]}}",
+                format!("--all-subjects --order=subject --start=first {defaults} --http-down-status=410 --http-down-status=302"),
             ),
             ("{startIndex: 7}", format!("--all-subjects --order=subject --start=7 {defaults}")),
             (
