@@ -1,5 +1,6 @@
-# Scales the RaftConsumer of consumer.yaml in namespace billing by its pending operations. It needs KEDA, and a Prometheus that scrapes the
-# cluster by the chart's PodMonitor. Leave spec.replicas out of the RaftConsumer, or each apply of it undoes the scaling.
+# Scales the RaftConsumer of consumer.yaml in namespace billing by its pending operations outside parked queues. It needs KEDA, and a
+# Prometheus that scrapes the cluster by the chart's PodMonitor. Leave spec.replicas out of the RaftConsumer, or each apply of it undoes
+# the scaling.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -15,8 +16,9 @@ spec:
     - type: prometheus
       metadata:
         serverAddress: http://prometheus-operated.monitoring:9090
+        # More pods cannot help with parked queues, so this figure leaves them out.
         # Only the leader has this series. last_over_time bridges a change of leader.
         query: >-
-          max(last_over_time(raftlog_consumer_pending_operations{namespace="shop", raftcluster="events", consumer="billing.orders"}[1m]))
+          max(last_over_time(raftlog_consumer_pending_unparked{namespace="shop", raftcluster="events", consumer="billing.orders"}[1m]))
         # Pending operations for each pod.
         threshold: "1000"

@@ -401,6 +401,17 @@ tests:
           - {labels: '{alertname="RaftConsumerQueuesParked", consumer="slow"}', value: 1}
           - {labels: '{alertname="RaftConsumerQueuesParked", consumer="stuck"}', value: 1}
 
+  - name: the queues of one consumer fail all the time, and those of another now and then
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_consumer_failing_queues{raftcluster="a", pod="a-0", consumer="dead"}', values: '10x30'}
+      - {series: 'raftlog_consumer_failing_queues{raftcluster="a", pod="a-0", consumer="busy"}', values: '1x9 0 2x9 0 1x9'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: []}
+      - expr: count by (alertname, consumer) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 25m
+        exp_samples: [{labels: '{alertname="RaftConsumerQueuesFailing", consumer="dead"}', value: 1}]
+
   - name: a consumer nears the end of retention, and then loses operations
     interval: 1m
     input_series:

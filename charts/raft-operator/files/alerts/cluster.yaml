@@ -324,6 +324,20 @@ groups:
             {{ $value | humanizeDuration }} ago. Run raftctl explain, which says whether its workers are missing, fail or are too slow.
           runbook_url: docs/runbooks.md#raftconsumerbehind
 
+      # Single failures are normal, so queues have to fail in every sample. Without max_attempts, they are never parked.
+      - alert: RaftConsumerQueuesFailing
+        expr: max by (namespace, raftcluster, consumer) (min_over_time(raftlog_consumer_failing_queues[3m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Consumer {{ $labels.consumer }} of cluster {{ $labels.raftcluster }} has failing queues
+          description: >-
+            Consumer {{ $labels.consumer }} of cluster
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} has had failing queues for 15 minutes. More
+            workers do not help. Run raftctl explain, which shows the error.
+          runbook_url: docs/runbooks.md#raftconsumerqueuesfailing
+
       - alert: RaftConsumerQueuesParked
         expr: max by (namespace, raftcluster, consumer) (last_over_time(raftlog_consumer_queues{state="parked"}[3m])) > 0
         for: 15m
