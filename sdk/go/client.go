@@ -94,8 +94,8 @@ func (c *Client) attempt(ctx context.Context, call func(link) *failure) *failure
 }
 
 // repeat makes attempts of a call that appends nothing, until one succeeds or the call ends.
-func (c *Client) repeat(ctx context.Context, action string, call func(link) *failure) *Error {
-	tries := attempts{action: action, addresses: c.nodes.count()}
+func (c *Client) repeat(ctx context.Context, tries attempts, call func(link) *failure) *Error {
+	tries.addresses = c.nodes.count()
 	if ended := c.ended(ctx); ended != nil {
 		return tries.error(ended)
 	}

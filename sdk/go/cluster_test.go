@@ -181,6 +181,7 @@ func TestConsumersAreManagedThroughAFollower(t *testing.T) {
 	parked(2)
 	queue := must(client.ListQueues(ctx, "mailer"))[0]
 	equal(t, fmt.Sprint(queue.GetSubject(), queue.GetIndex(), queue.GetError()), "b2no ?")
+	equal(t, len(must(client.ListFailingQueues(ctx, "mailer"))), 0)
 	equal(t, must(client.DropOperations(ctx, "mailer", 2)), 1)
 	equal(t, must(client.RetryQueues(ctx, "mailer", "c")), 1)
 	parked(1)

@@ -2,13 +2,18 @@ package raftlog
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"raftlog.io/sdk/go/raftlogv1"
 )
+
+// consumersFeatureLevel is the feature level that consumers need.
+const consumersFeatureLevel = 4
 
 // A Start is the first operation that a consumer gets.
 type Start struct{ at *raftlogv1.ConsumerStart }
@@ -41,8 +46,9 @@ type ConsumerSettings struct {
 	Subjects, Prefixes []string
 	// AllSubjects asks for that default. It removes the subjects and prefixes of an existing consumer, together with Update.
 	AllSubjects bool
-	// Update replaces the subjects and prefixes of an existing consumer, from its position on. Without it, others fail with
-	// [ReasonConsumerDiffers].
+	// Update changes the subjects and prefixes of an existing consumer, from its position on. Without it, others fail with
+	// [ReasonConsumerDiffers]. [Client.DeclareConsumer] replaces them. [Client.Consume] adds its own at once, and the others are removed
+	// when no worker has had them for ten minutes.
 	Update bool
 	// LogOrder makes all operations one queue. By default, each subject is a queue. This cannot be changed later.
 	LogOrder bool
@@ -54,6 +60,9 @@ type ConsumerSettings struct {
 	MaxAttempts int32
 	// Owner is the client that may use the consumer, as in [Operation.Submitter]: by default its creator.
 	Owner string
+	// AttemptTimeout fails an attempt whose handler takes longer, when its lease is next extended. By default there is no limit, and -1
+	// removes one. A cluster below feature level 5 refuses a limit with [ReasonFeatureUnavailable].
+	AttemptTimeout time.Duration
 }
 
 func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerRequest {
@@ -78,6 +87,11 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 	if s.MaxAttempts != 0 {
 		settings.MaxAttempts = proto.Uint32(uint32(max(s.MaxAttempts, 0)))
 	}
+	if s.AttemptTimeout > 0 {
+		// Less would remove the limit.
+		s.AttemptTimeout = max(s.AttemptTimeout, time.Millisecond)
+	}
+	settings.AttemptTimeoutMilliseconds = milliseconds(s.AttemptTimeout)
 	if s.Owner != "" {
 		settings.Owner = &s.Owner
 	}
@@ -88,9 +102,22 @@ func (s ConsumerSettings) declaration(name string) *raftlogv1.DeclareConsumerReq
 //
 // Like the other calls that change a consumer, it may have taken effect if it fails without an answer, and it is safe to repeat.
 func (c *Client) DeclareConsumer(ctx context.Context, name string, settings ConsumerSettings) (*raftlogv1.Consumer, error) {
+	return c.declare(ctx, settings.declaration(name))
+}
+
+func (c *Client) declare(ctx context.Context, request *raftlogv1.DeclareConsumerRequest) (*raftlogv1.Consumer, error) {
+	const action = "declare the consumer"
 	var response raftlogv1.DeclareConsumerResponse
-	err := c.callConsumers(ctx, "declare the consumer", raftlogv1.Consumers_DeclareConsumer_FullMethodName, settings.declaration(name), &response)
-	return response.GetConsumer(), err
+	if err := c.callConsumers(ctx, action, raftlogv1.Consumers_DeclareConsumer_FullMethodName, request, &response); err != nil {
+		return nil, err
+	}
+	// Version 0.3.0 drops the setting without a word.
+	limit := request.GetSettings().GetAttemptTimeoutMilliseconds()
+	if limit != 0 && limit != response.GetConsumer().GetSettings().GetAttemptTimeoutMilliseconds() {
+		problem := errors.New("the cluster has not taken AttemptTimeout: upgrade all members, or leave it out")
+		return nil, invalid(action, ReasonFeatureUnavailable, problem)
+	}
+	return response.GetConsumer(), nil
 }
 
 // GetConsumer returns the settings and the status of a consumer, or fails with [ReasonNoSuchConsumer].
@@ -115,8 +142,22 @@ func (c *Client) DeleteConsumer(ctx context.Context, name string) error {
 
 // ListQueues returns the open queues of a consumer, at most 10,000, by their next index.
 func (c *Client) ListQueues(ctx context.Context, name string) ([]*raftlogv1.Queue, error) {
+	return c.listQueues(ctx, &raftlogv1.ListQueuesRequest{Name: name})
+}
+
+// ListFailingQueues is [Client.ListQueues] for those that are not parked, and have failed attempts or an error, or wait for a handler.
+func (c *Client) ListFailingQueues(ctx context.Context, name string) ([]*raftlogv1.Queue, error) {
+	queues, err := c.listQueues(ctx, &raftlogv1.ListQueuesRequest{Name: name, Failing: true})
+	// Version 0.3.0 lists all.
+	return slices.DeleteFunc(queues, func(q *raftlogv1.Queue) bool {
+		isHealthy := q.GetAttempts() == 0 && q.GetError() == "" && q.GetWaitsFor() == ""
+		return isHealthy || q.GetState() == raftlogv1.QueueState_QUEUE_STATE_PARKED
+	}), err
+}
+
+func (c *Client) listQueues(ctx context.Context, request *raftlogv1.ListQueuesRequest) ([]*raftlogv1.Queue, error) {
 	var queues []*raftlogv1.Queue
-	for request := (&raftlogv1.ListQueuesRequest{Name: name}); ; request.AfterIndex = queues[len(queues)-1].GetIndex() {
+	for ; ; request.AfterIndex = queues[len(queues)-1].GetIndex() {
 		var page raftlogv1.ListQueuesResponse
 		if err := c.callConsumers(ctx, "list the queues", raftlogv1.Consumers_ListQueues_FullMethodName, request, &page); err != nil {
 			return nil, err
@@ -137,6 +178,11 @@ func (c *Client) RetryAllQueues(ctx context.Context, name string) (int, error) {
 	return c.retryQueues(ctx, &raftlogv1.RetryQueuesRequest{Name: name, All: true})
 }
 
+// ForceRetryQueues is [Client.RetryQueues], and also ends the running leases of these subjects, as of a handler that hangs.
+func (c *Client) ForceRetryQueues(ctx context.Context, name string, subjects ...string) (int, error) {
+	return c.retryQueues(ctx, &raftlogv1.RetryQueuesRequest{Name: name, Subjects: subjects, Force: true})
+}
+
 func (c *Client) retryQueues(ctx context.Context, request *raftlogv1.RetryQueuesRequest) (int, error) {
 	var response raftlogv1.RetryQueuesResponse
 	err := c.callConsumers(ctx, "retry the queues", raftlogv1.Consumers_RetryQueues_FullMethodName, request, &response)
@@ -145,8 +191,16 @@ func (c *Client) retryQueues(ctx context.Context, request *raftlogv1.RetryQueues
 
 // DropOperations counts these operations as done, if each is the next of a queue that has failed. It returns their number.
 func (c *Client) DropOperations(ctx context.Context, name string, indexes ...uint64) (int, error) {
+	return c.dropOperations(ctx, &raftlogv1.DropOperationsRequest{Name: name, Indexes: indexes})
+}
+
+// ForceDropOperations is [Client.DropOperations], and also drops an operation that is leased. That ends the lease.
+func (c *Client) ForceDropOperations(ctx context.Context, name string, indexes ...uint64) (int, error) {
+	return c.dropOperations(ctx, &raftlogv1.DropOperationsRequest{Name: name, Indexes: indexes, Force: true})
+}
+
+func (c *Client) dropOperations(ctx context.Context, request *raftlogv1.DropOperationsRequest) (int, error) {
 	var response raftlogv1.DropOperationsResponse
-	request := &raftlogv1.DropOperationsRequest{Name: name, Indexes: indexes}
 	err := c.callConsumers(ctx, "drop the operations", raftlogv1.Consumers_DropOperations_FullMethodName, request, &response)
 	return int(response.GetQueues()), err
 }
@@ -165,43 +219,50 @@ func (c *Client) callConsumers(ctx context.Context, action, method string, reque
 		// gRPC would report text that is not UTF-8 like a broken connection.
 		return invalid(action, ReasonInvalidRequest, err)
 	}
-	deadline := c.deadline(ctx)
-	ctx, cancel := context.WithDeadline(ctx, deadline)
+	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx))
 	defer cancel()
-	began := time.Now()
 	wasLost := false
-	err := c.repeat(ctx, action, func(l link) *failure {
-		ctx := ctx
-		if pull, isPull := request.(*raftlogv1.PullRequest); isPull {
-			// A repeated pull waits only for the rest of its time, or its leases could arrive after the deadline.
-			pull.WaitMilliseconds = proto.Uint64(uint64(max(pullWait-time.Since(began), 0).Milliseconds()))
-		} else {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, max(time.Until(deadline)/queryAttempts, queryAttemptMin))
-			defer cancel()
-		}
-		f := l.invoke(ctx, method, request, response)
+	return c.repeatConsumers(ctx, action, func(l link) *failure {
+		f := c.invokeBriefly(ctx, l, method, request, response)
 		switch {
 		case f == nil:
 		case f.class == lost:
 			wasLost = true
-		case f.class == unusable:
-			// A node that does not know the call keeps its cluster below feature level 4.
-			if status := c.status(ctx, l.address); status != nil {
-				f.class = refused
-				f.reason = ReasonFeatureUnavailable
-				f.message = fmt.Sprintf("node %d has a version without consumers: upgrade all members", status.GetNode())
-			}
 		case f.reason == ReasonNoSuchConsumer && wasLost && method == raftlogv1.Consumers_DeleteConsumer_FullMethodName:
 			// The attempt without an answer has deleted it.
 			return nil
 		}
 		return f
 	})
-	if err != nil {
+}
+
+// repeatConsumers makes attempts of a call of the service Consumers. The error is nil or an *Error.
+func (c *Client) repeatConsumers(ctx context.Context, action string, call func(link) *failure) error {
+	if err := c.repeat(ctx, attempts{action: action, promptRetries: promptRetriesMax}, call); err != nil {
 		return err
 	}
 	return nil
+}
+
+// invokeBriefly gives an attempt only a part of the time, as a node may wait for a leader that is stuck.
+func (c *Client) invokeBriefly(ctx context.Context, l link, method string, request, response proto.Message) *failure {
+	ctx, cancel := context.WithTimeout(ctx, max(time.Until(c.deadline(ctx))/queryAttempts, queryAttemptMin))
+	defer cancel()
+	return c.invokeConsumers(ctx, l, method, request, response)
+}
+
+func (c *Client) invokeConsumers(ctx context.Context, l link, method string, request, response proto.Message) *failure {
+	f := l.invoke(ctx, method, request, response)
+	if f == nil || f.class != unusable {
+		return f
+	}
+	// A node that does not know the call keeps its cluster below the feature level. If it knows that level, a gateway has answered.
+	if status := c.status(ctx, l.address); status != nil && status.GetFeatureLevelMax() < consumersFeatureLevel {
+		f.class = refused
+		f.reason = ReasonFeatureUnavailable
+		f.message = fmt.Sprintf("node %d has a version without consumers: upgrade all members", status.GetNode())
+	}
+	return f
 }
 
 // lookForLeader asks the current node in the background, because the answers about consumers do not name the leader.

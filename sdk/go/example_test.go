@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	raftlog "raftlog.io/sdk/go"
 )
@@ -125,7 +126,7 @@ func ExampleClient_Consume() {
 	err = client.Consume(ctx, "mailer", settings, func(ctx context.Context, delivery raftlog.Delivery) error {
 		fmt.Println(delivery.ID(), delivery.Subject, string(delivery.Data))
 		return nil
-	})
+	}, raftlog.WithDrain(20*time.Second))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -13,7 +13,10 @@ import (
 	"raftlog.io/sdk/go/internal/text"
 )
 
-const errorDomain = "raftlog.io"
+const (
+	errorDomain               = "raftlog.io"
+	reasonNoReplicator Reason = "NO_REPLICATOR"
+)
 
 // A class is the effect of a failed attempt on the log, and whether a retry can help.
 type class int
@@ -43,6 +46,8 @@ type failure struct {
 	message  string
 	metadata map[string]string
 	err      error
+	// isDeniedByProxy says that the reason comes from the code of a denial, because the answer has none of the cluster.
+	isDeniedByProxy bool
 }
 
 // classify is pure. Only some reasons and the codes of denials guarantee that nothing was appended.
@@ -87,8 +92,10 @@ func failureOf(address string, err error) *failure {
 	// A proxy gives no reason.
 	if f.reason == "" && answer.Code() == codes.Unauthenticated {
 		f.reason = ReasonUnauthenticated
+		f.isDeniedByProxy = true
 	} else if f.reason == "" && answer.Code() == codes.PermissionDenied {
 		f.reason = ReasonForbidden
+		f.isDeniedByProxy = true
 	}
 	f.class = classify(answer.Code(), f.reason)
 	if f.class == unusable {

@@ -75,7 +75,7 @@ func WithDialOptions(dial ...grpc.DialOption) Option {
 	return func(o *options) { o.dial = append(o.dial, dial...) }
 }
 
-// WithLogger sets where [Client.Consume] reports outages and panics of handlers. The default is [slog.Default].
+// WithLogger sets where [Client.Consume] reports outages, failed handlers and lost leases. The default is [slog.Default].
 func WithLogger(logger *slog.Logger) Option {
 	return func(o *options) { o.logger = logger }
 }

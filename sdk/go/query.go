@@ -47,7 +47,7 @@ func (c *Client) Query(ctx context.Context, query []byte, opts ...QueryOption) (
 	defer cancel()
 	request := &raftlogv1.QueryRequest{Query: query, AllowStale: o.allowStale}
 	var response raftlogv1.QueryResponse
-	if err := c.repeat(ctx, "query", func(l link) *failure {
+	if err := c.repeat(ctx, attempts{action: "query"}, func(l link) *failure {
 		ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline)/queryAttempts, queryAttemptMin))
 		defer cancel()
 		return l.invoke(ctx, raftlogv1.Operations_Query_FullMethodName, request, &response)

@@ -13,6 +13,10 @@ const (
 	delayMax = 400 * time.Millisecond
 	// attemptMin is the least time for which a retry begins. With less, it would only turn a known outcome into an unknown one.
 	attemptMin = 25 * time.Millisecond
+	// A planned change of leader takes a moment, in which deliveries pause. So for about two seconds, the delay of a call about consumers
+	// does not grow.
+	promptDelay      = 50 * time.Millisecond
+	promptRetriesMax = 60
 )
 
 // attempts decides after each failed attempt of a call whether to retry, and with which error the call ends.
@@ -22,6 +26,8 @@ type attempts struct {
 	appends bool
 	// addresses is the number of addresses that the call can try.
 	addresses int
+	// promptRetries is the number of further retries for lack of a leader that come after promptDelay.
+	promptRetries int
 
 	// maybeAppended is set by an attempt with an unknown outcome. A later refusal does not change that.
 	maybeAppended bool
@@ -59,8 +65,13 @@ func (a *attempts) next(f *failure, random float64) (delay time.Duration, retry 
 			return 0, retry
 		}
 	}
-	full := min(delayMin<<min(a.delays, 16), delayMax)
-	a.delays++
+	full := promptDelay
+	if a.promptRetries > 0 && (f.reason == ReasonNoLeader || f.reason == reasonNoReplicator) {
+		a.promptRetries--
+	} else {
+		full = min(delayMin<<min(a.delays, 16), delayMax)
+		a.delays++
+	}
 	return full/2 + time.Duration(random*float64(full/2)), retry
 }
 

@@ -71,7 +71,7 @@ func (a *appends) openSession(ctx context.Context) *Error {
 		return nil
 	}
 	var response raftlogv1.OpenSessionResponse
-	if err := a.client.repeat(ctx, "open a session to append", func(l link) *failure {
+	if err := a.client.repeat(ctx, attempts{action: "open a session to append"}, func(l link) *failure {
 		f := l.invoke(ctx, raftlogv1.Operations_OpenSession_FullMethodName, &raftlogv1.OpenSessionRequest{}, &response)
 		if f == nil && response.GetClientId() == "" {
 			return &failure{class: lost, address: l.address, message: "the node answered without a session"}

@@ -3,32 +3,21 @@ package raftlog
 import (
 	"cmp"
 	"context"
-	"errors"
 	"runtime"
-	"slices"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"raftlog.io/sdk/go/raftlogv1"
 )
 
 const (
-	pullWait = 20 * time.Second
 	// A worker looks at the time at this interval while it has leases, or stops.
 	workerTick = 100 * time.Millisecond
 	// A busy worker asks who leads at this interval. A follower would go on forwarding for ever.
 	leaderInterval = 5 * time.Second
-	// At a stop, the last pull stays open this long after the last acknowledgement. Its answer may be on its way, even with the queues
-	// that were just released, and those leases would have to expire.
+	// Version 0.3.0 ignores the closing pull. So at a stop, the pull before it stays open this long after the last acknowledgement. Its
+	// answer may be on its way, even with the queues that were just released, and those leases would have to expire.
 	lastPullWait = 250 * time.Millisecond
 	lastAcksWait = 5 * time.Second
-	// Handlers that end within this time are worth waiting for, because a request takes longer.
-	quickLease = 200 * time.Microsecond
-	// A lease is extended this many times within its timeout, so that one lost extension does not end it.
-	extensionsPerTimeout = 3
-	// A handler is cancelled after this many tenths of the timeout without an extension. The rest is its time to stop.
-	cancelAtTenths = 9
 )
 
 // A worker is one call of Consume. It has at most one pull and one request with acknowledgements in flight, and each takes all that is
@@ -38,26 +27,27 @@ type worker struct {
 	name                         string
 	handler                      Handler
 	concurrency, leaseOperations int
+	drain                        time.Duration
+
+	// pulls is nil until the consumer is declared.
+	pulls *pulls
+	// stopping ends at the stop or at a failure, and handlers when those are cancelled.
+	stopping, handlers context.Context
 	// handled has room for all slots.
-	handled chan *lease
+	handled                             chan *lease
+	outages, failedHandlers, lostLeases logLimit
 
 	// The other fields belong to the goroutine of run.
 
-	// running has the lease of each subject whose handler runs. If that is lost, waiting may have the next, so that handlers of one
-	// subject never overlap in a worker.
-	running, waiting map[string]*lease
-	ended            []*raftlogv1.Acknowledgement
-	leaseTimeout     time.Duration
-	// isExtensionDue is set by a tick, so that a busy worker does not look at all leases for each request.
-	isExtensionDue bool
-	// wasQuick says that the last lease took less than quickLease.
-	wasQuick bool
+	slots
+	pace pace
+	// nextLook is when to ask who leads.
+	nextLook time.Time
 	// These are nil unless the request is in flight.
-	pulling       chan answer[*raftlogv1.PullResponse]
-	acknowledging chan answer[*raftlogv1.AcknowledgeResponse]
-	// extending has the leases that the request in flight extends, and extendingSince is when it was made.
-	extending      []*lease
-	extendingSince time.Time
+	pulling, closing chan answer[pulled]
+	acknowledging    chan answer[[]string]
+	// reporting is the content of acknowledging.
+	reporting report
 }
 
 type answer[T any] struct {
@@ -66,37 +56,40 @@ type answer[T any] struct {
 }
 
 func (w *worker) run(ctx context.Context) error {
-	handlers, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
 	requests, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
+	stopping, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	handlersEndWith := stopping
+	if w.drain > 0 {
+		handlersEndWith = requests
+	}
+	handlers, cancelHandlers := context.WithCancelCause(handlersEndWith)
+	defer cancelHandlers(nil)
+	w.stopping = stopping
+	w.handlers = handlers
 	w.handled = make(chan *lease, w.concurrency)
-	w.running = map[string]*lease{}
-	w.waiting = map[string]*lease{}
+	w.slots = slots{running: map[string]*lease{}, waiting: map[string]*lease{}}
 	ticker := time.NewTicker(workerTick)
 	defer ticker.Stop()
-	stopped := handlers.Done()
+	stopped := stopping.Done()
 	closed := w.client.open.Done()
+	var drained <-chan time.Time
 	var failure error
 	// active is when the stop came, a handler ended, or an answer arrived, whichever was last.
-	var active, nextLook time.Time
+	var active time.Time
 	for {
 		if failure != nil {
 			stop(failure)
+			cancelHandlers(failure)
 		}
-		w.acknowledge(requests)
-		if free := w.concurrency - len(w.running) - len(w.waiting) - len(w.ended); free > 0 && w.pulling == nil && handlers.Err() == nil {
-			if now := time.Now(); now.After(nextLook) {
-				nextLook = now.Add(leaderInterval)
-				w.client.lookForLeader()
-			}
-			w.pull(requests, free)
-		}
+		w.collect()
+		w.sendRequests(requests)
 		if stopped == nil && len(w.running) == 0 && w.mayEnd(time.Since(active)) {
 			return failure
 		}
 		var ticks <-chan time.Time
-		if stopped == nil || len(w.running) > 0 {
+		if stopped == nil || len(w.running)+len(w.waiting) > 0 {
 			ticks = ticker.C
 		}
 		select {
@@ -105,37 +98,71 @@ func (w *worker) run(ctx context.Context) error {
 			continue
 		case <-stopped:
 			stopped = nil
+			drained = time.After(w.drain)
+			if w.pulls.close() && failure == nil {
+				w.closing = inBackground(func() (pulled, error) { return w.closePulls(requests) })
+			}
+		case <-drained:
+			cancelHandlers(context.Cause(stopping))
 		case <-closed:
 			closed = nil
 			failure = cmp.Or[error](failure, (&attempts{action: "consume"}).error(ErrClosed))
 		case pulled := <-w.pulling:
 			w.pulling = nil
 			failure = cmp.Or(failure, pulled.err)
-			if pulled.err == nil {
-				w.start(handlers, pulled.response)
-				w.awaitQuickHandlers(len(pulled.response.GetLeases()))
-			}
+			w.pace.answered(len(pulled.response.response.GetLeases()))
+			w.take(pulled.response)
+			w.startReady()
+			w.awaitQuickHandlers()
+		case pulled := <-w.closing:
+			w.closing = nil
+			w.take(pulled.response)
 		case acknowledged := <-w.acknowledging:
 			w.acknowledging = nil
 			failure = cmp.Or(failure, acknowledged.err)
-			w.extended(acknowledged.response.GetLost())
+			if acknowledged.err == nil {
+				w.reported(w.reporting, acknowledged.response)
+			}
+			w.reporting = report{}
 		case l := <-w.handled:
 			if len(w.running) > 1 {
 				// Handlers that are about to end share the next requests.
 				runtime.Gosched()
 			}
-			for w.end(l); len(w.handled) > 0; {
-				w.end(<-w.handled)
-			}
+			w.end(l)
 		}
 		active = time.Now()
 	}
 }
 
+// sendRequests begins the requests that are due, unless one of their kind is in flight.
+func (w *worker) sendRequests(ctx context.Context) {
+	// Quick leases that wait for a slot will soon share these requests.
+	if len(w.ready) > 0 && !w.isExtensionDue {
+		return
+	}
+	if w.acknowledging == nil {
+		w.reporting = w.takeReport()
+		if acks := w.reporting.acks(); len(acks) > 0 {
+			w.acknowledging = inBackground(func() ([]string, error) { return w.acknowledge(ctx, acks) })
+		}
+	}
+	free := min(w.concurrency+w.pace.ahead-w.taken(), countMax)
+	if w.pulling != nil || free <= 0 || w.stopping.Err() != nil {
+		return
+	}
+	if now := time.Now(); now.After(w.nextLook) {
+		w.nextLook = now.Add(leaderInterval)
+		w.client.lookForLeader()
+	}
+	operations := w.pace.operations
+	w.pulling = inBackground(func() (pulled, error) { return w.pull(ctx, free, operations) })
+}
+
 // mayEnd reports whether a worker without handlers has waited long enough for its last requests.
 func (w *worker) mayEnd(waited time.Duration) bool {
 	if w.acknowledging == nil {
-		return w.pulling == nil || waited >= lastPullWait
+		return w.closing == nil && (w.pulling == nil || waited >= lastPullWait)
 	}
 	if waited >= lastAcksWait {
 		w.client.options.log().Warn("the last acknowledgements got no answer, so their operations may come again", "consumer", w.name)
@@ -143,157 +170,25 @@ func (w *worker) mayEnd(waited time.Duration) bool {
 	return waited >= lastAcksWait
 }
 
-func (w *worker) pull(ctx context.Context, leases int) {
-	request := &raftlogv1.PullRequest{
-		Name:             w.name,
-		Leases:           uint32(leases),
-		MaxOperations:    uint32(w.leaseOperations),
-		WaitMilliseconds: proto.Uint64(uint64(pullWait.Milliseconds())),
-	}
-	w.pulling = send(ctx, w, pullWait, "pull", raftlogv1.Consumers_Pull_FullMethodName, request, &raftlogv1.PullResponse{})
+// acknowledge repeats a request until the cluster answers or refuses it, and returns the tokens that are lost.
+func (w *worker) acknowledge(ctx context.Context, acks []*raftlogv1.Acknowledgement) ([]string, error) {
+	request := &raftlogv1.AcknowledgeRequest{Name: w.name, Acks: acks}
+	var response raftlogv1.AcknowledgeResponse
+	err := w.outlastOutages(ctx, func() error {
+		ctx, cancel := context.WithTimeout(ctx, w.client.options.timeout)
+		defer cancel()
+		return w.client.repeatConsumers(ctx, "acknowledge", func(l link) *failure {
+			return forRunningWorker(w.client.invokeBriefly(ctx, l, raftlogv1.Consumers_Acknowledge_FullMethodName, request, &response))
+		})
+	})
+	return response.GetLost(), err
 }
 
-// start runs the handlers of new leases. After the stop, each only releases its lease.
-func (w *worker) start(ctx context.Context, pulled *raftlogv1.PullResponse) {
-	w.leaseTimeout = time.Duration(pulled.GetLeaseTimeoutMilliseconds()) * time.Millisecond
-	now := time.Now()
-	for _, leased := range pulled.GetLeases() {
-		l := &lease{leased: leased, renewed: now}
-		subject := leased.GetSubject()
-		l.ctx, l.cancel = context.WithCancelCause(ctx)
-		if earlier := w.running[subject]; earlier != nil {
-			// A queue has one lease at a time.
-			earlier.lose()
-			cmp.Or(w.waiting[subject], earlier).lose()
-			w.waiting[subject] = l
-		} else {
-			w.running[subject] = l
-			go w.handle(l)
-		}
-	}
-}
-
-// awaitQuickHandlers lets the leases of one pull share the next requests. Otherwise the slots drift apart into groups with requests of
-// their own. It yields instead of sleeping, because a timer may take a millisecond.
-func (w *worker) awaitQuickHandlers(count int) {
-	for began := time.Now(); w.wasQuick && len(w.handled) < count && time.Since(began) < quickLease; {
-		runtime.Gosched()
-	}
-	for len(w.handled) > 0 {
-		w.end(<-w.handled)
-	}
-}
-
-func (w *worker) end(l *lease) {
-	l.cancel(nil)
-	w.wasQuick = l.took < quickLease
-	w.ended = append(w.ended, &l.ack)
-	subject := l.leased.GetSubject()
-	delete(w.running, subject)
-	if next := w.waiting[subject]; next != nil {
-		delete(w.waiting, subject)
-		w.running[subject] = next
-		go w.handle(next)
-	}
-}
-
-// held yields the leases that are not lost.
-func (w *worker) held(yield func(*lease) bool) {
-	for _, leases := range [...]map[string]*lease{w.running, w.waiting} {
-		for _, l := range leases {
-			if !l.isLost && !yield(l) {
-				return
-			}
-		}
-	}
-}
-
-// checkTimes cancels the handlers whose leases are about to expire, since another worker may get their operations then.
-func (w *worker) checkTimes() {
-	w.isExtensionDue = true
-	for l := range w.held {
-		if time.Since(l.renewed) >= w.leaseTimeout/10*cancelAtTenths {
-			l.lose()
-		}
-	}
-}
-
-// acknowledge sends what is due, unless a request is in flight. The request has at most one entry for each slot.
-func (w *worker) acknowledge(ctx context.Context) {
-	if w.acknowledging != nil {
-		return
-	}
-	request := &raftlogv1.AcknowledgeRequest{Name: w.name, Acks: w.ended}
-	w.ended = nil
-	w.extending = nil
-	if w.isExtensionDue {
-		w.isExtensionDue = false
-		w.extendingSince = time.Now()
-		for l := range w.held {
-			if w.extendingSince.Sub(l.renewed) >= w.leaseTimeout/extensionsPerTimeout {
-				w.extending = append(w.extending, l)
-				request.Acks = append(request.Acks, &raftlogv1.Acknowledgement{
-					Token: l.leased.GetToken(), Action: raftlogv1.LeaseAction_LEASE_ACTION_EXTEND, DoneThrough: l.doneThrough.Load(),
-				})
-			}
-		}
-	}
-	if len(request.Acks) > 0 {
-		w.acknowledging = send(ctx, w, 0, "acknowledge", raftlogv1.Consumers_Acknowledge_FullMethodName, request, &raftlogv1.AcknowledgeResponse{})
-	}
-}
-
-func (w *worker) extended(lost []string) {
-	slices.Sort(lost)
-	for _, l := range w.extending {
-		l.renewed = w.extendingSince
-		if _, isLost := slices.BinarySearch(lost, l.leased.GetToken()); isLost {
-			l.lose()
-		}
-	}
-}
-
-// send makes a call in the background.
-func send[T proto.Message](ctx context.Context, w *worker, wait time.Duration, action, method string, request proto.Message, response T) chan answer[T] {
+func inBackground[T any](call func() (T, error)) chan answer[T] {
 	answered := make(chan answer[T], 1)
 	go func() {
-		answered <- answer[T]{response, w.outlastOutages(ctx, wait, func(ctx context.Context) error {
-			return w.client.callConsumers(ctx, action, method, request, response)
-		})}
+		response, err := call()
+		answered <- answer[T]{response, err}
 	}()
 	return answered
-}
-
-// outlastOutages repeats a call until the cluster answers or refuses it. wait is the time that the cluster may hold the call.
-func (w *worker) outlastOutages(ctx context.Context, wait time.Duration, call func(context.Context) error) error {
-	for {
-		limited, cancel := context.WithDeadline(ctx, time.Now().Add(wait).Add(w.client.options.timeout))
-		err := call(limited)
-		cancel()
-		if err == nil || w.client.ended(ctx) != nil || w.isFinal(err) {
-			return err
-		}
-		w.client.options.log().Warn("the worker tries again", "consumer", w.name, "error", err)
-		select {
-		case <-time.After(delayMax):
-		case <-ctx.Done():
-		}
-	}
-}
-
-func (w *worker) isFinal(err error) bool {
-	var failed *Error
-	if !errors.As(err, &failed) || errors.Is(err, context.DeadlineExceeded) {
-		return false
-	}
-	switch failed.Reason {
-	case ReasonNoSuchConsumer, ReasonConsumerDiffers, ReasonForbidden, ReasonUnauthenticated, ReasonInvalidRequest,
-		ReasonTooManyConsumers, ReasonFeatureUnavailable:
-		return true
-	case ReasonOutOfRange:
-		// The start is gone. After the declaration, the operations may appear again, or the consumer may be reset.
-		return w.handled == nil
-	}
-	// No address is that of a node. Before run, the address or the CA is wrong. Later it may be a proxy during an outage.
-	return failed.Reason == "" && w.handled == nil
 }

@@ -28,7 +28,7 @@ type Subscriber struct {
 	ConsumerGroup string
 	// Settings apply to the consumer of each topic, except Subjects and Prefixes. Start defaults to the first message that is kept.
 	Settings raftlog.ConsumerSettings
-	// Options apply to each subscription.
+	// Options apply to each subscription. With [raftlog.WithDrain], the end of a subscription waits for the messages that were received.
 	Options []raftlog.ConsumeOption
 
 	mu            sync.Mutex
@@ -92,7 +92,9 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	s.subscriptions.Go(func() {
 		defer close(messages)
 		defer stop()
-		handler := func(ctx context.Context, delivery raftlog.Delivery) error { return pass(ctx, delivery, messages) }
+		handler := func(handling context.Context, delivery raftlog.Delivery) error {
+			return pass(ctx, handling, delivery, messages)
+		}
 		if err := s.Client.Consume(ctx, s.ConsumerName(topic), s.settings(topic), handler, s.Options...); err != nil {
 			slog.Error("the subscription has ended", "topic", topic, "error", err)
 		}
@@ -103,8 +105,8 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	return messages, nil
 }
 
-// pass sends a message to the application, and waits for Ack or Nack.
-func pass(ctx context.Context, delivery raftlog.Delivery, messages chan<- *message.Message) error {
+// pass sends a message to the application, and waits for Ack or Nack. During a drain, ctx outlasts the subscription.
+func pass(subscription, ctx context.Context, delivery raftlog.Delivery, messages chan<- *message.Message) error {
 	m, err := messageOf(delivery)
 	if err != nil {
 		return raftlog.Park(err)
@@ -116,6 +118,8 @@ func pass(ctx context.Context, delivery raftlog.Delivery, messages chan<- *messa
 	case messages <- m:
 	case <-ctx.Done():
 		return ctx.Err()
+	case <-subscription.Done():
+		return subscription.Err()
 	}
 	select {
 	case <-m.Acked():

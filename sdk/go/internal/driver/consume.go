@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"strings"
 	"sync"
@@ -11,6 +13,9 @@ import (
 
 	raftlog "raftlog.io/sdk/go"
 )
+
+// blockTime is how long the handler of an operation with the data "block" takes.
+const blockTime = 300 * time.Millisecond
 
 // A handler waits until the test says how it ends.
 type handler struct {
@@ -26,7 +31,9 @@ var (
 )
 
 func (c call) consume(ctx context.Context) (object, error) {
-	client, err := raftlog.New(os.Args[1], raftlog.WithTimeout(2*time.Second))
+	var warnings lines
+	logger := raftlog.WithLogger(slog.New(slog.NewTextHandler(&warnings, nil)))
+	client, err := raftlog.New(cmp.Or(c.Address, os.Args[1]), raftlog.WithTimeout(2*time.Second), logger)
 	if err != nil {
 		return nil, err
 	}
@@ -35,12 +42,30 @@ func (c call) consume(ctx context.Context) (object, error) {
 	defer stop()
 	stops.Store(c.Worker, stop)
 	settings := raftlog.ConsumerSettings{
-		Start:        raftlog.StartFirst(),
-		Prefixes:     c.Prefixes,
-		LeaseTimeout: time.Duration(c.LeaseTimeoutMs) * time.Millisecond,
-		BackoffMax:   time.Millisecond,
+		Start:          raftlog.StartFirst(),
+		Prefixes:       c.Prefixes,
+		LeaseTimeout:   time.Duration(c.LeaseTimeoutMs) * time.Millisecond,
+		BackoffMax:     time.Millisecond,
+		Update:         c.Update,
+		AttemptTimeout: time.Duration(c.AttemptTimeoutMs) * time.Millisecond,
 	}
-	return object{}, client.Consume(ctx, c.Name, settings, c.handle, raftlog.WithConcurrency(c.Concurrency))
+	drain := raftlog.WithDrain(time.Duration(c.DrainMs) * time.Millisecond)
+	err = client.Consume(ctx, c.Name, settings, c.handle, raftlog.WithConcurrency(c.Concurrency), drain)
+	warnings.Lock()
+	defer warnings.Unlock()
+	return object{"warnings": warnings.all}, err
+}
+
+type lines struct {
+	sync.Mutex
+	all []string
+}
+
+func (l *lines) Write(line []byte) (int, error) {
+	l.Lock()
+	defer l.Unlock()
+	l.all = append(l.all, strings.TrimSuffix(string(line), "\n"))
+	return len(line), nil
 }
 
 func (c call) handle(ctx context.Context, d raftlog.Delivery) error {
@@ -48,6 +73,13 @@ func (c call) handle(ctx context.Context, d raftlog.Delivery) error {
 	number := lastHandler.Add(1)
 	handlers.Store(number, h)
 	deliveries <- object{"handler": number, "worker": c.Worker, "key": d.ID(), "attempt": d.Attempt, "index": d.Index, "subject": d.Subject, "data": string(d.Data)}
+	if string(d.Data) == "block" {
+		time.Sleep(blockTime)
+		return nil
+	}
+	if c.Stubborn {
+		ctx = context.WithoutCancel(ctx)
+	}
 	select {
 	case <-ctx.Done():
 		close(h.cancelled)

@@ -36,10 +36,13 @@ type call struct {
 	Count              int
 	Query              string
 
-	Name, Worker, Outcome string
-	Concurrency           int
-	LeaseTimeoutMs        int64 `json:"lease_timeout_ms"`
-	Handler               uint64
+	Name, Worker, Outcome, Address string
+	Update, Stubborn               bool
+	AttemptTimeoutMs               int64 `json:"attempt_timeout_ms"`
+	DrainMs                        int64 `json:"drain_ms"`
+	Concurrency                    int
+	LeaseTimeoutMs                 int64 `json:"lease_timeout_ms"`
+	Handler                        uint64
 }
 
 type object = map[string]any
