@@ -8,9 +8,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import logging.handlers
 import os
 import sys
 import threading
+import time
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from concurrent.futures import wait as wait_for_futures
@@ -19,6 +21,10 @@ from typing import Any, cast
 import raftlog
 
 Json = dict[str, Any]
+
+# How long the handler of an operation with the data "block" takes.
+BLOCK_TIME = 0.3
+WARNINGS_MAX = 1000
 
 
 class Threads:
@@ -106,6 +112,12 @@ class Workers:
             about = {"worker": call["worker"], "key": delivery.id, "attempt": delivery.attempt}
             self._deliveries.put_nowait({"handler": len(self._outcomes), **about, **view(delivery.operation)})
             self._outcomes.append(outcome)
+            if delivery.operation.data == b"block":
+                time.sleep(BLOCK_TIME)  # noqa: ASYNC251
+                return
+            while call.get("stubborn") and not outcome.done():
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.wait([outcome])
             said = await outcome
             errors = {"park": raftlog.ParkError(said), "delay": raftlog.RetryAfterError(86_400, said)}
             if said != "ack":
@@ -113,23 +125,33 @@ class Workers:
 
         def handle_on_thread(delivery: raftlog.Delivery) -> None:
             handling = asyncio.run_coroutine_threadsafe(handle(delivery), loop)
-            while not wait_for_futures([handling], 0.02).done and not delivery.cancelled.is_set():
-                pass
-            handling.cancel()
+            while not wait_for_futures([handling], 0.02).done:
+                if delivery.cancelled.is_set() and not call.get("stubborn"):
+                    handling.cancel()
+                    break
             handling.result()
 
         stop = self._stops[call["worker"]] = threading.Event()
         settings = raftlog.ConsumerSettings(
-            start="first", prefixes=call["prefixes"], lease_timeout=call["lease_timeout_ms"] / 1000, backoff_max=0.001
+            start="first",
+            prefixes=call["prefixes"],
+            update=call.get("update", False),
+            lease_timeout=call["lease_timeout_ms"] / 1000,
+            attempt_timeout=call.get("attempt_timeout_ms", 0) / 1000 or None,
+            backoff_max=0.001,
         )
-        named = {"concurrency": call["concurrency"], "stop": stop}
+        named = {"concurrency": call["concurrency"], "stop": stop, "drain": call.get("drain_ms", 0) / 1000}
+        address = call.get("address", sys.argv[-1])
+        warnings = logging.handlers.BufferingHandler(WARNINGS_MAX)
+        logger = logging.Logger("worker")
+        logger.addHandler(warnings)
         if "--blocking" in sys.argv:
-            with raftlog.Client(sys.argv[-1], timeout=2) as blocking:
+            with raftlog.Client(address, timeout=2, logger=logger) as blocking:
                 await asyncio.to_thread(blocking.consume, call["name"], settings, handle_on_thread, **named)
         else:
-            async with raftlog.AsyncClient(sys.argv[-1], timeout=2) as client:
+            async with raftlog.AsyncClient(address, timeout=2, logger=logger) as client:
                 await client.consume(call["name"], settings, handle, **named)
-        return {}
+        return {"warnings": [record.getMessage() for record in warnings.buffer]}
 
     async def call(self, client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
         match call["call"]:

@@ -110,7 +110,8 @@ class ClusterTests(unittest.TestCase):
                 wait_for_parked(2)
                 queue = client.list_queues("mailer")[0]
                 self.assertEqual((queue.subject, queue.error), ("mail/b", "no ?"))
-                self.assertEqual(client.drop_operations("mailer", [queue.index]), 1)
+                self.assertEqual(client.list_queues("mailer", failing=True), [])
+                self.assertEqual(client.drop_operations("mailer", [queue.index], force=True), 1)
                 self.assertEqual(client.retry_queues("mailer", "mail/c"), 1)
                 client.reset_consumer("mailer", datetime(2000, 1, 1, tzinfo=timezone.utc))
                 wait_for_parked(3)

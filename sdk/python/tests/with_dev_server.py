@@ -118,6 +118,16 @@ class Mistakes(unittest.TestCase):
             self.consume_async(handle)
         self.assertEqual(seen, [1, 2, 3, 4])
 
+    def test_a_cancelled_handler_has_not_ended_while_its_job_runs(self) -> None:
+        def job(delivery: raftlog.Delivery) -> None:
+            self.stop.set()
+            delivery.cancelled.wait()
+            self.server.client.get_consumer("mailer")
+
+        with ThreadPoolExecutor() as pool:
+            self.consume_async(lambda delivery: pool.submit(job, delivery))
+        self.assertEqual(self.server.client.list_queues("mailer"), [])
+
     def test_a_condition_without_its_subject_is_refused(self) -> None:
         with self.assertRaisesRegex(TypeError, "each subject"):
             self.server.client.append_all([raftlog.NewOperation("x", "orders/1")], conditions=0)  # type: ignore[arg-type]

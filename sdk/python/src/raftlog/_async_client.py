@@ -179,6 +179,7 @@ class AsyncClient:
         concurrency: int = 16,
         lease_operations: int = 64,
         stop: Stop | None = None,
+        drain: float = 0.0,
     ) -> None:
         """Declares a consumer, and calls `handler` for each of its operations, at least once.
 
@@ -187,14 +188,16 @@ class AsyncClient:
         `RetryAfterError`. The task of a handler is cancelled if its lease is lost.
 
         If the handler returns an awaitable or the future of an executor, the worker waits for that. A plain function
-        runs on the event loop, so it must not block. A function with `yield` is a `TypeError`.
+        runs on the event loop, and holds up all others while it blocks. A function with `yield` is a `TypeError`.
 
-        The call outlasts outages, about which it logs warnings. Once `stop` is set, or the call is cancelled, it
-        cancels the handlers, waits for them, and releases its leases. It raises an `Error` if the cluster refuses it,
-        as with `NO_SUCH_CONSUMER` after a deletion, `CONSUMER_DIFFERS` or `FORBIDDEN`.
+        Once `stop` is set, or the call is cancelled, no further operation begins. The handlers that run keep their
+        leases for `drain` seconds. Then the call cancels them, waits for them, and releases its leases.
+
+        It outlasts outages, and logs warnings about them, about failed handlers and about lost leases. It raises an
+        `Error` if the cluster refuses it, as with `NO_SUCH_CONSUMER`, `CONSUMER_DIFFERS` or `FORBIDDEN`.
         """
         declaration = _consumers.declaration(name, settings)
-        worker = Worker(self._shared, declaration, Tasks(handler), concurrency, lease_operations, stop)
+        worker = Worker(self._shared, declaration, Tasks(handler), concurrency, lease_operations, stop, drain)
         await worker.run(running_loop())
 
     async def declare_consumer(
@@ -217,19 +220,35 @@ class AsyncClient:
         """Deletes a consumer, which ends its workers."""
         await _consumers.delete(self._cluster(), name, self._shared.limit(timeout))
 
-    async def list_queues(self, name: str, *, timeout: float | None = None) -> list[Queue]:
-        """The open queues of a consumer, at most 10,000, by their next index."""
-        return await _consumers.queues(self._cluster(), name, self._shared.limit(timeout))
+    async def list_queues(self, name: str, *, failing: bool = False, timeout: float | None = None) -> list[Queue]:
+        """The open queues of a consumer, at most 10,000, by their next index.
+
+        With `failing`, those that are not parked, and have failed attempts or an error, or wait for a handler.
+        """
+        return await _consumers.queues(self._cluster(), name, self._shared.limit(timeout), failing=failing)
 
     async def retry_queues(
-        self, name: str, subjects: str | Iterable[str] | None = None, *, timeout: float | None = None
+        self,
+        name: str,
+        subjects: str | Iterable[str] | None = None,
+        *,
+        force: bool = False,
+        timeout: float | None = None,
     ) -> int:
-        """Resumes parked queues, and ends the backoff of others: those of `subjects`, or all. Returns their number."""
-        return await _consumers.retry(self._cluster(), name, subjects, self._shared.limit(timeout))
+        """Resumes parked queues, and ends the backoff of others: those of `subjects`, or all. Returns their number.
 
-    async def drop_operations(self, name: str, indexes: Iterable[int], *, timeout: float | None = None) -> int:
-        """Counts these operations as done, if each is the next of a queue that has failed. Returns their number."""
-        return await _consumers.drop(self._cluster(), name, indexes, self._shared.limit(timeout))
+        `force` also ends their running leases, as of a handler that hangs.
+        """
+        return await _consumers.retry(self._cluster(), name, subjects, self._shared.limit(timeout), force=force)
+
+    async def drop_operations(
+        self, name: str, indexes: Iterable[int], *, force: bool = False, timeout: float | None = None
+    ) -> int:
+        """Counts these operations as done, if each is the next of a queue that has failed. Returns their number.
+
+        `force` also drops an operation that is leased, and ends the lease.
+        """
+        return await _consumers.drop(self._cluster(), name, indexes, self._shared.limit(timeout), force=force)
 
     async def reset_consumer(self, name: str, start: Start, *, timeout: float | None = None) -> Consumer:
         """Sets a new start, as in `ConsumerSettings`, and forgets all queues and leases."""

@@ -210,13 +210,14 @@ class Client:
         concurrency: int = 16,
         lease_operations: int = 64,
         stop: Stop | None = None,
+        drain: float = 0.0,
     ) -> None:
         """Runs a worker of a consumer until `stop` is set or Ctrl-C, see `AsyncClient.consume`.
 
         Handlers run on up to `concurrency` threads. They are not interrupted: a slow one looks at `Delivery.cancelled`.
         """
         declaration = _consumers.declaration(name, settings)
-        worker = Worker(self._shared, declaration, Threads(handler), concurrency, lease_operations, stop)
+        worker = Worker(self._shared, declaration, Threads(handler), concurrency, lease_operations, stop, drain)
         try:
             self._run(lambda sender: worker.run(sender.cluster.loop), self._shared.limit(None), reads=True)
         except (KeyboardInterrupt, SystemExit):
@@ -244,22 +245,38 @@ class Client:
         limit = self._shared.limit(timeout)
         self._run(lambda sender: _consumers.delete(sender.cluster, name, limit), limit)
 
-    def list_queues(self, name: str, *, timeout: float | None = None) -> list[Queue]:
-        """The open queues of a consumer, at most 10,000, by their next index."""
+    def list_queues(self, name: str, *, failing: bool = False, timeout: float | None = None) -> list[Queue]:
+        """The open queues of a consumer, at most 10,000, by their next index.
+
+        With `failing`, those that are not parked, and have failed attempts or an error, or wait for a handler.
+        """
         limit = self._shared.limit(timeout)
-        return self._run(lambda sender: _consumers.queues(sender.cluster, name, limit), limit)
+        return self._run(lambda sender: _consumers.queues(sender.cluster, name, limit, failing=failing), limit)
 
     def retry_queues(
-        self, name: str, subjects: str | Iterable[str] | None = None, *, timeout: float | None = None
+        self,
+        name: str,
+        subjects: str | Iterable[str] | None = None,
+        *,
+        force: bool = False,
+        timeout: float | None = None,
     ) -> int:
-        """Resumes parked queues, and ends the backoff of others: those of `subjects`, or all. Returns their number."""
-        limit = self._shared.limit(timeout)
-        return self._run(lambda sender: _consumers.retry(sender.cluster, name, subjects, limit), limit)
+        """Resumes parked queues, and ends the backoff of others: those of `subjects`, or all. Returns their number.
 
-    def drop_operations(self, name: str, indexes: Iterable[int], *, timeout: float | None = None) -> int:
-        """Counts these operations as done, if each is the next of a queue that has failed. Returns their number."""
+        `force` also ends their running leases, as of a handler that hangs.
+        """
         limit = self._shared.limit(timeout)
-        return self._run(lambda sender: _consumers.drop(sender.cluster, name, indexes, limit), limit)
+        return self._run(lambda sender: _consumers.retry(sender.cluster, name, subjects, limit, force=force), limit)
+
+    def drop_operations(
+        self, name: str, indexes: Iterable[int], *, force: bool = False, timeout: float | None = None
+    ) -> int:
+        """Counts these operations as done, if each is the next of a queue that has failed. Returns their number.
+
+        `force` also drops an operation that is leased, and ends the lease.
+        """
+        limit = self._shared.limit(timeout)
+        return self._run(lambda sender: _consumers.drop(sender.cluster, name, indexes, limit, force=force), limit)
 
     def reset_consumer(self, name: str, start: Start, *, timeout: float | None = None) -> Consumer:
         """Sets a new start, as in `ConsumerSettings`, and forgets all queues and leases."""

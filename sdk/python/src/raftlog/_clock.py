@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import sys
 import time
+from typing import NamedTuple
 
 # Linux's CLOCK_REALTIME_COARSE, for which Python has no name. time-machine replaces only CLOCK_REALTIME.
 COARSE_WALL_CLOCK = 5
@@ -25,6 +26,20 @@ def wall_time() -> float:
         return claimed
     real = time.clock_gettime(COARSE_WALL_CLOCK if sys.platform == "linux" else time.CLOCK_REALTIME)
     return claimed if abs(claimed - real) < COARSE_ERROR_MAX else real
+
+
+class Moment(NamedTuple):
+    """A time on both clocks. Only the wall clock goes on while the machine is suspended."""
+
+    monotonic: float
+    wall: float
+
+    @staticmethod
+    def now() -> Moment:
+        return Moment(monotonic(), wall_time())
+
+    def since(self, earlier: Moment) -> float:
+        return max(self.monotonic - earlier.monotonic, self.wall - earlier.wall)
 
 
 def is_faked() -> bool:

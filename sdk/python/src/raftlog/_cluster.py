@@ -230,9 +230,11 @@ class Cluster:
     async def _too_old(self, connection: Connection, failure: Failure, level: int) -> Failure:
         """A node that does not know a call keeps its cluster below the feature level of that call."""
         with contextlib.suppress(Failure):
-            node = (await self.status(connection)).node
-            message = f"node {node} has a version without feature level {level}: upgrade all members"
-            return Failure(Kind.REFUSED, connection.address, message, "FEATURE_UNAVAILABLE")
+            status = await self.status(connection)
+            # If the node knows that level, a gateway has answered.
+            if status.feature_level_max < level:
+                message = f"node {status.node} has a version without feature level {level}: upgrade all members"
+                return Failure(Kind.REFUSED, connection.address, message, "FEATURE_UNAVAILABLE")
         return failure
 
     def failed(self, connection: Connection, failure: Failure) -> Failure:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import copy
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
@@ -11,10 +10,11 @@ from typing import Literal
 from google.protobuf.message import Message
 
 from ._cluster import Cluster, Response
+from ._connections import Connection
 from ._errors import Error, NoLongerHeldError, TimedOutError
-from ._loop import sleep
+from ._loop import Result, sleep
 from ._query import ATTEMPT_MIN, ATTEMPTS
-from ._retry import TIMED_OUT, Attempts, Failure
+from ._retry import PROMPT_RETRIES_MAX, TIMED_OUT, Attempts, Failure, Kind
 from ._types import to_micros
 from .v1 import consumers_pb2 as pb
 
@@ -33,6 +33,7 @@ ACTIONS = {
     "DropOperations": "drop the operations",
     "ResetConsumer": "reset the consumer",
 }
+CALLS_OF_RUNNING_WORKERS = {"Pull", "Acknowledge"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +48,11 @@ class ConsumerSettings:
     all_subjects: bool = False
     """Asks for that default. It removes the subjects and prefixes of an existing consumer, together with `update`."""
     update: bool = False
-    """Replaces subjects and prefixes from the position on. Without it, others fail with `CONSUMER_DIFFERS`."""
+    """Changes subjects and prefixes from the position on. Without it, others fail with `CONSUMER_DIFFERS`.
+
+    `declare_consumer` replaces them. `consume` adds its own at once, and the others are removed when no worker has had
+    them for ten minutes.
+    """
     order: Literal["subject", "log"] | None = None
     """Whether each subject is a queue, which is the default, or the whole log. It cannot be changed later."""
     lease_timeout: float | None = None
@@ -59,6 +64,11 @@ class ConsumerSettings:
     """Parks a queue after this many failed attempts of one operation. The default, 0, means no limit."""
     owner: str | None = None
     """The client that may use the consumer, as in `Operation.submitter`: by default its creator."""
+    attempt_timeout: float | None = None
+    """Fails an attempt whose handler takes longer, when its lease is next extended. The default, 0, means no limit.
+
+    A cluster below feature level 5 refuses a limit with `FEATURE_UNAVAILABLE`.
+    """
 
 
 def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequest:
@@ -71,6 +81,10 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
     is_given = settings.subjects is not None or settings.prefixes is not None
     if is_given and not selection.subjects and not selection.prefixes:
         raise ValueError("subjects and prefixes are empty: give at least one, or all_subjects=True")
+    # A short limit must not become 0, which would remove it.
+    attempt_timeout = milliseconds(settings.attempt_timeout)
+    if settings.attempt_timeout and not attempt_timeout:
+        attempt_timeout = 1
     message = pb.ConsumerSettings(
         filter=selection if is_given or settings.all_subjects else None,
         order=ORDERS[settings.order],
@@ -80,6 +94,7 @@ def declaration(name: str, settings: ConsumerSettings) -> pb.DeclareConsumerRequ
         backoff_max_milliseconds=milliseconds(settings.backoff_max),
         max_attempts=settings.max_attempts,
         owner=settings.owner,
+        attempt_timeout_milliseconds=attempt_timeout,
     )
     return pb.DeclareConsumerRequest(name=name, settings=message, update=settings.update)
 
@@ -101,26 +116,40 @@ def _start(start: Start) -> pb.ConsumerStart:
 async def call(cluster: Cluster, request: Message, response: type[Response], timeout: float) -> Response:
     """Makes the call that takes this type of request."""
     method = request.DESCRIPTOR.name.removesuffix("Request")
-    attempts = Attempts(cluster.count)
-    best = None
     was_lost = False
-    deadline = cluster.loop.time() + timeout
-    wait = request.wait_milliseconds / 1000 if isinstance(request, pb.PullRequest) else 0
-    while True:
+
+    async def attempt(connection: Connection, remaining: float) -> Response:
+        nonlocal was_lost
+        limit = min(remaining, max(remaining / ATTEMPTS, ATTEMPT_MIN))
         try:
-            connection = await cluster.connect(deadline - cluster.loop.time())
-            remaining = deadline - cluster.loop.time()
-            if isinstance(request, pb.PullRequest):
-                # A repeated pull waits only for the rest of its time, or its leases could arrive after the deadline.
-                request = copy.copy(request)
-                request.wait_milliseconds = round(max(wait - (timeout - remaining), 0) * 1000)
-            limit = remaining if method == "Pull" else min(remaining, max(remaining / ATTEMPTS, ATTEMPT_MIN))
             return await cluster.call(connection, method, request, response, limit, service="Consumers")
         except Failure as failure:
             if was_lost and method == "DeleteConsumer" and failure.reason == "NO_SUCH_CONSUMER":
                 # The attempt without an answer has deleted it.
                 return response()
             was_lost |= failure.may_have_appended
+            raise
+
+    return await repeat(cluster, method, timeout, attempt)
+
+
+async def repeat(
+    cluster: Cluster, method: str, timeout: float, attempt: Callable[[Connection, float], Awaitable[Result]]
+) -> Result:
+    """Makes attempts of a call. Each gets the time that remains."""
+    attempts = Attempts(cluster.count, PROMPT_RETRIES_MAX)
+    best = None
+    deadline = cluster.loop.time() + timeout
+    while True:
+        try:
+            connection = await cluster.connect(deadline - cluster.loop.time())
+            return await attempt(connection, deadline - cluster.loop.time())
+        except Failure as failure:
+            if failure.is_denied_by_proxy and method in CALLS_OF_RUNNING_WORKERS:
+                # A gateway denies every request while its authorizer is down.
+                failure.kind = Kind.RETRY
+                failure.reason = ""
+                cluster.leave(failure.address)
             delay = attempts.delay_after(failure)
             if delay is None:
                 error = NoLongerHeldError if failure.reason == "OUT_OF_RANGE" else Error
@@ -132,7 +161,12 @@ async def call(cluster: Cluster, request: Message, response: type[Response], tim
 
 
 async def declare(cluster: Cluster, request: pb.DeclareConsumerRequest, timeout: float) -> pb.Consumer:
-    return (await call(cluster, request, pb.DeclareConsumerResponse, timeout)).consumer
+    consumer = (await call(cluster, request, pb.DeclareConsumerResponse, timeout)).consumer
+    # Version 0.3.0 drops the setting without a word.
+    if request.settings.attempt_timeout_milliseconds not in (0, consumer.settings.attempt_timeout_milliseconds):
+        problem = "the cluster has not taken attempt_timeout: upgrade all members, or leave it out"
+        raise Error(f"cannot declare the consumer: {problem}", "FEATURE_UNAVAILABLE")
+    return consumer
 
 
 async def get(cluster: Cluster, name: str, timeout: float) -> pb.Consumer:
@@ -147,25 +181,32 @@ async def delete(cluster: Cluster, name: str, timeout: float) -> None:
     await call(cluster, pb.DeleteConsumerRequest(name=name), pb.DeleteConsumerResponse, timeout)
 
 
-async def queues(cluster: Cluster, name: str, timeout: float) -> list[pb.Queue]:
-    request = pb.ListQueuesRequest(name=name)
+async def queues(cluster: Cluster, name: str, timeout: float, *, failing: bool) -> list[pb.Queue]:
+    request = pb.ListQueuesRequest(name=name, failing=failing)
     deadline = cluster.loop.time() + timeout
     found: list[pb.Queue] = []
     while True:
         page = await call(cluster, request, pb.ListQueuesResponse, deadline - cluster.loop.time())
         found.extend(page.queues)
         if not page.more or not page.queues:
-            return found
+            # Version 0.3.0 lists all.
+            return [queue for queue in found if not failing or _is_failing(queue)]
         request.after_index = found[-1].index
 
 
-async def retry(cluster: Cluster, name: str, subjects: str | Iterable[str] | None, timeout: float) -> int:
-    request = pb.RetryQueuesRequest(name=name, subjects=_texts(subjects), all=subjects is None)
+def _is_failing(queue: pb.Queue) -> bool:
+    return queue.state != pb.QUEUE_STATE_PARKED and bool(queue.attempts or queue.error or queue.waits_for)
+
+
+async def retry(
+    cluster: Cluster, name: str, subjects: str | Iterable[str] | None, timeout: float, *, force: bool
+) -> int:
+    request = pb.RetryQueuesRequest(name=name, subjects=_texts(subjects), all=subjects is None, force=force)
     return (await call(cluster, request, pb.RetryQueuesResponse, timeout)).queues
 
 
-async def drop(cluster: Cluster, name: str, indexes: Iterable[int], timeout: float) -> int:
-    request = pb.DropOperationsRequest(name=name, indexes=indexes)
+async def drop(cluster: Cluster, name: str, indexes: Iterable[int], timeout: float, *, force: bool) -> int:
+    request = pb.DropOperationsRequest(name=name, indexes=indexes, force=force)
     return (await call(cluster, request, pb.DropOperationsResponse, timeout)).queues
 
 

@@ -5,20 +5,21 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
-from ._clock import monotonic
-from ._logger import Logger
+from ._clock import Moment, monotonic
 from ._loop import Loop, post
+from ._pace import EXTENSIONS_PER_TIMEOUT, LEASE_USE_MAX
 from ._plain_channel import Worker as Thread
+from ._turns import Turns
 from ._types import Operation, to_operation
 from .v1 import consumers_pb2 as pb
 
-# After this time, a worker gives the rest of a lease back. So other queues get a slot, and a crash repeats little.
-LEASE_USE_MAX = 1.0
+# A handler is cancelled after this part of the timeout without an extension. The rest is its time to stop.
+CANCEL_AT_PART_OF_TIMEOUT = 0.9
 # The cluster refuses a whole request for one longer delay, and keeps no more of an error.
 DELAY_MAX = 3600.0
 ERROR_BYTES_MAX = 1024
@@ -34,7 +35,7 @@ class Delivery:
     attempt: int
     """1, and one more for each failure. An operation can also come again as attempt 1, as after a change of leader."""
     cancelled: threading.Event = field(default_factory=threading.Event, compare=False, repr=False)
-    """Set when the worker stops or the lease is lost. A handler that then gives up has to raise an exception.
+    """Set when the lease is lost, or `drain` has passed after the stop. A handler that then gives up has to raise.
 
     In a pickled copy, as in a process pool, it stays as it was when the copy was made.
     """
@@ -102,66 +103,100 @@ def _check_result(result: object) -> None:
 
 
 class Lease:
-    """Its handler sets `done_through`, and `ack` and `mistake` before it ends. All else belongs to the worker."""
+    """Its handler calls `next`, `succeed` and `fail`, and sets `waits_since`. All else belongs to the worker."""
 
-    def __init__(self, consumer: str, leased: pb.Lease, now: float, logger: Logger) -> None:
-        self._logger = logger
-        self._consumer = consumer
+    def __init__(self, leased: pb.Lease, timeout: float, sent: Moment, is_stopping: Callable[[], bool]) -> None:
         self._leased = leased
+        self._is_stopping = is_stopping
         self.subject = leased.subject
         self.token = leased.token
+        self.timeout = timeout
+        # The earliest time at which its timeout can last have begun: when the pull or the extension was sent.
+        self.renewed = sent
+        # The pull may only have waited. But the link may also be slow, or the process was suspended with the answer in
+        # its socket. So the handler waits for an extension.
+        self.is_unconfirmed = self.needs_extension(Moment.now())
+        self.is_lost = False
+        # When its first operation began, and when its next began to wait for a turn of the loop.
+        self.began: float | None = None
+        self.waits_since: float | None = None
+        # The numbers of its operations.
+        self.done = 0
+        self.left = len(leased.operations)
         self.done_through = 0
         self.ack = pb.Acknowledgement(token=leased.token, action=pb.LEASE_ACTION_RELEASE)
-        self.mistake: HandlerTypeError | None = None
-        # When its timeout last began; None once it is lost.
-        self.renewed: float | None = now
+        self.error: BaseException | None = None
         self.cancelled = threading.Event()
         self.task: asyncio.Future[None] | None = None
+
+    def needs_extension(self, now: Moment) -> bool:
+        return now.since(self.renewed) >= self.timeout / EXTENSIONS_PER_TIMEOUT
+
+    @property
+    def age_max(self) -> float:
+        """The age at which another worker may soon get its operations."""
+        return CANCEL_AT_PART_OF_TIMEOUT * self.timeout
 
     def cancel(self) -> None:
         if self.task is not None and not self.cancelled.is_set():
             self.task.cancel()
         self.cancelled.set()
 
-    def lose(self) -> None:
-        self.renewed = None
-        self.cancel()
+    def is_used_up(self) -> bool:
+        return not self.left or (self.began is not None and monotonic() - self.began >= LEASE_USE_MAX)
 
-    def deliveries(self) -> Iterator[Delivery]:
-        """Each operation counts as done when the next is asked for."""
-        began = monotonic()
-        attempt = self._leased.attempt
-        for logged in self._leased.operations:
-            if self.cancelled.is_set() or monotonic() - began >= LEASE_USE_MAX:
-                return
-            yield Delivery(to_operation(logged), attempt, self.cancelled)
-            self.done_through = logged.index
-            attempt = 1
-        self.ack.action = pb.LEASE_ACTION_ACK
+    def next(self) -> Delivery | None:
+        """The operation that may begin now."""
+        now = Moment.now()
+        # The process may have been suspended, and the worker may not have looked at the time since.
+        if self.is_used_up() or now.since(self.renewed) >= self.age_max:
+            return None
+        if self.cancelled.is_set() or self._is_stopping():
+            return None
+        if self.began is None:
+            self.began = now.monotonic
+        attempt = 1 if self.done else self._leased.attempt
+        return Delivery(to_operation(self._leased.operations[self.done]), attempt, self.cancelled)
+
+    def succeed(self) -> None:
+        self.done_through = self._leased.operations[self.done].index
+        self.done += 1
+        self.left -= 1
+        if not self.left:
+            self.ack.action = pb.LEASE_ACTION_ACK
 
     def fail(self, error: BaseException) -> None:
         if isinstance(error, HandlerTypeError):
-            self.mistake = error
+            self.error = error
             return
         is_chosen = isinstance(error, ParkError | RetryAfterError)
-        if self.cancelled.is_set() and not is_chosen:
+        # The end of `asyncio.run` cancels the handlers, also during the drain.
+        is_cancelled = self.cancelled.is_set() or (isinstance(error, asyncio.CancelledError) and self._is_stopping())
+        if is_cancelled and not is_chosen:
             return
+        self.error = error
         self.ack.action = pb.LEASE_ACTION_PARK if isinstance(error, ParkError) else pb.LEASE_ACTION_NACK
         if isinstance(error, RetryAfterError):
             self.ack.delay_milliseconds = error.delay_milliseconds
         text = str(error) if is_chosen else f"{type(error).__name__}: {error}"
         self.ack.error = text.encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore")
-        if not is_chosen:
-            self._logger.warning(
-                "a handler of consumer %s has failed at %r", self._consumer, self.subject, exc_info=error
-            )
 
 
 class Handlers(Protocol):
-    def start(self, loop: Loop, lease: Lease, ended: Callable[[], None]) -> None:
+    def start(self, loop: Loop, turns: Turns, lease: Lease, ended: Callable[[], None]) -> None:
         """Handles a lease, and then calls `ended` on the loop."""
 
     def close(self) -> None: ...
+
+
+async def _result_of(job: Future[object]) -> object:
+    """A job that has begun cannot be cancelled. Its handler has not ended until it has."""
+    result = asyncio.wrap_future(job)
+    try:
+        return await asyncio.shield(result)
+    except asyncio.CancelledError:
+        job.cancel()
+        return await result
 
 
 class Tasks:
@@ -169,23 +204,27 @@ class Tasks:
         _check_handler(handler)
         self._handler = handler
 
-    def start(self, loop: Loop, lease: Lease, ended: Callable[[], None]) -> None:
-        lease.task = loop.create_task(self._handle(lease))
+    def start(self, loop: Loop, turns: Turns, lease: Lease, ended: Callable[[], None]) -> None:
+        lease.task = loop.create_task(self._handle(turns, lease))
         lease.task.add_done_callback(lambda _: ended())
 
-    async def _handle(self, lease: Lease) -> None:
+    async def _handle(self, turns: Turns, lease: Lease) -> None:
         try:
-            for delivery in lease.deliveries():
-                # Otherwise a handler that never waits would keep the worker from extending its leases.
-                await asyncio.sleep(0)
+            while not lease.is_used_up():
+                lease.waits_since = monotonic()
+                await turns.take()
+                lease.waits_since = None
+                if not (delivery := lease.next()):
+                    return
                 await self._call(delivery)
+                lease.succeed()
         except (Exception, asyncio.CancelledError) as error:
             lease.fail(error)
 
     async def _call(self, delivery: Delivery) -> None:
         result = self._handler(delivery)
         if isinstance(result, Future):
-            result = asyncio.wrap_future(result)
+            result = await _result_of(result)
         if inspect.isawaitable(result):
             result = await result
         # An async function has returned the call of another without `await`.
@@ -206,13 +245,14 @@ class Threads:
         self._idle: list[Thread] = []
         self._is_closed = False
 
-    def start(self, loop: Loop, lease: Lease, ended: Callable[[], None]) -> None:
+    def start(self, loop: Loop, turns: Turns, lease: Lease, ended: Callable[[], None]) -> None:
         thread = self._idle.pop() if self._idle else Thread()
 
         def job() -> None:
             try:
-                for delivery in lease.deliveries():
+                while delivery := lease.next():
                     self._call(delivery)
+                    lease.succeed()
             except BaseException as error:
                 lease.fail(error)
             finally:

@@ -17,6 +17,11 @@ from ._types import one_line
 TIMED_OUT = "TIMED_OUT"
 FIRST_DELAY = 0.02
 DELAY_MAX = 0.4
+# A planned change of leader takes a moment, in which deliveries pause. So for about two seconds, the delay of a call
+# about consumers does not grow.
+PROMPT_DELAY = 0.05
+PROMPT_RETRIES_MAX = 60
+PROMPT_REASONS = {"NO_LEADER", "NO_REPLICATOR"}
 
 
 class Kind(enum.Enum):
@@ -81,6 +86,8 @@ class Failure(Exception):
     metadata: Mapping[str, str] = field(default_factory=dict)
     first_index: int = 0
     """Where the operations are committed all the same; 0 if unknown."""
+    is_denied_by_proxy: bool = False
+    """The reason comes from the code of a denial, because the answer has none of the cluster."""
 
     def __str__(self) -> str:
         reason = f" [{one_line(self.reason)}]" if self.reason and self.reason not in self.message else ""
@@ -104,7 +111,8 @@ def failure_of(address: str, status: Status) -> Failure:
         kind = Kind.NOT_A_NODE
     else:
         kind = Kind.REPEAT if code in TRANSIENT else Kind.UNKNOWN
-    return Failure(kind, address, status.message, reason, dict(info.metadata))
+    is_denied_by_proxy = code in DENIALS and not info.reason
+    return Failure(kind, address, status.message, reason, dict(info.metadata), is_denied_by_proxy=is_denied_by_proxy)
 
 
 def unexpected(kind: Kind, address: str, error: BaseException) -> Failure:
@@ -128,7 +136,8 @@ def _error_info(encoded: bytes) -> _status_pb2.ErrorInfo:
 class Attempts:
     """The failed attempts of a call that can use any of several addresses."""
 
-    def __init__(self, addresses: int) -> None:
+    def __init__(self, addresses: int, prompt_retries: int = 0) -> None:
+        self._prompt_retries = prompt_retries
         self._addresses = addresses
         self._unreached = 0
         self._not_nodes = 0
@@ -143,8 +152,12 @@ class Attempts:
             self._unreached += 1
             if self._unreached % self._addresses:
                 return 0
-        delay = self._delay
-        self._delay = min(2 * self._delay, DELAY_MAX)
+        if self._prompt_retries and failure.reason in PROMPT_REASONS:
+            self._prompt_retries -= 1
+            delay = PROMPT_DELAY
+        else:
+            delay = self._delay
+            self._delay = min(2 * self._delay, DELAY_MAX)
         return _JITTER.uniform(delay / 2, delay)
 
 

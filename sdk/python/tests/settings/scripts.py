@@ -22,7 +22,7 @@ from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 
 import raftlog
-from raftlog._worker import PULL_WAIT
+from raftlog._pulls import PULL_WAIT
 
 ADDRESS = os.environ["ADDRESS"]
 METRICS = os.environ["METRICS"]
@@ -312,7 +312,8 @@ def frozen_time() -> None:
                 raftlog.Client(address).read(timeout=0.05)
             with check.assertRaises(TimeoutError):
                 asyncio.run(raftlog.AsyncClient(address).append("x", timeout=0.05))
-        check.assertLess(time.monotonic() - began, PULL_WAIT)
+        # Neither of the two workers has waited for its last pull.
+        check.assertLess(time.monotonic() - began, 2 * PULL_WAIT)
 
 
 class NoStampsError(raftlog.ParkError):

@@ -1,0 +1,59 @@
+"""The parts of a worker that need no cluster."""
+
+import logging
+import unittest
+from unittest import mock
+
+from raftlog._logger import LINES_PER_PERIOD, PERIOD, LimitedLog
+from raftlog._pace import ANSWER_BYTES_AT_FIRST, ANSWER_BYTES_MAX, Pace, Transfer
+from raftlog._pulls import worker_name
+from raftlog._retry import DELAY_MAX, PROMPT_DELAY, PROMPT_RETRIES_MAX, Attempts, Failure, Kind
+
+
+class WorkerTests(unittest.TestCase):
+    def test_the_name_is_short_and_printable(self) -> None:
+        with mock.patch("socket.gethostname", return_value="bü ro\n" * 20):
+            self.assertRegex(worker_name(), "^b__ro_[!-~]{58}$")
+
+    def test_leases_fit_the_speed_of_handlers(self) -> None:
+        pace = Pace(64)
+        for done, left, took, operations in [
+            (1, 0, 0.001, 2),
+            (2, 0, 0.001, 16),
+            (16, 0, 0.001, 64),
+            (1, 0, 60, 64),
+            (10, 54, 1.05, 10),
+            (1, 9, 1.05, 1),
+            (1, 0, 1.05, 1),
+            (1, 0, 0, 8),
+        ]:
+            pace.ended(done, left, took)
+            self.assertEqual(pace.operations, operations)
+
+    def test_answers_fit_the_speed_of_the_link(self) -> None:
+        link = Transfer()
+        link.answered(100, 10, 60)
+        link.unanswered(5, 10)
+        self.assertEqual((link.bytes, link.slack), (ANSWER_BYTES_AT_FIRST, 0))
+        for _ in range(3):
+            link.answered(link.bytes, 0.001, 60)
+        self.assertEqual(link.bytes, ANSWER_BYTES_MAX)
+        link.unanswered(15, 10)
+        self.assertEqual((link.bytes, link.slack), (1 << 20, 30))
+        link.answered(1 << 20, 16, 60)
+        self.assertEqual((link.bytes, link.slack), (128 << 10, 32))
+
+    def test_retries_at_a_change_of_leader_stay_prompt_for_a_while(self) -> None:
+        attempts = Attempts(3, PROMPT_RETRIES_MAX)
+        failure = Failure(Kind.RETRY, "a:1", "", "NO_LEADER")
+        delays = [attempts.delay_after(failure) or 0 for _ in range(PROMPT_RETRIES_MAX + 10)]
+        self.assertLessEqual(max(delays[:PROMPT_RETRIES_MAX]), PROMPT_DELAY)
+        self.assertGreaterEqual(delays[-1], DELAY_MAX / 2)
+
+    def test_lines_beyond_the_limit_are_counted(self) -> None:
+        log = LimitedLog(logging.getLogger("shop"))
+        with self.assertLogs("shop") as logged:
+            for now in [*[0] * (LINES_PER_PERIOD + 3), PERIOD]:
+                with mock.patch("raftlog._logger.monotonic", return_value=now):
+                    log.warn("lost %s", "a")
+        self.assertEqual(logged.output[LINES_PER_PERIOD:], ["WARNING:shop:lost a (3 such lines were omitted)"])
