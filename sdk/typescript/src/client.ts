@@ -43,10 +43,10 @@ export class Client {
    * Declares a consumer, and calls the handler for each of its operations, at least once: in order within each subject, and for several
    * subjects at a time. All workers of a consumer share its operations.
    *
-   * It outlasts outages. When `signal` is aborted, it waits for the handlers, releases its leases, and returns. It throws if the cluster
-   * refuses it, as with `NO_SUCH_CONSUMER` after a deletion.
+   * It outlasts outages. When `signal` is aborted, it waits for the handlers, cancels them after `drain`, releases its leases, and
+   * returns. It throws if the cluster refuses it, as with `NO_SUCH_CONSUMER` after a deletion.
    */
   consume(name: string, settings: ConsumerSettings, handler: Handler, options: ConsumeOptions = {}): Promise<void> {
-    return new Worker(this.#cluster, name, handler).run(settings, options);
+    return new Worker(this.#cluster, name, handler, options).run(settings);
   }
 }

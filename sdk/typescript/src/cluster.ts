@@ -14,7 +14,7 @@ export interface ClientOptions {
   timeout?: number;
   /** A token for each request, or a function that returns the current one. It needs `https://`. */
   token?: string | (() => string | Promise<string>);
-  /** Gets warnings about outages and failed handlers. The default is `console`. */
+  /** Gets warnings about outages, failed handlers and lost leases. The default is `console`. */
   logger?: Logger;
   /** Replaces the global `fetch`, for example to send cookies or a client certificate. */
   fetch?: (url: string, init: RequestInit) => Promise<Response>;
@@ -167,8 +167,7 @@ export class Cluster {
     check: (answer: Answer) => boolean,
     attempts = new Attempts(this),
   ): Promise<Answer> {
-    const wait = request.wait ?? 0;
-    const deadline = now() + timeout + wait;
+    const deadline = now() + timeout + (request.wait ?? 0);
     const lastStart = deadline - Math.min(ATTEMPT_MIN, timeout / ATTEMPT_MIN_DIVISOR);
     let delay = attempts.heldFor();
     let attemptLimit = FIRST_ATTEMPT_LIMIT;
@@ -176,10 +175,11 @@ export class Cluster {
       if (delay > 0) await sleep(delay, signal);
       if (signal?.aborted) break;
       const address = attempts.nextAddress();
-      const limit = new Limit(signal).set(Math.min(attemptLimit + wait, deadline - now()));
+      const attempt = attempts.prepare(request);
+      const limit = new Limit(signal).set(Math.min(attemptLimit + (attempt.wait ?? 0), deadline - now()));
       let failure: Failure;
       try {
-        const answer = (await (await this.send(address, request, limit.signal)).json()) as Answer;
+        const answer = (await (await this.send(address, attempt, limit.signal)).json()) as Answer;
         if (check(answer)) return answer;
         failure = new Failure(`${address}: the answer is not that of a node`, "");
       } catch (error) {
@@ -232,6 +232,11 @@ export class Attempts {
     const time = Math.max(this.#firstRelease(), now());
     while ((this.heldUntil.get(this.cluster.address) ?? 0) > time) this.cluster.leave(this.cluster.address);
     return this.cluster.address;
+  }
+
+  /** The request of the attempt that begins now. */
+  prepare(request: Request): Request {
+    return request;
   }
 
   /** Returns the milliseconds until the next attempt, or throws if there is none. */

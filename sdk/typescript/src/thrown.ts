@@ -4,6 +4,12 @@ import { ParkError, RetryAfterError } from "./errors.js";
 
 /** Causes can form a cycle. */
 const CAUSES_MAX = 8;
+const LINE_LENGTH_MAX = 400;
+
+/** Makes foreign text safe for a log or a terminal. */
+export function oneLine(text: string): string {
+  return text.slice(0, LINE_LENGTH_MAX).replace(/[\p{Cc}\u2028-\u202e\u2066-\u2069]+/gu, " ");
+}
 
 function withCauses(thrown: unknown, show: (error: unknown) => string): string[] {
   const texts: string[] = [];
@@ -27,8 +33,10 @@ export function describe(thrown: unknown): string {
 
 function withStack(error: unknown): string {
   const { stack = "" } = Object(error) as Error;
-  // Only some engines begin a stack with the text of its error.
-  return stack.startsWith(String(error)) ? stack : `${String(error)}\n${stack}`.trimEnd();
+  const text = String(error);
+  // Only some engines begin a stack with the text of its error. If that has changed since, the stack has the earlier text.
+  const frames = (stack.startsWith(text) ? stack.slice(text.length) : stack).split("\n").map((line) => oneLine(line).trim());
+  return [oneLine(text), ...frames.filter(Boolean)].join("\n    ");
 }
 
 /** For the log. The stacks are part of the text, because loggers differ in how they take an error. */

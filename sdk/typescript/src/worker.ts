@@ -2,11 +2,16 @@
 // takes a slot until its acknowledgement is in a request, so a worker that cannot acknowledge stops pulling.
 
 import * as clock from "./clock.js";
-import { aborted, Attempts, type Cluster, DELAY_MAX, Limit, type Request, sleep } from "./cluster.js";
+import { aborted, type Cluster, Limit } from "./cluster.js";
+import { Consumer, duration, HOUR } from "./consumer.js";
 import { ParkError, RaftlogError, RetryAfterError } from "./errors.js";
-import { fromWire, type Operation, type WireOperation } from "./operation.js";
+import { fromWire, type Operation } from "./operation.js";
+import { EXTENSIONS_PER_TIMEOUT, LEASE_USE_MAX, Pace } from "./pace.js";
+import { type Leased, Pulls } from "./pulls.js";
 import { checkFilter, type Filter } from "./read.js";
-import { describe, trace } from "./thrown.js";
+import { describe, oneLine, trace } from "./thrown.js";
+import { Turns } from "./turns.js";
+import { Warnings } from "./warnings.js";
 
 /** Durations are in milliseconds. If the consumer exists, `start` is ignored, and omitted settings stay. */
 export interface ConsumerSettings extends Filter {
@@ -18,17 +23,21 @@ export interface ConsumerSettings extends Filter {
   backoffMax?: number;
   /** Park a queue after so many failed attempts; 0 means no limit. */
   maxAttempts?: number;
-  /** Allows another filter than the consumer has. */
+  /** Fail an attempt whose handler takes longer, when its lease is next extended; 0 means no limit. It needs feature level 5. */
+  attemptTimeout?: number;
+  /** Allows another filter than the consumer has. Its entries are added at once, and others are removed when no worker has had them for ten minutes. */
   update?: boolean;
 }
 
 export interface ConsumeOptions {
   /** How many queues are handled at a time; by default 16. */
   concurrency?: number;
-  /** The most operations in a lease; by default 64. */
+  /** The most operations in a lease; by default 64. A worker asks for fewer at first, and while its handlers are slow. */
   leaseOperations?: number;
   /** Stops the worker. */
   signal?: AbortSignal;
+  /** After the stop, the handlers that run keep their leases for so many milliseconds, and no other begins. By default 0. */
+  drain?: number;
 }
 
 export interface Delivery {
@@ -37,19 +46,12 @@ export interface Delivery {
   id: string;
   /** 1, and one more for each failure. An operation can also come again as attempt 1, as after a change of leader. */
   attempt: number;
-  /** Aborted when the worker stops or the lease is lost. A handler that then gives up has to throw. */
+  /** Aborted when the lease is lost, or `drain` has passed after the stop. A handler that then gives up has to throw. */
   signal: AbortSignal;
 }
 
 /** A handler that returns has acknowledged its operation. One that throws gets it again, except after a `ParkError`. */
 export type Handler = (delivery: Delivery) => unknown;
-
-interface Leased {
-  token: string;
-  subject: string;
-  attempt: number;
-  operations: (WireOperation & { id: string })[];
-}
 
 interface Ack {
   token: string;
@@ -59,97 +61,106 @@ interface Ack {
   error?: string;
 }
 
+type End = Omit<Ack, "token" | "done_through">;
+
 interface Lease extends Leased {
   doneThrough: number;
-  /** When its timeout last began; undefined once it is lost. */
-  renewed: number | undefined;
+  isLost: boolean;
+  /** Set while the lease may have expired on its way. Its handler waits for an extension, which aborts this. */
+  confirmation: AbortController | undefined;
+  /** When its first operation began, and when its next began to wait for a turn of the loop. */
+  began?: number;
+  waitsSince?: number | undefined;
   cancel: AbortController;
   /** Settles when its handler has ended. */
   handled?: Promise<void>;
 }
 
 const COUNT_MAX = 1_024;
-const PULL_WAIT = 20_000;
-/** A lease is extended this many times within its timeout, so that one lost extension does not end it. */
-const EXTENSIONS_PER_TIMEOUT = 3;
 /** A handler is cancelled after this part of the timeout without an extension. The rest is its time to stop. */
 const CANCEL_AT_PART_OF_TIMEOUT = 0.9;
 /** The interval at which a worker with leases checks their timeouts. */
 const TICK = 100;
-/** After this time, a worker gives the rest of a lease back. So other queues get a slot, and a crash repeats little. */
-const LEASE_USE_MAX = 1_000;
-/** At a stop, the last pull stays open this long. Its answer may be on its way, and those leases would have to expire. */
+/** Version 0.3.0 has no closing pull. So at a stop, the last pull stays open this long: its answer may be on its way. */
 const LAST_PULL_WAIT = 250;
 const LAST_ACKS_WAIT = 5_000;
-/** The cluster refuses a whole request for one longer delay, and keeps no more of an error. */
-const HOUR = 3_600_000;
+/** The cluster keeps no more of an error. */
 const ERROR_BYTES_MAX = 1_024;
-const UNITS: Record<string, number> = { ms: 1, s: 1_000, m: 60_000, h: HOUR };
 const NOT_A_GENERATOR = "the handler makes a generator, whose code would never run: remove its * and its yield";
-const FINAL_REASONS = [
-  "NO_SUCH_CONSUMER",
-  "CONSUMER_DIFFERS",
-  "TOO_MANY_CONSUMERS",
-  "FORBIDDEN",
-  "UNAUTHENTICATED",
-  "INVALID_REQUEST",
-  "FEATURE_UNAVAILABLE",
-];
-
-function duration(milliseconds: number | undefined): string | undefined {
-  return milliseconds === undefined ? undefined : `${Math.round(milliseconds)}ms`;
-}
-
-function lose(lease: Lease): void {
-  lease.renewed = undefined;
-  lease.cancel.abort();
-}
 
 /** Whether it is a generator, or a function that makes one. */
 function isGenerator(value: unknown): boolean {
   return /^\[object (Async)?Generator(Function)?]$/.test(Object.prototype.toString.call(value));
 }
 
+function quote(subject: string): string {
+  return JSON.stringify(oneLine(subject));
+}
+
+function needsExtension({ renewed, timeout }: Leased, now: clock.Moment): boolean {
+  return clock.between(renewed, now) >= timeout / EXTENSIONS_PER_TIMEOUT;
+}
+
+function confirm(lease: Lease): void {
+  lease.confirmation?.abort();
+  lease.confirmation = undefined;
+}
+
 export class Worker {
+  readonly #consumer: Consumer;
+  readonly #concurrency: number;
+  readonly #drain: number;
+  readonly #pace: Pace;
+  readonly #turns = new Turns((limit) => this.#report(limit));
+  readonly #failedHandlers: Warnings;
+  readonly #lostLeases: Warnings;
   readonly #leases = new Set<Lease>();
   /** The latest lease of each queue. */
   readonly #latest = new Map<string, Lease>();
-  readonly #ended: Ack[] = [];
+  /** A lost lease gets here only when its handler has returned: until its token is answered, the cluster keeps the queue from this worker. */
+  readonly #ended: { lease: Lease; end: End }[] = [];
   /** Ends the requests in flight. */
   readonly #closed = new AbortController();
-  #leaseTimeout = 0;
+  #attemptTimeout = Infinity;
   #isPulling = false;
   #isAcknowledging = false;
-  #isStopping = false;
+  #closingPull: "due" | "in flight" | "over" = "due";
+  #stoppedAt: number | undefined;
   #failure: { error: unknown } | undefined;
   /** When the stop came, a handler ended, or an answer arrived, whichever was last. */
   #active = 0;
   #pause = new Limit(undefined);
+  /** Ends when no acknowledgement is due or in flight. */
+  #reported: Limit | undefined;
 
   constructor(
-    private readonly cluster: Cluster,
-    private readonly name: string,
+    cluster: Cluster,
+    name: string,
     private readonly handler: Handler,
-  ) {}
+    private readonly options: ConsumeOptions,
+  ) {
+    this.#consumer = new Consumer(cluster, name);
+    this.#concurrency = options.concurrency ?? 16;
+    this.#drain = options.drain ?? 0;
+    this.#pace = new Pace(options.leaseOperations ?? 64);
+    this.#failedHandlers = new Warnings(cluster.logger);
+    this.#lostLeases = new Warnings(cluster.logger);
+  }
 
-  async run(settings: ConsumerSettings, options: ConsumeOptions): Promise<void> {
-    const { concurrency = 16, leaseOperations = 64, signal } = options;
-    if (![concurrency, leaseOperations].every((count) => Number.isInteger(count) && count >= 1 && count <= COUNT_MAX)) {
-      throw new RangeError(`concurrency and leaseOperations are 1 to ${COUNT_MAX}`);
-    }
-    checkFilter(settings, options);
-    if (typeof this.handler !== "function") throw new TypeError("the handler is not a function: call consume(name, settings, handler, options)");
-    if (isGenerator(this.handler)) throw new TypeError(NOT_A_GENERATOR);
+  async run(settings: ConsumerSettings): Promise<void> {
+    const { signal } = this.options;
+    this.#check(settings);
+    let pulls: Pulls;
     try {
-      await this.#declare(settings, signal);
+      pulls = await this.#declare(settings, signal);
     } catch (error) {
       if (signal?.aborted) return;
       throw error;
     }
     signal?.addEventListener("abort", this.#stop);
     if (signal?.aborted) this.#stop();
-    while (this.#step(concurrency, leaseOperations)) {
-      this.#pause = new Limit(undefined).set(this.#leases.size > 0 || this.#isStopping ? TICK : Infinity);
+    while (this.#step(pulls)) {
+      this.#pause = new Limit(undefined).set(this.#leases.size > 0 || this.#stoppedAt !== undefined ? TICK : Infinity);
       await aborted(this.#pause.signal);
     }
     signal?.removeEventListener("abort", this.#stop);
@@ -161,37 +172,93 @@ export class Worker {
     throw error instanceof RaftlogError ? new RaftlogError(error.message, error.reason, error.details, { cause: error }) : error;
   }
 
+  #check(settings: ConsumerSettings): void {
+    if (![this.#concurrency, this.#pace.operationsMax].every((count) => Number.isInteger(count) && count >= 1 && count <= COUNT_MAX)) {
+      throw new RangeError(`concurrency and leaseOperations are 1 to ${COUNT_MAX}`);
+    }
+    if (typeof this.#drain !== "number" || !(this.#drain >= 0)) throw new RangeError("drain is a number of milliseconds, and at least 0");
+    checkFilter(settings, this.options);
+    if (typeof this.handler !== "function") throw new TypeError("the handler is not a function: call consume(name, settings, handler, options)");
+    if (isGenerator(this.handler)) throw new TypeError(NOT_A_GENERATOR);
+  }
+
+  async #declare(settings: ConsumerSettings, signal: AbortSignal | undefined): Promise<Pulls> {
+    const { leaseTimeout, backoffMin, backoffMax, maxAttempts, attemptTimeout, ...same } = settings;
+    // A short limit must not become 0, which would remove it.
+    const limit = attemptTimeout === undefined ? undefined : Math.ceil(attemptTimeout);
+    const durations = { lease_timeout: duration(leaseTimeout), backoff_min: duration(backoffMin), backoff_max: duration(backoffMax) };
+    const body = JSON.stringify({ ...same, ...durations, max_attempts: maxAttempts, attempt_timeout: duration(limit) });
+    const timeouts = await this.#consumer.declare(body, signal);
+    // A leader of version 0.3.0 drops the setting without a word.
+    if (limit && limit !== timeouts.attempt) {
+      const problem = "the cluster has not taken attemptTimeout: upgrade all members, or leave it out";
+      throw new RaftlogError(`cannot declare consumer ${this.#consumer.name}: ${problem}`, "FEATURE_UNAVAILABLE");
+    }
+    this.#attemptTimeout = timeouts.attempt || Infinity;
+    return new Pulls(this.#consumer, settings, timeouts.lease, this.#closed.signal);
+  }
+
   /** Does all that is due. Returns whether the worker goes on. */
-  #step(concurrency: number, leaseOperations: number): boolean {
-    const now = clock.now();
-    const extending: Lease[] = [];
+  #step(pulls: Pulls): boolean {
+    const now = clock.moment();
+    this.#cancelIfDrained();
     for (const lease of this.#leases) {
-      const age = now - (lease.renewed ?? now);
-      // Another worker may get its operations soon.
-      if (age >= CANCEL_AT_PART_OF_TIMEOUT * this.#leaseTimeout) lose(lease);
-      else if (age >= this.#leaseTimeout / EXTENSIONS_PER_TIMEOUT) extending.push(lease);
+      // Another worker may get its operations soon. The wall clock is left out here, because a step of it must not cancel a handler.
+      if (!lease.confirmation && now.monotonic - lease.renewed.monotonic >= CANCEL_AT_PART_OF_TIMEOUT * lease.timeout) this.#lose(lease);
     }
-    if (!this.#isAcknowledging && this.#ended.length + extending.length > 0) {
-      this.#isAcknowledging = true;
-      this.#watch(this.#acknowledge(extending, now), () => (this.#isAcknowledging = false));
-    }
-    const free = concurrency - this.#leases.size - this.#ended.length;
-    if (!this.#isPulling && !this.#isStopping && free > 0) {
-      this.#isPulling = true;
-      this.#watch(this.#pull(free, leaseOperations), () => (this.#isPulling = false));
-    }
-    if (!this.#isStopping || this.#leases.size > 0) return true;
-    if (!this.#isAcknowledging) return this.#isPulling && now - this.#active < LAST_PULL_WAIT;
-    if (now - this.#active < LAST_ACKS_WAIT) return true;
-    this.cluster.logger.warn(`the last acknowledgements for ${this.name} got no answer, so their operations may come again`);
+    if (!this.#isAcknowledging) this.#acknowledgeWhatIsDue(now);
+    this.#pullIfDue(pulls);
+    if (this.#stoppedAt === undefined || this.#leases.size > 0) return true;
+    const quiet = now.monotonic - this.#active;
+    if (!this.#isAcknowledging) return this.#closingPull === "in flight" || (this.#isPulling && quiet < LAST_PULL_WAIT);
+    if (quiet < LAST_ACKS_WAIT) return true;
+    this.#consumer.cluster.logger.warn(`the last acknowledgements for ${this.#consumer.name} got no answer, so their operations may come again`);
     return false;
   }
 
+  #acknowledgeWhatIsDue(now: clock.Moment): void {
+    const isExtended = (lease: Lease): boolean =>
+      !lease.isLost && !this.#hasWaitedTooLong(lease, now) && (lease.confirmation !== undefined || needsExtension(lease, now));
+    const extending = [...this.#leases].filter(isExtended);
+    if (this.#ended.length + extending.length === 0) return this.#reported?.end();
+    this.#isAcknowledging = true;
+    this.#watch(this.#acknowledge(extending, now), () => (this.#isAcknowledging = false));
+  }
+
+  #pullIfDue(pulls: Pulls): void {
+    if (this.#stoppedAt === undefined) {
+      const leases = this.#concurrency - this.#leases.size - this.#ended.length;
+      if (this.#isPulling || leases <= 0) return;
+      this.#isPulling = true;
+      this.#watch(pulls.pull({ leases, max: this.#pace.operations }).then(this.#take), () => (this.#isPulling = false));
+    } else if (this.#closingPull === "due") {
+      this.#closingPull = pulls.close() && !this.#failure ? "in flight" : "over";
+      if (this.#closingPull === "in flight") this.#watch(pulls.closingPull().then(this.#take), () => (this.#closingPull = "over"));
+    }
+  }
+
+  async #report(limit: number): Promise<void> {
+    this.#reported = new Limit(undefined).set(limit);
+    this.#pause.end();
+    await aborted(this.#reported.signal);
+  }
+
+  /** Such a lease is given back: other workers may be idle, and the wait must not count as an attempt that hangs. */
+  #hasWaitedTooLong({ waitsSince, timeout }: Lease, now: clock.Moment): boolean {
+    return waitsSince !== undefined && now.monotonic - waitsSince >= Math.min(timeout, this.#attemptTimeout) / EXTENSIONS_PER_TIMEOUT;
+  }
+
   readonly #stop = (): void => {
-    this.#isStopping = true;
-    for (const lease of this.#leases) lease.cancel.abort();
+    this.#stoppedAt ??= clock.now();
+    this.#leases.forEach(confirm);
+    this.#cancelIfDrained();
     this.#wake();
   };
+
+  #cancelIfDrained(): void {
+    if (this.#stoppedAt === undefined || (!this.#failure && clock.now() < this.#stoppedAt + this.#drain)) return;
+    for (const lease of this.#leases) lease.cancel.abort();
+  }
 
   readonly #fail = (error: unknown): void => {
     this.#failure ??= { error };
@@ -211,25 +278,15 @@ export class Worker {
     });
   }
 
-  async #declare(settings: ConsumerSettings, signal: AbortSignal | undefined): Promise<void> {
-    const { leaseTimeout, backoffMin, backoffMax, maxAttempts, ...same } = settings;
-    const durations = { lease_timeout: duration(leaseTimeout), backoff_min: duration(backoffMin), backoff_max: duration(backoffMax) };
-    const body = JSON.stringify({ ...same, ...durations, max_attempts: maxAttempts });
-    const request = { action: "declare", method: "PUT", path: "", body } as const;
-    const declared = await this.#call<{ lease_timeout: string }>(request, "lease_timeout", signal);
-    this.#leaseTimeout = parseInt(declared.lease_timeout) * (UNITS[declared.lease_timeout.replace(/^\d+/, "")] ?? 1_000);
-  }
-
-  async #pull(leases: number, max: number): Promise<void> {
-    const query = { leases, max, wait: duration(PULL_WAIT) };
-    const request = { action: "pull from", method: "POST", path: "/pull", query, wait: PULL_WAIT } as const;
-    const pulled = await this.#call<{ leases: Leased[] }>(request, "leases", this.#closed.signal);
-    for (const leased of pulled.leases) {
-      const lease: Lease = { ...leased, doneThrough: 0, renewed: clock.now(), cancel: new AbortController() };
-      if (this.#isStopping) lease.cancel.abort();
+  readonly #take = (pulled: Leased[]): void => {
+    const now = clock.moment();
+    for (const leased of pulled) {
+      // The pull may only have waited. But the link may also be slow, or the process was suspended with the answer in its socket.
+      const confirmation = this.#stoppedAt === undefined && needsExtension(leased, now) ? new AbortController() : undefined;
+      const lease: Lease = { ...leased, doneThrough: 0, isLost: false, confirmation, cancel: new AbortController() };
       // A queue has one lease at a time, so the earlier is lost. Its handler ends first: those of a queue never overlap.
       const earlier = this.#latest.get(lease.subject);
-      if (earlier) lose(earlier);
+      if (earlier) this.#lose(earlier);
       this.#leases.add(lease);
       this.#latest.set(lease.subject, lease);
       lease.handled = this.#handle(lease, earlier?.handled);
@@ -238,73 +295,87 @@ export class Worker {
         if (this.#latest.get(lease.subject) === lease) this.#latest.delete(lease.subject);
       });
     }
+  };
+
+  #lose(lease: Lease): void {
+    if (lease.isLost) return;
+    lease.isLost = true;
+    lease.cancel.abort();
+    confirm(lease);
+    this.#lostLeases.warn(`a lease of consumer ${this.#consumer.name} is lost at ${quote(lease.subject)}, so its operations may come again`);
   }
 
   async #handle(lease: Lease, earlier: Promise<void> | undefined): Promise<void> {
     await earlier?.catch(() => undefined);
-    const began = clock.now();
-    const { signal } = lease.cancel;
-    let end: Omit<Ack, "token" | "done_through"> = { action: "ack" };
-    let { attempt } = lease;
+    if (lease.confirmation) await aborted(lease.confirmation.signal);
+    let end: End;
     try {
-      for (const operation of lease.operations) {
-        if (signal.aborted || clock.now() - began >= LEASE_USE_MAX) {
-          end = { action: "release" };
-          break;
-        }
-        const result = await this.handler({ operation: fromWire(operation), id: operation.id, attempt, signal });
-        if (isGenerator(result)) {
-          this.#fail(new TypeError(NOT_A_GENERATOR));
-          end = { action: "release" };
-          break;
-        }
-        lease.doneThrough = operation.index;
-        attempt = 1;
-      }
+      const done = await this.#handleOperations(lease);
+      const left = lease.operations.length - done;
+      if (lease.began !== undefined) this.#pace.ended(done, left, clock.now() - lease.began);
+      end = { action: left === 0 ? "ack" : "release" };
     } catch (thrown) {
-      // This also replaces half of a surrogate pair, which the node would refuse.
-      const error = new TextDecoder().decode(new TextEncoder().encode(describe(thrown)).subarray(0, ERROR_BYTES_MAX));
-      if (thrown instanceof ParkError) {
-        end = { action: "park", error };
-      } else if (thrown instanceof RetryAfterError) {
-        end = { action: "nack", error, delay: duration(Math.min(Math.max(thrown.delay || 0, 0), HOUR)) };
-      } else if (signal.aborted) {
-        end = { action: "release" };
-      } else {
-        end = { action: "nack", error };
-        this.cluster.logger.warn(`a handler of consumer ${this.name} has failed at ${JSON.stringify(lease.subject)}: ${trace(thrown)}`);
-      }
+      end = this.#endAfter(lease, thrown);
     }
-    this.#ended.push({ token: lease.token, done_through: lease.doneThrough, ...end });
+    this.#ended.push({ lease, end });
   }
 
-  async #acknowledge(extending: Lease[], now: number): Promise<void> {
-    const extensions = extending.map((lease): Ack => ({ token: lease.token, action: "extend", done_through: lease.doneThrough }));
-    const body = JSON.stringify({ acks: [...extensions, ...this.#ended.splice(0)] });
-    const request = { action: "acknowledge to", method: "POST", path: "/ack", body } as const;
-    const lost = new Set((await this.#call<{ lost: string[] }>(request, "lost", this.#closed.signal)).lost);
+  /** Returns the number of those that are done. */
+  async #handleOperations(lease: Lease): Promise<number> {
+    const { signal } = lease.cancel;
+    let done = 0;
+    for (const operation of lease.operations) {
+      if (!this.#mayBegin(lease)) break;
+      lease.waitsSince = clock.now();
+      await this.#turns.take();
+      if (!this.#mayBegin(lease)) break;
+      lease.waitsSince = undefined;
+      lease.began ??= clock.now();
+      const result = await this.handler({ operation: fromWire(operation), id: operation.id, attempt: done === 0 ? lease.attempt : 1, signal });
+      if (isGenerator(result)) {
+        this.#fail(new TypeError(NOT_A_GENERATOR));
+        break;
+      }
+      lease.doneThrough = operation.index;
+      done++;
+    }
+    return done;
+  }
+
+  #mayBegin(lease: Lease): boolean {
+    const now = clock.moment();
+    const isUsedUp = now.monotonic - (lease.began ?? now.monotonic) >= LEASE_USE_MAX;
+    // The process may have been suspended, and the worker may not have looked at the time since.
+    const mayExpire = clock.between(lease.renewed, now) >= CANCEL_AT_PART_OF_TIMEOUT * lease.timeout;
+    return !isUsedUp && !mayExpire && !lease.isLost && this.#stoppedAt === undefined && !this.#hasWaitedTooLong(lease, now);
+  }
+
+  #endAfter(lease: Lease, thrown: unknown): End {
+    const isChosen = thrown instanceof ParkError || thrown instanceof RetryAfterError;
+    if (lease.cancel.signal.aborted && !isChosen) return { action: "release" };
+    // This also replaces half of a surrogate pair, which the node would refuse.
+    const error = new TextDecoder().decode(new TextEncoder().encode(describe(thrown)).subarray(0, ERROR_BYTES_MAX));
+    const why = isChosen ? oneLine(error) : trace(thrown);
+    this.#failedHandlers.warn(`a handler of consumer ${this.#consumer.name} has failed at ${quote(lease.subject)}: ${why}`);
+    if (thrown instanceof ParkError) return { action: "park", error };
+    // The cluster refuses a whole request for one longer delay.
+    if (thrown instanceof RetryAfterError) return { action: "nack", error, delay: duration(Math.min(Math.max(thrown.delay || 0, 0), HOUR)) };
+    return { action: "nack", error };
+  }
+
+  async #acknowledge(extending: Lease[], now: clock.Moment): Promise<void> {
+    const ended = this.#ended.splice(0);
+    const ack = (lease: Lease, end: End): Ack => ({ token: lease.token, done_through: lease.doneThrough, ...end });
+    const acks = [...extending.map((lease) => ack(lease, { action: "extend" })), ...ended.map(({ lease, end }) => ack(lease, end))];
+    const lost = await this.#consumer.acknowledge(acks, this.#closed.signal);
+    for (const { lease } of ended) {
+      // Nothing is repeated for a lease without a handler.
+      if (lease.began !== undefined && lost.has(lease.token)) this.#lose(lease);
+    }
     for (const lease of extending) {
-      if (lost.has(lease.token)) lose(lease);
-      else if (lease.renewed !== undefined) lease.renewed = now;
-    }
-  }
-
-  /** Repeats a request about the consumer until the cluster refuses it, or gives an answer with this field. */
-  async #call<Answer extends object>(part: Request, field: keyof Answer, signal: AbortSignal | undefined): Promise<Answer> {
-    const path = `/v1/consumers/${encodeURIComponent(this.name)}${part.path}`;
-    const request = { ...part, action: `${part.action} consumer ${this.name}`, path, headers: { "content-type": "application/json" } };
-    // A Retry-After may be longer than one call.
-    const heldUntil = new Map<string, number>();
-    for (;;) {
-      try {
-        return await this.cluster.call<Answer>(request, { signal }, (answer) => field in answer, new Attempts(this.cluster, heldUntil));
-      } catch (error) {
-        if (!(error instanceof RaftlogError) || signal?.aborted || FINAL_REASONS.includes(error.reason)) throw error;
-        // At the start, an address that is not of a node is wrong, and so is a start that is gone. Later, both may pass.
-        if (part.method === "PUT" && ["", "OUT_OF_RANGE"].includes(error.reason)) throw error;
-        this.cluster.logger.warn(`the worker tries again: ${error.message}`);
-      }
-      await sleep(DELAY_MAX, signal);
+      lease.renewed = now;
+      if (lost.has(lease.token)) this.#lose(lease);
+      confirm(lease);
     }
   }
 }

@@ -14,6 +14,7 @@ import { run } from "./shop.js";
 await import("./failures.js");
 await import("./mistakes.js");
 await import("./package.js");
+await import("./pulls.js");
 
 for (const place of ["Node.js", "a browser"]) {
   await test(`in ${place}`, async (t) => {

@@ -15,13 +15,20 @@ export interface Call {
   name?: string;
   worker?: string;
   concurrency?: number;
+  address?: string;
+  update?: boolean;
+  stubborn?: boolean;
   lease_timeout_ms?: number;
+  attempt_timeout_ms?: number;
+  drain_ms?: number;
   handler?: number;
   outcome?: string;
 }
 
 export type CallResult = Record<string, unknown>;
 
+/** How long the handler of an operation with the data "block" takes. */
+const BLOCK_TIME = 300;
 const logger = { warn: (): void => undefined };
 const clients = new Map<string, Client>();
 const stops = new Map<string | undefined, AbortController>();
@@ -35,24 +42,32 @@ function view({ index, subject, text }: Operation): CallResult {
 }
 
 /** Each handler waits until the test says how it ends. */
-async function consume(addresses: string, call: Call): Promise<void> {
+async function consume(addresses: string, call: Call): Promise<CallResult> {
   const stop = new AbortController();
+  const warnings: string[] = [];
+  const timeouts = { leaseTimeout: call.lease_timeout_ms, attemptTimeout: call.attempt_timeout_ms };
   stops.set(call.worker, stop);
-  await new Client(addresses, { timeout: 2_000, logger }).consume(
+  await new Client(call.address ?? addresses, { timeout: 2_000, logger: { warn: (line) => warnings.push(line) } }).consume(
     call.name ?? "",
-    { start: "first", prefixes: call.prefixes, leaseTimeout: call.lease_timeout_ms, backoffMax: 1 },
+    { start: "first", prefixes: call.prefixes, update: call.update, ...timeouts, backoffMax: 1 },
     async ({ operation, id, attempt, signal }) => {
       const said = await new Promise<string>((finish) => {
-        const cancelled = new Promise((resolve) => signal.addEventListener("abort", resolve)).then(() => finish("cancelled"));
+        const cancelled = new Promise((resolve) => signal.addEventListener("abort", resolve)).then(() => call.stubborn || finish("cancelled"));
         void delivered.write({ handler: handlers.length, worker: call.worker, key: id, attempt, ...view(operation) });
         handlers.push({ finish, cancelled });
+        if (operation.text !== "block") return;
+        const until = performance.now() + BLOCK_TIME;
+        // A page cannot sleep.
+        while (performance.now() < until);
+        finish("ack");
       });
       if (said.startsWith("park")) throw new ParkError(said);
       if (said.startsWith("delay")) throw new RetryAfterError(86_400_000, said);
       if (said !== "ack") throw said === "panic" ? Object.create(null) : new Error(said);
     },
-    { concurrency: call.concurrency, signal: stop.signal },
+    { concurrency: call.concurrency, signal: stop.signal, drain: call.drain_ms },
   );
+  return { warnings };
 }
 
 async function make(addresses: string, call: Call): Promise<CallResult> {
@@ -79,8 +94,7 @@ async function make(addresses: string, call: Call): Promise<CallResult> {
     case "delivery":
       return (await nextDelivery.read()).value ?? {};
     case "consume":
-      await consume(addresses, call);
-      break;
+      return consume(addresses, call);
     case "finish":
       handlers[call.handler ?? -1]?.finish(call.outcome ?? "");
       break;

@@ -104,7 +104,7 @@ await test("the warning about a handler has the stack and the causes of its erro
   t.after(stop);
   await client.append({ subject: "a", data: "a" });
   function sendMail(): never {
-    throw new Error("no mail", { cause: new RangeError("no stamps") });
+    throw new Error("no\nmail", { cause: new RangeError("no stamps") });
   }
   const warned = new AbortController();
   const worker = new Client(address, { logger: { warn: (message) => warned.abort(message) } });

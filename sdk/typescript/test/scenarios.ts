@@ -151,10 +151,17 @@ export const scenarios: Record<string, (stage: Stage) => Promise<void>> = {
 
   async "a worker outlasts failures, and ends at a refusal"({ nodes, call }) {
     const passing: Trick[] = [{ ends: "broken" }, NO_LEADER, BUSY, { status: 400, reason: "A_LATER_REASON" }, { status: 410, reason: "OUT_OF_RANGE" }];
+    passing.push({ status: 401 }, { status: 403 });
     for (const [reason, status] of Object.entries({ FORBIDDEN: 403, FEATURE_UNAVAILABLE: 503 })) {
       nodes.begin(passing.splice(0), { status, reason });
       has(await call({ call: "consume", name: "refused", concurrency: 1 }), { error: reason });
       assert.deepEqual(nodes.next, []);
     }
+  },
+
+  async "a worker does not pull unless the cluster has taken its attempt timeout"({ nodes, call }) {
+    nodes.begin();
+    has(await call({ call: "consume", name: "old", concurrency: 1, attempt_timeout_ms: 1_000 }), { error: "FEATURE_UNAVAILABLE" });
+    assert.equal(nodes.requests, 0);
   },
 };

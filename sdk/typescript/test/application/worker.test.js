@@ -1,7 +1,7 @@
 // An application's tests under Jest, without any configuration.
 
-/** Half of the time for which a pull waits. */
-const STOP_MAX = 10_000;
+/** Less than the time for which a pull waits. */
+const STOP_MAX = 9_500;
 const TEST_TIMEOUT = 60_000;
 
 afterEach(() => {
