@@ -20,6 +20,8 @@ const (
 	pullWait = 10 * time.Second
 	// closingPullTimeout is all that a stop waits for the closing pull, as during an outage.
 	closingPullTimeout = 2 * time.Second
+	// Towards the limit of an answer, the cluster counts at least this much more for each operation.
+	operationBytes = 256
 	// hostBytesMax leaves room for the random part in the 64 bytes of a worker's name.
 	hostBytesMax = 47
 )
@@ -126,7 +128,7 @@ func (w *worker) pull(ctx context.Context, leases, operations int) (answer pulle
 			f := w.client.invokeConsumers(ctx, l, raftlogv1.Consumers_Pull_FullMethodName, request, response)
 			if f == nil {
 				w.pulls.answered(request)
-				w.pulls.transfer.answered(proto.Size(response), time.Since(sent), leaseTimeoutOf(response))
+				w.pulls.transfer.answered(weightOf(response), time.Since(sent), leaseTimeoutOf(response))
 				answer = pulled{response, sent}
 			} else if f.reason == "" {
 				w.pulls.transfer.unanswered(time.Since(sent), wait)
@@ -147,6 +149,14 @@ func (w *worker) closePulls(ctx context.Context) (pulled, error) {
 		return l.invoke(ctx, raftlogv1.Consumers_Pull_FullMethodName, w.pulls.beginClosing(), response)
 	})
 	return pulled{response, time.Now()}, err
+}
+
+func weightOf(response *raftlogv1.PullResponse) int {
+	bytes := proto.Size(response)
+	for _, leased := range response.GetLeases() {
+		bytes += operationBytes * len(leased.GetOperations())
+	}
+	return bytes
 }
 
 func leaseTimeoutOf(response *raftlogv1.PullResponse) time.Duration {

@@ -30,15 +30,15 @@ func newTransfer() transfer {
 }
 
 // answered takes the size of an answer, and the time since its pull was sent. If the pull has waited, the limit shrinks for no reason,
-// and the next full answers restore it.
+// and the next answers restore it.
 func (t *transfer) answered(bytes int, took, leaseTimeout time.Duration) {
 	speedUp := min(answerTimeMax, leaseTimeout/extensionsPerTimeout).Seconds() / max(took, 1).Seconds()
 	t.slack = 0
 	if speedUp < 1 && bytes > answerBytesMin {
 		t.bytes = max(int(float64(bytes)*speedUp), answerBytesMin)
 		t.slack = min(slackFactor*took, slackMax)
-	} else if isFull := 2*bytes >= t.bytes; isFull && speedUp > 1 {
-		t.bytes = int(float64(t.bytes) * min(speedUp, answerBytesStep))
+	} else {
+		t.bytes = max(t.bytes, int(min(float64(bytes)*speedUp, float64(t.bytes*answerBytesStep))))
 	}
 	t.bytes = min(t.bytes, answerBytesMax)
 }

@@ -213,7 +213,7 @@ export class Attempts {
   #lacking: { failure: Failure; left: number } | undefined;
 
   constructor(
-    private readonly cluster: Cluster,
+    protected readonly cluster: Cluster,
     /** By address, the time at which its `Retry-After` ends. */
     private readonly heldUntil = new Map<string, number>(),
   ) {}

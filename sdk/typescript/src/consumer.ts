@@ -62,10 +62,12 @@ export class WorkerAttempts extends Attempts {
     const isOfCluster = typeof failure.details.reason === "string";
     // A gateway denies every request while its authorizer is down.
     if (!isOfCluster && FINAL_REASONS.includes(failure.reason)) failure.isFinal = false;
-    if (!isOfCluster || failure.reason === "BACKPRESSURE" || this.#promptRetries-- <= 0) return super.delayAfter(action, address, failure);
-    // A node asks for a whole second, whatever has failed.
-    failure.retryAfter = 0;
-    return Math.max(Math.min(super.delayAfter(action, address, failure), PROMPT_DELAY), this.heldFor());
+    const isPrompt = isOfCluster && !failure.isFinal && failure.reason !== "BACKPRESSURE" && this.#promptRetries-- > 0;
+    if (!isPrompt) return super.delayAfter(action, address, failure);
+    // This passes over its Retry-After, in which a node asks for a whole second, whatever has failed.
+    this.best = failure;
+    this.cluster.leave(address);
+    return Math.max(PROMPT_DELAY, this.heldFor());
   }
 }
 

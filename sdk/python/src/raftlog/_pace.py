@@ -48,15 +48,14 @@ class Transfer:
         """Adds to the time limit of a pull, because a single operation cannot be made smaller."""
 
     def answered(self, size: int, took: float, lease_timeout: float) -> None:
-        """If the pull has waited, the limit shrinks for no reason, and the next full answers restore it."""
+        """If the pull has waited, the limit shrinks for no reason, and the next answers restore it."""
         speed_up = min(ANSWER_TIME_MAX, lease_timeout / EXTENSIONS_PER_TIMEOUT) / max(took, TIME_MIN)
-        is_full = 2 * size >= self.bytes
         self.slack = 0.0
         if speed_up < 1 and size > ANSWER_BYTES_MIN:
             self.bytes = max(int(size * speed_up), ANSWER_BYTES_MIN)
             self.slack = min(SLACK_FACTOR * took, SLACK_MAX)
-        elif is_full and speed_up > 1:
-            self.bytes = int(self.bytes * min(speed_up, ANSWER_BYTES_STEP))
+        else:
+            self.bytes = max(self.bytes, min(int(size * speed_up), self.bytes * ANSWER_BYTES_STEP))
         self.bytes = min(self.bytes, ANSWER_BYTES_MAX)
 
     def unanswered(self, took: float, wait: float) -> None:

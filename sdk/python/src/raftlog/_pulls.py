@@ -22,6 +22,8 @@ from .v1 import consumers_pb2 as pb
 PULL_WAIT = 10.0
 # A stop waits no longer for the closing pull, as during an outage.
 CLOSING_PULL_TIMEOUT = 2.0
+# Towards the limit of an answer, the cluster counts at least this much more for each operation.
+OPERATION_BYTES = 256
 # Together they fill the 64 bytes of a name.
 HOST_BYTES_MAX = 47
 RANDOM_BYTES = 8
@@ -80,7 +82,8 @@ class Pulls:
                 raise
             self._last_answered = request.number
             took = self._cluster.loop.time() - sent.monotonic
-            self._transfer.answered(answer.ByteSize(), took, answer.lease_timeout_milliseconds / 1000)
+            size = answer.ByteSize() + OPERATION_BYTES * sum(len(lease.operations) for lease in answer.leases)
+            self._transfer.answered(size, took, answer.lease_timeout_milliseconds / 1000)
             return answer, sent
 
         return await _consumers.repeat(self._cluster, "Pull", PULL_WAIT + self._transfer.slack + timeout, attempt)
