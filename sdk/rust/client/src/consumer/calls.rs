@@ -9,12 +9,17 @@ use tonic::{Code, Request, Response, Status};
 use super::milliseconds;
 use crate::client::{Call, Client, FailedAttempt, QUERY_ATTEMPT_MIN, QUERY_ATTEMPTS, Writes};
 use crate::connection::{Connection, status_through};
-use crate::error::{Class, Error, reason_of};
+use crate::error::{Class, Error, describe, is_denied, reason_of};
 use crate::retry::{Attempts, CallKind, Failure, Step, Verdict};
 
 /// The time for which a pull waits by default, and the longest time.
 const WAIT_DEFAULT: Duration = Duration::from_secs(20);
 const WAIT_MAX: Duration = Duration::from_mins(1);
+/// A planned change of leader takes a moment, in which deliveries pause. So for about two seconds, the delay of a call does not grow.
+const PROMPT_DELAY: Duration = Duration::from_millis(50);
+const PROMPT_RETRIES_MAX: u32 = 60;
+/// The first feature level with consumers.
+const FEATURE_LEVEL: u32 = 4;
 
 /// The end of a call without success.
 #[derive(Debug)]
@@ -26,8 +31,22 @@ pub(super) struct Failed {
     pub(super) has_no_node: bool,
 }
 
-fn is_out_of_range(error: &Error) -> bool {
-    matches!(error, Error::Refused { reason, .. } if reason == reason::OUT_OF_RANGE)
+impl Failed {
+    /// For a pull, operations that are gone are no refusal: they may appear again, or the consumer may be reset.
+    pub(super) fn of_pull(mut self) -> Self {
+        if matches!(&self.error, Error::Refused { reason, .. } if reason == reason::OUT_OF_RANGE) {
+            self.is_refused = false;
+        }
+        self
+    }
+}
+
+/// Makes the denial of a proxy temporary. A gateway denies every request while its authorizer is down.
+pub(super) fn for_running_worker(status: Status) -> Status {
+    if is_denied(status.code()) && reason_of(&status).is_empty() {
+        return Status::unavailable(format!("a proxy denies the call: {}", describe(&status)));
+    }
+    status
 }
 
 impl Client {
@@ -87,17 +106,13 @@ impl Client {
     /// Leases operations; [`Client::consume`] does this for you. The wait of the request adds to the timeout of the client. Leases expire
     /// if their answer is lost.
     pub async fn pull(&self, request: v1::PullRequest) -> Result<v1::PullResponse, Error> {
-        self.try_pull(request).await.map_err(|failed| failed.error)
-    }
-
-    pub(super) async fn try_pull(&self, request: v1::PullRequest) -> Result<v1::PullResponse, Failed> {
         let wait = request
             .wait_milliseconds
             .map_or(WAIT_DEFAULT, Duration::from_millis);
         let mut call = self.consumers_call("pull", Writes::Nothing);
         call.timeout = call.timeout.saturating_add(wait.min(WAIT_MAX));
         let began = Instant::now();
-        self.attempt_consumers(call, request, |mut service, mut request| async move {
+        self.call_consumers(call, request, |mut service, mut request| async move {
             let elapsed = began.elapsed();
             // The cluster refuses a longer wait.
             if wait <= WAIT_MAX {
@@ -107,25 +122,24 @@ impl Client {
             service.pull(request).await
         })
         .await
-        .map_err(|failed| Failed {
-            // The operations may appear again, or the consumer may be reset.
-            is_refused: failed.is_refused && !is_out_of_range(&failed.error),
-            ..failed
-        })
     }
 
     /// Ends or extends leases, and returns the tokens that are lost. [`Client::consume`] does this for you.
     pub async fn acknowledge(&self, request: v1::AcknowledgeRequest) -> Result<Vec<String>, Error> {
-        self.try_acknowledge(request).await.map_err(|failed| failed.error)
+        let call = self.consumers_call("acknowledge", Writes::Nothing);
+        let answer = self.call_consumers(call, request, |mut service, request| async move {
+            service.acknowledge(request).await
+        });
+        Ok(answer.await?.lost)
     }
 
-    pub(super) async fn try_acknowledge(
+    pub(super) async fn acknowledge_as_worker(
         &self,
         request: v1::AcknowledgeRequest,
     ) -> Result<Vec<String>, Failed> {
         let call = self.consumers_call("acknowledge", Writes::Nothing);
         let answer = self.attempt_consumers(call, request, |mut service, request| async move {
-            service.acknowledge(request).await
+            service.acknowledge(request).await.map_err(for_running_worker)
         });
         Ok(answer.await?.lost)
     }
@@ -151,9 +165,30 @@ impl Client {
     /// Counts these operations as done, if each is the next of a queue that has failed. Returns their number, without those of an
     /// attempt whose answer was lost.
     pub async fn drop_operations(&self, name: impl Into<String>, indexes: Vec<u64>) -> Result<u32, Error> {
+        let request = v1::DropOperationsRequest {
+            name: name.into(),
+            indexes,
+            force: false,
+        };
+        self.send_drop(request).await
+    }
+
+    /// Like [`Client::drop_operations`], and also drops an operation that is leased, as by a handler that hangs. That ends the lease.
+    pub async fn force_drop_operations(
+        &self,
+        name: impl Into<String>,
+        indexes: Vec<u64>,
+    ) -> Result<u32, Error> {
+        let request = v1::DropOperationsRequest {
+            name: name.into(),
+            indexes,
+            force: true,
+        };
+        self.send_drop(request).await
+    }
+
+    async fn send_drop(&self, request: v1::DropOperationsRequest) -> Result<u32, Error> {
         let call = self.consumers_call("drop the operations", Writes::Consumer);
-        let name = name.into();
-        let request = v1::DropOperationsRequest { name, indexes };
         let answer = self.call_consumers(call, request, |mut service, request| async move {
             service.drop_operations(request).await
         });
@@ -177,7 +212,7 @@ impl Client {
         present(answer.await?.consumer)
     }
 
-    fn consumers_call(&self, action: &'static str, writes: Writes) -> Call {
+    pub(super) fn consumers_call(&self, action: &'static str, writes: Writes) -> Call {
         Call {
             action,
             timeout: self.options().timeout,
@@ -197,7 +232,7 @@ impl Client {
     }
 
     /// Each attempt gets only a part of the time, as a node may wait for a leader that is stuck.
-    async fn attempt_consumers<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+    pub(super) async fn attempt_consumers<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         call: Call,
         message: M,
@@ -212,6 +247,7 @@ impl Client {
             repeatable: true,
         };
         let mut attempts = Attempts::new(backoff, endpoints, kind);
+        let mut prompt_retries = PROMPT_RETRIES_MAX;
         loop {
             let target = self.target();
             let failed = match self.connect(&target, remaining()).await {
@@ -245,6 +281,13 @@ impl Client {
             if !is_refused {
                 self.targets().failed(&target);
             }
+            let lacks_leader = [reason::NO_LEADER, reason::NO_REPLICATOR].contains(&failed.reason.as_str());
+            // Near the timeout, a further attempt might only be cut off, and so hide the reason.
+            if lacks_leader && prompt_retries > 0 && !kind.appends && remaining() > QUERY_ATTEMPT_MIN {
+                prompt_retries -= 1;
+                tokio::time::sleep(raftlog_time::jitter(PROMPT_DELAY, rand::random())).await;
+                continue;
+            }
             match attempts.failed(failure, remaining(), rand::random()) {
                 Step::Retry(delay) => tokio::time::sleep(delay).await,
                 Step::Stop(verdict) => {
@@ -273,12 +316,14 @@ impl Client {
     }
 }
 
-/// A node that does not know the service keeps its cluster below feature level 4.
+/// A node that does not know the service keeps its cluster below the feature level. If it knows that level, a gateway has answered.
 async fn explain_old_node(channel: &Connection, status: Status) -> Status {
     if status.code() == Code::Unimplemented
         && reason_of(&status).is_empty()
-        && let Ok(v1::NodeStatus { node, .. }) = status_through(channel.clone()).await
+        && let Ok(answer) = status_through(channel.clone()).await
+        && answer.feature_level_max < FEATURE_LEVEL
     {
+        let node = answer.node;
         let message = format!("node {node} has a version without consumers: upgrade all members");
         return error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message);
     }

@@ -6,11 +6,9 @@ use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::LoggedOperation;
 
+use super::pace::{LEASE_USE_MAX, Unit};
 use super::{Lease, Outcome, Worker, operation_id};
 use crate::{Client, Error};
-
-/// After this time, a worker gives the rest of a lease back. So other queues get a slot, and a crash repeats little.
-const LEASE_USE_MAX: Duration = Duration::from_secs(1);
 
 /// An operation for a handler.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,7 +51,7 @@ impl<E: Display> From<E> for HandlerError {
 
 impl Client {
     /// Declares a consumer, and calls `handler` for each of its operations, at least once: in order within each subject, and for several
-    /// subjects at a time. `Ok` acknowledges the operation. After an error or a panic, it comes again.
+    /// subjects at a time. `Ok` acknowledges the operation. After an error or a panic, which is logged, it comes again.
     ///
     /// The future of a handler is dropped if its lease is lost. [`Client::consume_leases`] says when the call ends.
     pub async fn consume<H, F>(&self, worker: Worker, stop: impl Future, handler: H) -> Result<(), Error>
@@ -62,8 +60,8 @@ impl Client {
         F: Future<Output = Result<(), HandlerError>> + Send,
     {
         let handler = Arc::new(handler);
-        self.consume_leases(worker, stop, move |lease| one_by_one(lease, Arc::clone(&handler)))
-            .await
+        let handler = move |lease| one_by_one(lease, Arc::clone(&handler));
+        Box::pin(self.run_worker(worker, Unit::Operation, stop, handler)).await
     }
 }
 
@@ -74,7 +72,7 @@ where
     let began = Instant::now();
     let mut attempt = lease.attempt;
     for operation in std::mem::take(&mut lease.operations) {
-        if lease.is_stopping() || began.elapsed() >= LEASE_USE_MAX {
+        if !lease.progress.may_begin() || began.elapsed() >= LEASE_USE_MAX {
             return Outcome::release();
         }
         let index = operation.index;

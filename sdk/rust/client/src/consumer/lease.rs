@@ -1,18 +1,23 @@
 //! The lease that a handler of whole leases gets, and the outcome that it returns.
 
 use std::fmt::Display;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::{Acknowledgement, LeaseAction, LoggedOperation};
 
 use super::milliseconds;
+use super::moment::Moment;
+use super::pace::EXTENSIONS_PER_TIMEOUT;
 
 /// Longer delays are shortened to this, because the cluster would refuse the whole request for one of them.
 const DELAY_MAX: Duration = Duration::from_hours(1);
 /// Errors are cut to this length, because the cluster keeps no more.
 const ERROR_BYTES_MAX: usize = 1_024;
+/// A handler is cancelled once this part of the timeout has passed without an extension. The rest is its time to stop, before the cluster
+/// may give its operations to another worker.
+const CANCEL_AT_PART_OF_TIMEOUT: f64 = 0.9;
 
 /// The key for deduplication, `INDEX-TIME`. It is the same in every attempt, and after a restore.
 pub fn operation_id(operation: &LoggedOperation) -> String {
@@ -20,10 +25,50 @@ pub fn operation_id(operation: &LoggedOperation) -> String {
 }
 
 /// The state that a handler and its worker share.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Progress {
     pub(super) done_through: AtomicU64,
     pub(super) is_stopping: AtomicBool,
+    timeout: Duration,
+    /// The earliest time at which the timeout can last have begun: when the pull or the extension was sent.
+    renewed: Mutex<Moment>,
+}
+
+impl Progress {
+    pub(super) fn new(timeout: Duration, renewed: Moment) -> Self {
+        Self {
+            done_through: AtomicU64::new(0),
+            is_stopping: AtomicBool::new(false),
+            timeout,
+            renewed: Mutex::new(renewed),
+        }
+    }
+
+    fn renewed(&self) -> Moment {
+        *self.renewed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn renew(&self, sent: Moment) {
+        *self.renewed.lock().unwrap_or_else(PoisonError::into_inner) = sent;
+    }
+
+    pub(super) fn needs_extension(&self, now: Moment) -> bool {
+        now.since(self.renewed()) >= self.timeout / EXTENSIONS_PER_TIMEOUT
+    }
+
+    /// Whether to cancel the handler. The wall clock is left out here, because a step of it must not do that.
+    pub(super) fn is_expiring(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.renewed().monotonic) >= self.age_max()
+    }
+
+    /// Whether an operation may begin. The process may have been suspended, and the worker may not have looked at the time since.
+    pub(super) fn may_begin(&self) -> bool {
+        !self.is_stopping.load(Relaxed) && Moment::now().since(self.renewed()) < self.age_max()
+    }
+
+    fn age_max(&self) -> Duration {
+        self.timeout.mul_f64(CANCEL_AT_PART_OF_TIMEOUT)
+    }
 }
 
 /// The next operations of one queue. The worker extends the lease while its handler runs.
@@ -83,6 +128,11 @@ impl Outcome {
     /// Gives the lease back, and counts no attempt.
     pub fn release() -> Self {
         Self::new(LeaseAction::Release, String::new())
+    }
+
+    /// Like [`Outcome::release`]. `raftctl consumer queues` shows what holds the worker up, such as a service that is down.
+    pub fn release_because(obstacle: impl Display) -> Self {
+        Self::new(LeaseAction::Release, format!("{obstacle:#}"))
     }
 
     /// With [`Outcome::nack`]: the wait instead of the backoff. More than 1 hour means 1 hour.

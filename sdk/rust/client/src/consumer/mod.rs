@@ -20,6 +20,10 @@
 mod calls;
 mod handler;
 mod lease;
+mod log_limit;
+mod moment;
+mod pace;
+mod pulls;
 mod run;
 mod slots;
 mod worker;
@@ -27,10 +31,10 @@ mod worker;
 pub use handler::{Delivery, HandlerError};
 pub use lease::{Lease, Outcome, operation_id};
 pub use raftlog_proto::v1::{
-    AcknowledgeRequest, Acknowledgement, Consumer, ConsumerFilter, ConsumerOrder, ConsumerSettings,
-    ConsumerStall, ConsumerStart, ConsumerStatus, DeclareConsumerRequest, DeclareConsumerResponse,
-    LeaseAction, ListQueuesRequest, ListQueuesResponse, PullRequest, PullResponse, Queue, QueueState,
-    RetryQueuesRequest,
+    AcknowledgeRequest, Acknowledgement, Consumer, ConsumerCauses, ConsumerFilter, ConsumerOrder,
+    ConsumerSettings, ConsumerStall, ConsumerStart, ConsumerStatus, DeclareConsumerRequest,
+    DeclareConsumerResponse, LeaseAction, ListQueuesRequest, ListQueuesResponse, PullRequest, PullResponse,
+    Queue, QueueState, RetryQueuesRequest,
 };
 pub use worker::{Concurrency, Start, Worker};
 

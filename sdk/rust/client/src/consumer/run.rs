@@ -4,10 +4,14 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftlog_proto::v1;
+use raftlog_proto::{reason, v1};
 use tokio::time::MissedTickBehavior;
 
 use super::calls::Failed;
+use super::log_limit::LogLimit;
+use super::moment::Moment;
+use super::pace::{Pace, Unit};
+use super::pulls::{Pulled, Pulls, new_worker_name};
 use super::slots::Slots;
 use super::{Lease, Outcome, Worker};
 use crate::{Client, Error};
@@ -16,8 +20,8 @@ use crate::{Client, Error};
 const TICK: Duration = Duration::from_millis(100);
 /// The interval at which a busy worker asks who leads. Otherwise a follower would forward its calls for ever.
 const LEADER_INTERVAL: Duration = Duration::from_secs(5);
-/// At a stop, the last pull stays open this long after the last acknowledgement. Its answer may be on its way, even with the queues that
-/// were just released, and those leases would have to expire.
+/// Version 0.3.0 ignores the closing pull. So at a stop, the pull before it stays open this long after the last acknowledgement. Its
+/// answer may be on its way, even with the queues that were just released, and those leases would have to expire.
 const LAST_PULL_WAIT: Duration = Duration::from_millis(250);
 /// At a stop, the time for the last acknowledgements.
 const LAST_ACKS_WAIT: Duration = Duration::from_secs(5);
@@ -27,8 +31,9 @@ type InFlight<'a, T> = Option<Pin<Box<dyn Future<Output = Result<T, Error>> + Se
 impl Client {
     /// Like [`Client::consume`], with a handler that gets a whole lease, and says how it ends. A panic is a failed attempt.
     ///
-    /// The call outlasts outages, about which it logs warnings with `tracing`. Once `stop` is ready, it lets the handlers finish within
-    /// [`Worker::stop_timeout`], releases its leases, and returns `Ok`. If the call is dropped instead, its leases have to expire.
+    /// The call outlasts outages. It logs warnings about them, about panics and about lost leases with `tracing`. Once `stop` is ready, it
+    /// lets the handlers finish within [`Worker::stop_timeout`], releases its leases, and returns `Ok`. If the call is dropped instead,
+    /// its leases have to expire.
     ///
     /// It fails if the cluster refuses it, as with `NO_SUCH_CONSUMER` after a deletion, `CONSUMER_DIFFERS` or `FORBIDDEN`.
     pub async fn consume_leases<H, F>(
@@ -41,6 +46,21 @@ impl Client {
         H: Fn(Lease) -> F + Send + Sync + 'static,
         F: Future<Output = Outcome> + Send,
     {
+        Box::pin(self.run_worker(worker, Unit::Lease, stop, handler)).await
+    }
+
+    pub(super) async fn run_worker<H, F>(
+        &self,
+        mut worker: Worker,
+        unit: Unit,
+        stop: impl Future,
+        handler: H,
+    ) -> Result<(), Error>
+    where
+        H: Fn(Lease) -> F + Send + Sync + 'static,
+        F: Future<Output = Outcome> + Send,
+    {
+        worker.declaration.worker = new_worker_name();
         let mut stop = pin!(async { drop(stop.await) });
         let declare = || async {
             let declared = self.try_declare(worker.declaration.clone()).await;
@@ -51,15 +71,18 @@ impl Client {
             })
         };
         tokio::select! {
-            declared = self.outlast_outages(&worker, declare) => drop(declared?),
+            declared = self.outlast_outages(&worker, declare) => check_attempt_timeout(&worker.declaration, &declared?)?,
             () = &mut stop => return Ok(()),
         }
-        self.work(&worker, stop, &Arc::new(handler)).await
+        let pulls = Pulls::new(&worker.declaration);
+        self.work(&worker, unit, &pulls, stop, &Arc::new(handler)).await
     }
 
     async fn work<H, F>(
         &self,
         worker: &Worker,
+        unit: Unit,
+        pulls: &Pulls,
         mut stop: Pin<&mut impl Future<Output = ()>>,
         handler: &Arc<H>,
     ) -> Result<(), Error>
@@ -69,8 +92,9 @@ impl Client {
     {
         let name = &worker.declaration.name;
         let mut concurrency = worker.concurrency.0.subscribe();
-        let mut slots = Slots::default();
-        let mut pull: InFlight<v1::PullResponse> = None;
+        let mut slots = Slots::new(name, Pace::new(unit, worker.lease_operations));
+        let mut pull: InFlight<Pulled> = None;
+        let mut closing: InFlight<Pulled> = None;
         let mut acknowledge: InFlight<Vec<String>> = None;
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -81,17 +105,20 @@ impl Client {
         let mut active = Instant::now();
         let mut next_look = active;
         loop {
-            let now = Instant::now();
+            let moment = Moment::now();
+            let now = moment.monotonic;
             if failure.is_some() {
                 stopped.get_or_insert(now);
-                slots.cancel_all();
+                pulls.close();
+                slots.give_up();
             }
+            slots.start(worker.concurrency.get(), handler);
             if acknowledge.is_none() {
                 let name = name.clone();
-                let acks = slots.take_acks(now);
+                let acks = slots.take_acks(moment);
                 if !acks.is_empty() {
                     let request = v1::AcknowledgeRequest { name, acks };
-                    let call = move || self.try_acknowledge(request.clone());
+                    let call = move || self.acknowledge_as_worker(request.clone());
                     acknowledge = Some(Box::pin(self.outlast_outages(worker, call)));
                 }
             }
@@ -101,16 +128,11 @@ impl Client {
                     next_look = now + LEADER_INTERVAL;
                     self.look_for_leader();
                 }
-                let request = v1::PullRequest {
-                    name: name.clone(),
-                    leases: u32::try_from(free).unwrap_or(u32::MAX),
-                    max_operations: u32::try_from(worker.lease_operations).unwrap_or(u32::MAX),
-                    ..Default::default()
-                };
-                let call = move || self.try_pull(request.clone());
+                let operations = slots.pace.operations;
+                let call = move || pulls.pull(self, free, operations);
                 pull = Some(Box::pin(self.outlast_outages(worker, call)));
             }
-            if stopped.is_some() && slots.running() == 0 {
+            if stopped.is_some() && slots.running() == 0 && closing.is_none() {
                 let wait = match (&acknowledge, &pull) {
                     (Some(_), _) => LAST_ACKS_WAIT,
                     (None, Some(_)) => LAST_PULL_WAIT,
@@ -133,6 +155,9 @@ impl Client {
                     active = Instant::now();
                     stopped = Some(active);
                     slots.announce_stop();
+                    if pulls.close() {
+                        closing = Some(Box::pin(pulls.closing_pull(self)));
+                    }
                 }
                 _ = ticks.tick(), if slots.running() > 0 || stopped.is_some() => {
                     slots.expire(Instant::now());
@@ -149,10 +174,16 @@ impl Client {
                 }
                 answer = answer_of(&mut pull) => {
                     active = Instant::now();
-                    let limit = if stopped.is_some() { 0 } else { worker.concurrency.get() };
                     match answer {
-                        Ok(pulled) => slots.start(pulled, limit, handler),
+                        Ok(pulled) => slots.admit(pulled),
                         Err(error) => failure = failure.or(Some(error)),
+                    }
+                }
+                answer = answer_of(&mut closing) => {
+                    // Without an answer, the leases that may be on their way expire.
+                    if let Ok(pulled) = answer {
+                        active = Instant::now();
+                        slots.admit(pulled);
                     }
                 }
                 () = slots.collect(), if slots.running() > 0 => active = Instant::now(),
@@ -166,19 +197,40 @@ impl Client {
     where
         F: Future<Output = Result<T, Failed>>,
     {
+        let mut limit = LogLimit::default();
         loop {
             match call().await {
                 Ok(answer) => return Ok(answer),
                 Err(failed) if failed.is_refused => return Err(failed.error),
                 Err(Failed { error, .. }) => {
-                    // A plain log has only the message.
-                    let consumer = &worker.declaration.name;
-                    tracing::warn!(consumer, %error, "{error}; the worker tries again");
+                    if let Some(omitted) = limit.admit(Instant::now()) {
+                        // A plain log has only the message.
+                        let consumer = &worker.declaration.name;
+                        tracing::warn!(consumer, %error, "{error}; the worker tries again{omitted}");
+                    }
                 }
             }
             tokio::time::sleep(self.options().backoff.cap).await;
         }
     }
+}
+
+/// Version 0.3.0 drops the setting without a word.
+fn check_attempt_timeout(
+    declaration: &v1::DeclareConsumerRequest,
+    answer: &v1::DeclareConsumerResponse,
+) -> Result<(), Error> {
+    let limit_of = v1::ConsumerSettings::attempt_timeout_milliseconds;
+    let declared = declaration.settings.as_ref().map_or(0, limit_of);
+    let settings = answer.consumer.as_ref().and_then(|it| it.settings.as_ref());
+    if declared == 0 || declared == settings.map_or(0, limit_of) {
+        return Ok(());
+    }
+    let problem = "the cluster has not taken attempt_timeout: upgrade all members, or leave it out";
+    Err(Error::Refused {
+        reason: reason::FEATURE_UNAVAILABLE.to_owned(),
+        message: format!("cannot declare the consumer: {problem}"),
+    })
 }
 
 /// Waits for the answer of the call in flight, or for ever if there is none. It is safe to cancel.
@@ -227,6 +279,36 @@ mod tests {
         fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
         fn enter(&self, _: &span::Id) {}
         fn exit(&self, _: &span::Id) {}
+    }
+
+    #[tokio::test]
+    async fn failed_handlers_and_lost_leases_are_logged_in_one_line_each() {
+        let (sender, messages) = mpsc::channel();
+        let _guard = tracing::subscriber::set_default(Messages(sender));
+        let lease = v1::Lease {
+            token: "t".to_owned(),
+            subject: "b\nc".to_owned(),
+            ..Default::default()
+        };
+        let response = v1::PullResponse {
+            leases: vec![lease],
+            lease_timeout_milliseconds: 3_600_000,
+        };
+        let sent = Moment::now();
+        let mut slots = Slots::new("a", Pace::new(Unit::Operation, None));
+        slots.admit(Pulled { response, sent });
+        let handler = Arc::new(|_: Lease| std::future::ready(Outcome::nack("no\nstamps")));
+        slots.start(1, &handler);
+        slots.collect().await;
+        assert_eq!(slots.take_acks(sent).len(), 1);
+        slots.answered(vec!["t".to_owned()]);
+        assert_eq!(
+            messages.try_iter().collect::<Vec<_>>(),
+            [
+                r#"a handler of consumer a has failed at "b\nc": no stamps"#,
+                r#"a lease of consumer a is lost at "b\nc", so its operations may come again"#,
+            ]
+        );
     }
 
     #[tokio::test]

@@ -8,36 +8,55 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use raftlog_proto::v1::{self, Acknowledgement, LeaseAction};
-use tokio::sync::Mutex;
+use raftlog_proto::v1::{Acknowledgement, LeaseAction};
+use raftlog_text::one_line;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use super::lease::{Lease, Outcome, Progress};
+use super::log_limit::LogLimit;
+use super::moment::Moment;
+use super::pace::{Pace, Unit};
+use super::pulls::Pulled;
+use crate::error::MESSAGE_CHARS_MAX;
 
-/// A running handler's lease is extended this many times within its timeout, so that one lost extension does not end it.
-const EXTENSIONS_PER_TIMEOUT: u32 = 3;
-/// A handler is cancelled once this part of the timeout has passed without an extension. The rest is its time to stop, before the cluster
-/// may give its operations to another worker.
-const CANCEL_AT_PART_OF_TIMEOUT: f64 = 0.9;
-
-#[derive(Debug)]
-struct Running {
-    token: String,
-    subject: String,
-    progress: Arc<Progress>,
-    handler: AbortHandle,
-    /// When the timeout of the lease last began; `None` once the handler is cancelled.
-    renewed: Option<Instant>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    /// The lease may have expired on its way. Its handler waits for an extension.
+    Unconfirmed,
+    Valid,
+    /// It is not extended any more.
+    Lost,
 }
 
-impl Running {
-    fn cancel(&mut self) {
-        self.handler.abort();
-        self.renewed = None;
+/// What the worker knows about a lease.
+#[derive(Debug)]
+struct Held {
+    token: String,
+    /// It names the queue. It is empty for operations without a subject, and if the whole log is one queue.
+    subject: String,
+    /// Those of its operations.
+    indexes: Vec<u64>,
+    progress: Arc<Progress>,
+    standing: Standing,
+    /// When the request in flight was made, if that extends the lease.
+    extension_sent: Option<Moment>,
+    /// Its handler, and when that began.
+    handler: Option<(AbortHandle, Instant)>,
+}
+
+impl Held {
+    fn cancel(&self) {
+        if let Some((handler, _)) = &self.handler {
+            handler.abort();
+        }
     }
 
-    fn has_run_for(&self, time: Duration, now: Instant) -> bool {
-        self.renewed.is_some_and(|renewed| now - renewed >= time)
+    fn lose(&mut self, log: &mut Log) {
+        if self.standing != Standing::Lost {
+            self.standing = Standing::Lost;
+            self.cancel();
+            log.lost(&self.subject);
+        }
     }
 
     /// Fills in the lease's token, and the progress that the handler has reported. The lease does not end by that.
@@ -50,73 +69,155 @@ impl Running {
     }
 }
 
+/// The warnings about leases and handlers. A plain log has only their messages.
 #[derive(Debug, Default)]
+struct Log {
+    consumer: String,
+    lost_leases: LogLimit,
+    failed_handlers: LogLimit,
+}
+
+impl Log {
+    fn lost(&mut self, subject: &str) {
+        if let Some(omitted) = self.lost_leases.admit(Instant::now()) {
+            let consumer = &self.consumer;
+            tracing::warn!(
+                consumer,
+                "a lease of consumer {consumer} is lost at {subject:?}, so its operations may come again{omitted}"
+            );
+        }
+    }
+
+    fn failed(&mut self, subject: &str, error: &str) {
+        if let Some(omitted) = self.failed_handlers.admit(Instant::now()) {
+            let consumer = &self.consumer;
+            let error = one_line(error, MESSAGE_CHARS_MAX);
+            tracing::warn!(
+                consumer,
+                "a handler of consumer {consumer} has failed at {subject:?}: {error}{omitted}"
+            );
+        }
+    }
+}
+
+#[derive(Debug)]
 pub(super) struct Slots {
+    pub(super) pace: Pace,
     handlers: JoinSet<Outcome>,
-    running: HashMap<Id, Running>,
-    /// The task of the newest lease of each subject, and the lock that the handlers of that subject hold. A cancelled handler runs on until
-    /// its next `await`, so the lock keeps the next handler from overlapping with it.
-    subjects: HashMap<String, (Id, Arc<Mutex<()>>)>,
-    /// The acknowledgements of leases that have ended, until they are in a request. Each still takes a slot.
+    running: HashMap<Id, Held>,
+    /// The task of each subject whose handler runs.
+    subjects: HashMap<String, Id>,
+    /// The leases whose handlers have not begun. A cancelled handler runs on until its next `await`, and the next of its subject waits.
+    waiting: Vec<(Held, Lease)>,
+    /// The acknowledgements of leases that have ended, until they are in a request. Each still takes a slot. A lost lease gets here only
+    /// when its handler has returned: until its token is answered, the cluster keeps the queue from this worker.
     ended: Vec<Acknowledgement>,
-    /// The leases that the request in flight extends, and when it was made.
-    extending: Vec<(Id, Instant)>,
-    lease_timeout: Duration,
+    /// The leases that have had a handler, among those of `ended`, and among those that the request in flight ends.
+    handled: Vec<Held>,
+    reported: Vec<Held>,
+    is_stopping: bool,
+    log: Log,
 }
 
 impl Slots {
+    pub(super) fn new(consumer: &str, pace: Pace) -> Self {
+        Self {
+            pace,
+            handlers: JoinSet::new(),
+            running: HashMap::new(),
+            subjects: HashMap::new(),
+            waiting: Vec::new(),
+            ended: Vec::new(),
+            handled: Vec::new(),
+            reported: Vec::new(),
+            is_stopping: false,
+            log: Log {
+                consumer: consumer.to_owned(),
+                ..Log::default()
+            },
+        }
+    }
+
     pub(super) fn running(&self) -> usize {
         self.running.len()
     }
 
     pub(super) fn taken(&self) -> usize {
-        self.running.len() + self.ended.len()
+        self.running.len() + self.waiting.len() + self.ended.len()
     }
 
-    /// Starts handlers until `limit` run, and releases the other leases.
-    pub(super) fn start<H, F>(&mut self, pulled: v1::PullResponse, limit: usize, handler: &Arc<H>)
+    /// Lets new leases wait for [`Slots::start`].
+    pub(super) fn admit(&mut self, pulled: Pulled) {
+        let timeout = Duration::from_millis(pulled.response.lease_timeout_milliseconds);
+        let now = Moment::now();
+        let mut earlier = std::mem::take(&mut self.waiting);
+        let mut new = Vec::new();
+        for leased in pulled.response.leases {
+            let subject = leased.subject;
+            // A queue has one lease at a time, so an earlier one is lost.
+            let task = self.subjects.get(&subject);
+            if let Some(lost) = task.and_then(|task| self.running.get_mut(task)) {
+                lost.lose(&mut self.log);
+            }
+            for (replaced, _) in earlier.extract_if(.., |(held, _)| held.subject == subject) {
+                self.ended.push(replaced.complete(Outcome::release().0));
+            }
+            let progress = Arc::new(Progress::new(timeout, pulled.sent));
+            // The pull may only have waited. But the link may also be slow, or the process was suspended with the answer in its socket.
+            let standing = if progress.needs_extension(now) {
+                Standing::Unconfirmed
+            } else {
+                Standing::Valid
+            };
+            let held = Held {
+                token: leased.token,
+                subject: subject.clone(),
+                indexes: leased.operations.iter().map(|it| it.index).collect(),
+                progress: Arc::clone(&progress),
+                standing,
+                extension_sent: None,
+                handler: None,
+            };
+            let lease = Lease {
+                subject,
+                attempt: leased.attempt,
+                operations: leased.operations,
+                progress,
+            };
+            new.push((held, lease));
+        }
+        earlier.append(&mut new);
+        self.waiting = earlier;
+    }
+
+    /// Starts handlers until `limit` run, and releases the other leases that wait for nothing else. After the stop, it releases all.
+    pub(super) fn start<H, F>(&mut self, limit: usize, handler: &Arc<H>)
     where
         H: Fn(Lease) -> F + Send + Sync + 'static,
         F: Future<Output = Outcome> + Send,
     {
-        self.lease_timeout = Duration::from_millis(pulled.lease_timeout_milliseconds);
-        for leased in pulled.leases {
-            let token = leased.token;
-            // It names the queue. It is empty for operations without a subject, and if the whole log is one queue.
-            let subject = leased.subject;
-            // A queue has one lease at a time, so an earlier one is lost.
-            let earlier = self.subjects.get(&subject);
-            if let Some(lost) = earlier.and_then(|(id, _)| self.running.get_mut(id)) {
-                lost.cancel();
-            }
-            if self.running.len() >= limit {
-                let release = Outcome::release().0;
-                self.ended.push(Acknowledgement { token, ..release });
+        for (mut held, lease) in std::mem::take(&mut self.waiting) {
+            let waits = held.standing == Standing::Unconfirmed || self.subjects.contains_key(&held.subject);
+            if waits && !self.is_stopping {
+                self.waiting.push((held, lease));
                 continue;
             }
-            let lock = earlier.map_or_else(Arc::default, |(_, lock)| Arc::clone(lock));
-            let progress = Arc::<Progress>::default();
-            let lease = Lease {
-                subject: subject.clone(),
-                attempt: leased.attempt,
-                operations: leased.operations,
-                progress: Arc::clone(&progress),
-            };
+            if self.is_stopping || held.standing == Standing::Lost || self.running.len() >= limit {
+                self.ended.push(held.complete(Outcome::release().0));
+                continue;
+            }
             let handle = Arc::clone(handler);
-            let held = Arc::clone(&lock);
-            let handler = self.handlers.spawn(async move {
-                let _held = held.lock().await;
-                handle(lease).await
+            let task = self.handlers.spawn(async move {
+                if lease.progress.may_begin() {
+                    handle(lease).await
+                } else {
+                    Outcome::release()
+                }
             });
-            self.subjects.insert(subject.clone(), (handler.id(), lock));
-            let running = Running {
-                token,
-                subject,
-                progress,
-                handler,
-                renewed: Some(Instant::now()),
-            };
-            self.running.insert(running.handler.id(), running);
+            let id = task.id();
+            held.handler = Some((task, Instant::now()));
+            self.subjects.insert(held.subject.clone(), id);
+            self.running.insert(id, held);
         }
     }
 
@@ -124,24 +225,44 @@ impl Slots {
     pub(super) async fn collect(&mut self) {
         let mut next = self.handlers.join_next_with_id().await;
         while let Some(joined) = next {
+            // A handler of whole leases chooses its outcome, and logs what it likes.
+            let logs_failure = joined.is_err() || self.pace.unit == Unit::Operation;
             let (id, outcome) = joined.unwrap_or_else(|error| (error.id(), outcome_of(&error)));
-            let running = self.running.remove(&id).expect("each handler has a lease");
-            if matches!(self.subjects.get(&running.subject), Some((newest, _)) if *newest == id) {
-                self.subjects.remove(&running.subject);
+            let held = self.running.remove(&id).expect("each handler has a lease");
+            self.subjects.remove(&held.subject);
+            let ack = held.complete(outcome.0);
+            match ack.action() {
+                LeaseAction::Ack => self.measure(&held, u64::MAX),
+                LeaseAction::Release => self.measure(&held, ack.done_through),
+                _ if logs_failure => self.log.failed(&held.subject, &ack.error),
+                _ => {}
             }
-            self.ended.push(running.complete(outcome.0));
+            self.ended.push(ack);
+            self.handled.push(held);
             next = self.handlers.try_join_next_with_id();
         }
     }
 
+    fn measure(&mut self, held: &Held, done_through: u64) {
+        if let Some((_, began)) = &held.handler {
+            let done = held.indexes.partition_point(|index| *index <= done_through);
+            self.pace.ended(done, held.indexes.len() - done, began.elapsed());
+        }
+    }
+
     /// The entries for the next request. If there are any, and the request succeeds, call [`Slots::answered`].
-    pub(super) fn take_acks(&mut self, now: Instant) -> Vec<Acknowledgement> {
+    pub(super) fn take_acks(&mut self, now: Moment) -> Vec<Acknowledgement> {
         let mut acks = std::mem::take(&mut self.ended);
-        self.extending.clear();
-        for (id, running) in &self.running {
-            if running.has_run_for(self.lease_timeout / EXTENSIONS_PER_TIMEOUT, now) {
-                self.extending.push((*id, now));
-                acks.push(running.complete(Acknowledgement {
+        self.reported = std::mem::take(&mut self.handled);
+        for held in all(&mut self.running, &mut self.waiting) {
+            let is_due = match held.standing {
+                Standing::Unconfirmed => true,
+                Standing::Valid => held.progress.needs_extension(now),
+                Standing::Lost => false,
+            };
+            held.extension_sent = is_due.then_some(now);
+            if is_due {
+                acks.push(held.complete(Acknowledgement {
                     action: LeaseAction::Extend.into(),
                     ..Default::default()
                 }));
@@ -154,31 +275,56 @@ impl Slots {
     /// timeout of the others counts from when the request was made, because the cluster cannot have extended them earlier.
     pub(super) fn answered(&mut self, lost: Vec<String>) {
         let lost: HashSet<String> = lost.into_iter().collect();
-        for (id, sent) in self.extending.drain(..) {
-            match self.running.get_mut(&id) {
-                Some(running) if lost.contains(&running.token) => running.cancel(),
-                Some(running) => running.renewed = running.renewed.and(Some(sent)),
-                None => {}
+        for held in all(&mut self.running, &mut self.waiting).chain(&mut self.reported) {
+            if let Some(sent) = held.extension_sent.take() {
+                held.progress.renew(sent);
+                if held.standing == Standing::Unconfirmed {
+                    held.standing = Standing::Valid;
+                }
+            }
+            if lost.contains(&held.token) {
+                held.lose(&mut self.log);
             }
         }
     }
 
     /// Cancels the handlers whose leases are about to expire, since another worker may get their operations then.
     pub(super) fn expire(&mut self, now: Instant) {
-        let limit = self.lease_timeout.mul_f64(CANCEL_AT_PART_OF_TIMEOUT);
-        let expiring = self.running.values_mut().filter(|it| it.has_run_for(limit, now));
-        expiring.for_each(Running::cancel);
-    }
-
-    pub(super) fn announce_stop(&self) {
-        for running in self.running.values() {
-            running.progress.is_stopping.store(true, Relaxed);
+        for held in all(&mut self.running, &mut self.waiting) {
+            if held.standing == Standing::Valid && held.progress.is_expiring(now) {
+                held.lose(&mut self.log);
+            }
         }
     }
 
-    pub(super) fn cancel_all(&mut self) {
-        self.running.values_mut().for_each(Running::cancel);
+    pub(super) fn announce_stop(&mut self) {
+        self.is_stopping = true;
+        for held in self.running.values() {
+            held.progress.is_stopping.store(true, Relaxed);
+        }
     }
+
+    /// A lease is extended until its handler has returned.
+    pub(super) fn cancel_all(&self) {
+        self.running.values().for_each(Held::cancel);
+    }
+
+    /// Stops and cancels all handlers, and extends no lease any more, because the cluster refuses the worker.
+    pub(super) fn give_up(&mut self) {
+        self.announce_stop();
+        self.cancel_all();
+        for held in self.running.values_mut() {
+            held.standing = Standing::Lost;
+        }
+    }
+}
+
+fn all<'a>(
+    running: &'a mut HashMap<Id, Held>,
+    waiting: &'a mut [(Held, Lease)],
+) -> impl Iterator<Item = &'a mut Held> {
+    let waiting = waiting.iter_mut().map(|(held, _)| held);
+    running.values_mut().chain(waiting)
 }
 
 fn outcome_of(error: &JoinError) -> Outcome {

@@ -73,7 +73,7 @@ impl From<usize> for Concurrency {
 pub struct Worker {
     pub(super) declaration: v1::DeclareConsumerRequest,
     pub(super) concurrency: Concurrency,
-    pub(super) lease_operations: usize,
+    pub(super) lease_operations: Option<usize>,
     pub(super) stop_timeout: Duration,
 }
 
@@ -87,16 +87,16 @@ impl Worker {
         Self::with_declaration(v1::DeclareConsumerRequest {
             name: name.into(),
             settings: Some(settings),
-            update: false,
+            ..Default::default()
         })
     }
 
-    /// A worker that begins with this declaration.
+    /// A worker that begins with this declaration. Each call of `consume` puts a name of its own into it.
     pub fn with_declaration(declaration: v1::DeclareConsumerRequest) -> Self {
         Self {
             declaration,
             concurrency: Concurrency::new(16),
-            lease_operations: 64,
+            lease_operations: None,
             stop_timeout: Duration::from_secs(10),
         }
     }
@@ -125,7 +125,8 @@ impl Worker {
         self
     }
 
-    /// Replaces the subjects and prefixes of an existing consumer, from its position on. Otherwise others fail with `CONSUMER_DIFFERS`.
+    /// Changes the subjects and prefixes of an existing consumer, from its position on. Otherwise others fail with `CONSUMER_DIFFERS`.
+    /// Those of this worker are added at once, and the others are removed when no worker has had them for ten minutes.
     pub fn update(mut self, update: bool) -> Self {
         self.declaration.update = update;
         self
@@ -156,6 +157,15 @@ impl Worker {
         self
     }
 
+    /// Fails an attempt that makes no progress for this long, when its lease is next extended. Default: zero, which means no limit. A
+    /// cluster below feature level 5 refuses a limit with `FEATURE_UNAVAILABLE`.
+    pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        // A short limit must not become 0, which would remove it.
+        let least = u64::from(!timeout.is_zero());
+        self.settings().attempt_timeout_milliseconds = Some(milliseconds(timeout).max(least));
+        self
+    }
+
     /// The number of queues that this worker handles at a time: a number, or a [`Concurrency`] that can be changed later. Default: 16.
     pub fn concurrency(mut self, limit: impl Into<Concurrency>) -> Self {
         self.concurrency = limit.into();
@@ -163,12 +173,15 @@ impl Worker {
     }
 
     /// The maximum number of operations in a lease, from 1 to 1,024. Default: 64.
+    ///
+    /// A worker asks for fewer at first, and while its handlers are too slow to use them. With this call, a handler of whole leases gets
+    /// full ones from the start.
     pub fn lease_operations(mut self, count: usize) -> Self {
-        self.lease_operations = count.clamp(1, COUNT_MAX);
+        self.lease_operations = Some(count.clamp(1, COUNT_MAX));
         self
     }
 
-    /// How long running handlers may go on after the stop, before they are cancelled. Default: 10 s.
+    /// How long running handlers may go on after the stop, before they are cancelled. They keep their leases meanwhile. Default: 10 s.
     pub fn stop_timeout(mut self, timeout: Duration) -> Self {
         self.stop_timeout = timeout;
         self
