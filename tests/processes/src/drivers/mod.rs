@@ -9,15 +9,19 @@
 //! | `read` | `subjects`, `prefixes`, `from` | `operations` (`index`, `subject`, `data`), `searched_through` |
 //! | `watch` | the same, and `count` | `operations` |
 //! | `query` | `query` | `result`, `index` |
-//! | `consume` | `name`, `prefixes`, `concurrency`, `lease_timeout_ms`, and a name for this `worker`, which has a client of its own | at its end |
+//! | `consume` | `name`, `prefixes`, `concurrency`, `lease_timeout_ms`, and a name for this `worker`, which has a client of its own | at its end: `warnings`, except in Rust |
 //! | `stop` | `worker` | |
 //! | `delivery` | | when the next handler begins: its number `handler`, `worker`, `key` (the ID), `attempt`, `index`, `subject`, `data` |
 //! | `finish` | `handler`, `outcome`: a text that begins with `ack`, `fail`, `panic`, `park` or `delay` (for a day) | |
 //! | `cancelled` | `handler` | when it is cancelled |
 //!
+//! `consume` may also have `update`, `attempt_timeout_ms`, `drain_ms`, another `address`, and `stubborn`, with which handlers ignore their
+//! cancellation. The handler of an operation with the data `block` blocks its thread for 300 ms, and acknowledges it.
+//!
 //! A failure has a reason in `error`. That of an append has `appended` (`no`, `unknown` or `yes`), with `yes` also `first_index`, and
 //! after a failed condition `subject` and `index`.
 
+mod deliver;
 mod process;
 mod rust;
 mod rust_workers;
@@ -46,11 +50,19 @@ pub struct Driver(Kind);
 enum Kind {
     Rust(rust::Clients),
     Process(Box<process::Running>),
+    Deliver(deliver::Copies),
 }
 
 /// An SDK whose driver is built.
 #[derive(Debug)]
-pub struct Built(Option<Command>);
+pub struct Built(Program);
+
+#[derive(Debug)]
+enum Program {
+    Rust,
+    Process(Box<Command>),
+    Deliver,
+}
 
 impl Sdk {
     /// Those that use gRPC.
@@ -58,37 +70,49 @@ impl Sdk {
 
     /// Builds the driver, which may need the host's network. Skips the test if the toolchain is missing.
     pub fn build(self) -> Built {
-        Built(match self {
-            Self::Rust => None,
-            Self::Go => Some(Command::new(crate::go::driver())),
-            Self::Python => Built::python(&Python::find(), &[]).0,
-        })
+        match self {
+            Self::Rust => Built(Program::Rust),
+            Self::Go => Built::process(Command::new(crate::go::driver())),
+            Self::Python => Built::python(&Python::find(), &[]),
+        }
     }
 }
 
 impl Built {
+    fn process(command: Command) -> Self {
+        Self(Program::Process(Box::new(command)))
+    }
+
+    /// `raftctl deliver`, which has only the calls about workers. A delivery has only `handler`, `index` and `subject`.
+    pub fn deliver() -> Self {
+        Self(Program::Deliver)
+    }
+
     /// The driver for Python. With the flag `--blocking` it uses `Client` instead of `AsyncClient`.
     pub fn python(python: &Python, flags: &[&str]) -> Self {
         let words = python.command("sdk/python/tests/driver.py");
         let (program, arguments) = words.split_first().expect("a command has a program");
         let mut command = Command::new(program);
         command.args(arguments).args(flags);
-        Self(Some(command))
+        Self::process(command)
     }
 
     /// The driver for TypeScript, which has no `query`. With the flags `--browser PORT`, a page at that port makes the calls.
     pub fn typescript(flags: &[&str]) -> Self {
         let mut command = crate::typescript::command("driver");
         command.args(flags);
-        Self(Some(command))
+        Self::process(command)
     }
 
     /// Starts a client of these nodes, each `HOST:PORT`.
     pub fn start(self, addresses: &[String]) -> Driver {
         let addresses = addresses.join(",");
         Driver(match self.0 {
-            None => Kind::Rust(rust::Clients::new(&addresses)),
-            Some(command) => Kind::Process(Box::new(process::Running::start(command, &addresses))),
+            Program::Rust => Kind::Rust(rust::Clients::new(&addresses)),
+            Program::Process(command) => {
+                Kind::Process(Box::new(process::Running::start(*command, &addresses)))
+            }
+            Program::Deliver => Kind::Deliver(deliver::Copies::new(addresses)),
         })
     }
 }
@@ -104,6 +128,7 @@ impl Driver {
         let answer = async {
             match &self.0 {
                 Kind::Rust(clients) => clients.call(&call, timeout).await,
+                Kind::Deliver(copies) => Box::pin(copies.call(&call)).await,
                 Kind::Process(running) => {
                     call["timeout_ms"] = json!(timeout.as_millis());
                     running.call(call.clone()).await

@@ -29,16 +29,8 @@ impl Clients {
         }
     }
 
-    fn new_client(&self, timeout: Duration) -> Client {
-        let options = Options {
-            timeout,
-            ..Options::default()
-        };
-        Client::new(self.endpoints.clone(), options).expect("there are endpoints")
-    }
-
     fn client(&self, timeout: Duration) -> Client {
-        let new = || self.new_client(timeout);
+        let new = || new_client(self.endpoints.clone(), timeout);
         let mut clients = self.by_timeout.lock().expect("nothing panics with it");
         clients.entry(timeout).or_insert_with(new).clone()
     }
@@ -54,13 +46,25 @@ impl Clients {
                 answer.map(|it| json!({"result": String::from_utf8_lossy(&it.result), "index": it.index}))
             }
             "consume" => {
-                let client = self.new_client(Duration::from_secs(2));
+                let endpoints = match call["address"].as_str() {
+                    Some(address) => Endpoint::parse_list(address).expect("a valid address"),
+                    None => self.endpoints.clone(),
+                };
+                let client = new_client(endpoints, Duration::from_secs(2));
                 Arc::clone(&self.workers).consume(client, call).await
             }
             _ => return self.workers.control(call).await,
         };
         answer.unwrap_or_else(|error| json!({"error": reason_of(&error), "message": error.to_string()}))
     }
+}
+
+fn new_client(endpoints: Vec<Endpoint>, timeout: Duration) -> Client {
+    let options = Options {
+        timeout,
+        ..Options::default()
+    };
+    Client::new(endpoints, options).expect("there are endpoints")
 }
 
 async fn append(client: &Client, call: &Value) -> Value {

@@ -7,9 +7,16 @@ use std::time::Duration;
 use raftlog_client::consumer::{Delivery, HandlerError, Start, Worker};
 use raftlog_client::{Client, Error};
 use serde_json::{Value, json};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
+use tokio::task::block_in_place;
+use tokio::time::timeout;
 
 use super::rust::{items, number, text};
+use crate::wait::PATIENCE;
+
+/// How long the handler of an operation with the data `block` takes.
+const BLOCK_TIME: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 pub(super) struct Workers {
@@ -37,11 +44,13 @@ impl Workers {
             .lease_timeout(Duration::from_millis(number(&call["lease_timeout_ms"])))
             .backoff(millisecond, millisecond)
             .concurrency(usize::try_from(number(&call["concurrency"])).expect("a small number"))
-            .stop_timeout(Duration::ZERO);
+            .update(call["update"] == true)
+            .attempt_timeout(Duration::from_millis(number(&call["attempt_timeout_ms"])))
+            .stop_timeout(Duration::from_millis(number(&call["drain_ms"])));
         let worker = items(&call["prefixes"]).map(text).fold(worker, Worker::prefix);
-        let name = text(&call["worker"]);
         let stop = self.stop(call);
-        let handler = move |delivery| Arc::clone(&self).handle(name.clone(), delivery);
+        let call = Arc::new(call.clone());
+        let handler = move |delivery| Arc::clone(&self).handle(Arc::clone(&call), delivery);
         // Applications spawn workers, so the call has to be `Send`.
         let running = tokio::spawn(async move { client.consume(worker, stop.notified(), handler).await });
         running
@@ -50,24 +59,39 @@ impl Workers {
             .map(|()| json!({}))
     }
 
-    fn stop(&self, call: &Value) -> Arc<Notify> {
+    pub(super) fn stop(&self, call: &Value) -> Arc<Notify> {
         let mut stops = self.stops.lock().expect("nothing panics with it");
         Arc::clone(stops.entry(text(&call["worker"])).or_default())
     }
 
-    async fn handle(self: Arc<Self>, worker: String, delivery: Delivery) -> Result<(), HandlerError> {
-        let (sender, mut outcome) = mpsc::channel(1);
-        let handler = {
-            let mut handlers = self.handlers.lock().expect("nothing panics with it");
-            handlers.push(sender);
-            handlers.len() - 1
-        };
+    /// Announces a handler to the test. Returns the receiver of its outcome.
+    pub(super) fn begin(&self, mut delivery: Value) -> mpsc::Receiver<String> {
+        let (sender, outcome) = mpsc::channel(1);
+        let mut handlers = self.handlers.lock().expect("nothing panics with it");
+        delivery["handler"] = json!(handlers.len());
+        handlers.push(sender);
+        self.began.send(delivery).expect("the receiver is kept");
+        outcome
+    }
+
+    /// `call` is the one that has started the worker.
+    async fn handle(self: Arc<Self>, call: Arc<Value>, delivery: Delivery) -> Result<(), HandlerError> {
         let operation = &delivery.operation;
-        self.began.send(json!({
-            "handler": handler, "worker": worker, "key": delivery.id(), "attempt": delivery.attempt,
+        let mut outcome = self.begin(json!({
+            "worker": call["worker"], "key": delivery.id(), "attempt": delivery.attempt,
             "index": operation.index, "subject": operation.subject, "data": String::from_utf8_lossy(&operation.data),
-        }))?;
-        let said = outcome.recv().await.expect("the sender is kept");
+        }));
+        if operation.data == "block" {
+            block_in_place(|| std::thread::sleep(BLOCK_TIME));
+            return Ok(());
+        }
+        let said = if call["stubborn"] == true {
+            // Only an `await` lets the worker drop this future.
+            block_in_place(|| Handle::current().block_on(timeout(PATIENCE, outcome.recv())))?
+        } else {
+            outcome.recv().await
+        };
+        let said = said.expect("the sender is kept");
         match said.split(' ').next() {
             Some("ack") => Ok(()),
             Some("park") => Err(HandlerError::park(said)),

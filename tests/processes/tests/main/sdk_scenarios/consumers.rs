@@ -1,23 +1,16 @@
-//! How a worker must behave, against a real cluster. The scenario is the handler: it takes each delivery, and says how that ends.
+//! How a worker must behave, against a real cluster of three members.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
 use processes::cluster::{Cluster, Options};
-use processes::drivers::{Built, Driver};
-use processes::wait::{PATIENCE, eventually, holds_for};
-use raftlog_client::consumer::{ListQueuesRequest, Queue, QueueState, RetryQueuesRequest, Start};
-use raftlog_client::{Append, Client, NewOperation};
+use processes::drivers::Built;
+use processes::wait::{PATIENCE, holds_for};
+use raftlog_client::consumer::{QueueState, Start};
 use raftlog_proto::reason;
-use serde_json::{Value, json};
-use tokio::task::JoinHandle;
+use serde_json::json;
 
 use super::assert_has;
-
-/// No such lease expires or is extended during a test.
-const LONG_LEASE: Duration = Duration::from_hours(1);
-const SHORT_LEASE: Duration = Duration::from_secs(3);
+use super::workers::{LONG_LEASE, SHORT_LEASE, Stage, assert_warned, consume};
 
 pub(super) async fn play(built: Built) {
     play_with_node_flags(built, &[]).await;
@@ -27,111 +20,13 @@ pub(super) async fn play_with_node_flags(built: Built, flags: &[&str]) {
     // An election that no scenario asks for would lose all leases.
     let options = Options::with_timings("2s..3s", "200ms").of(3);
     let mut cluster = Cluster::start(options.with_node_flags(flags)).await;
-    let addresses: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
-    let stage = Stage {
-        driver: Arc::new(built.start(&addresses)),
-        client: cluster.client(raftlog_client::Options {
-            timeout: PATIENCE,
-            ..Default::default()
-        }),
-    };
+    let stage = Stage::new(built, &cluster);
     competing_workers(&stage).await;
     failures(&stage).await;
     stop_releases(&stage).await;
     slow_and_lost_leases(&stage).await;
+    planned_handover(&stage, &cluster).await;
     outages(&stage, &mut cluster).await;
-}
-
-struct Stage {
-    driver: Arc<Driver>,
-    client: Client,
-}
-
-impl Stage {
-    /// Appends an operation for each letter, with the subject `CONSUMER/LETTER`. Returns the first index, and the time.
-    async fn append(&self, consumer: &str, letters: &str) -> (u64, u64) {
-        println!("{consumer}: {letters}");
-        let operation = |letter| NewOperation::new("x").subject(format!("{consumer}/{letter}"));
-        let append = Append::new(letters.chars().map(operation));
-        let appended = self.client.append(append).await.unwrap();
-        (appended.first_index, appended.time_micros.unwrap())
-    }
-
-    fn start(&self, consumer: &str, worker: &str, concurrency: u32, lease: Duration) -> JoinHandle<Value> {
-        let driver = Arc::clone(&self.driver);
-        let call = consume(consumer, worker, concurrency, lease);
-        tokio::spawn(async move { driver.call(call, PATIENCE).await })
-    }
-
-    async fn call(&self, call: Value) -> Value {
-        self.driver.call(call, Duration::ZERO).await
-    }
-
-    async fn stop(&self, worker: &str, running: JoinHandle<Value>) {
-        self.call(json!({"call": "stop", "worker": worker})).await;
-        assert_has(&running.await.unwrap(), &json!({"error": null}));
-    }
-
-    async fn delivery(&self) -> Value {
-        self.call(json!({"call": "delivery"})).await
-    }
-
-    async fn expect(&self, index: u64, attempt: u32) -> Value {
-        let delivery = self.delivery().await;
-        assert_has(&delivery, &json!({"index": index, "attempt": attempt}));
-        delivery
-    }
-
-    async fn finish(&self, delivery: &Value, outcome: &str) {
-        self.call(json!({"call": "finish", "handler": delivery["handler"], "outcome": outcome}))
-            .await;
-    }
-
-    async fn cancelled(&self, delivery: &Value) {
-        self.call(json!({"call": "cancelled", "handler": delivery["handler"]}))
-            .await;
-    }
-
-    async fn queues(&self, consumer: &str) -> Vec<Queue> {
-        let request = ListQueuesRequest {
-            name: consumer.to_owned(),
-            ..Default::default()
-        };
-        self.client.list_queues(request).await.unwrap().queues
-    }
-
-    async fn wait_for_queue(&self, consumer: &str, index: u64, state: QueueState) -> Queue {
-        eventually(&format!("a queue at {index} to be {state:?}"), async || {
-            let queues = self.queues(consumer).await;
-            let found = queues.iter().find(|it| (it.index, it.state()) == (index, state));
-            found.cloned().ok_or_else(|| format!("{queues:?}"))
-        })
-        .await
-    }
-
-    async fn retry(&self, consumer: &str) {
-        let request = RetryQueuesRequest {
-            name: consumer.to_owned(),
-            all: true,
-            ..Default::default()
-        };
-        assert_eq!(self.client.retry_queues(request).await, Ok(1));
-    }
-
-    async fn pending(&self, consumer: &str) -> u64 {
-        eventually("the pending operations to be counted", async || {
-            let status = self.client.get_consumer(consumer).await.unwrap().status.unwrap();
-            status.pending.ok_or_else(|| format!("{status:?}"))
-        })
-        .await
-    }
-}
-
-pub(super) fn consume(consumer: &str, worker: &str, concurrency: u32, lease: Duration) -> Value {
-    json!({
-        "call": "consume", "name": consumer, "worker": worker, "prefixes": [format!("{consumer}/")],
-        "concurrency": concurrency, "lease_timeout_ms": lease.as_millis(),
-    })
 }
 
 async fn competing_workers(stage: &Stage) {
@@ -171,13 +66,7 @@ async fn competing_workers(stage: &Stage) {
         handled.into_values().collect::<Vec<_>>(),
         expected.collect::<Vec<_>>()
     );
-    eventually("all acknowledgements", async || {
-        match stage.pending("order").await {
-            0 => Ok(()),
-            pending => Err(format!("{pending} are pending")),
-        }
-    })
-    .await;
+    stage.wait_until_done("order").await;
 
     let mut other = consume("order", "other", 1, LONG_LEASE);
     other["prefixes"] = json!(["other/"]);
@@ -194,7 +83,9 @@ async fn failures(stage: &Stage) {
     let (first, _) = stage.append("failing", "aaa").await;
     let running = stage.start("failing", "failing", 2, LONG_LEASE);
     stage.finish(&stage.expect(first, 1).await, "ack").await;
-    stage.finish(&stage.expect(first + 1, 1).await, "fail").await;
+    stage
+        .finish(&stage.expect(first + 1, 1).await, "fail\nat once")
+        .await;
     stage.finish(&stage.expect(first + 1, 2).await, "panic").await;
     // No request can have such an error, and the delay of the driver is too long as well.
     let long = format!("delay {}", "€".repeat(3 << 20));
@@ -222,7 +113,7 @@ async fn failures(stage: &Stage) {
         Ok(1)
     );
     stage.expect(first + 2, 1).await;
-    stage.stop("failing", running).await;
+    assert_warned(&stage.stop("failing", running).await, "fail at once");
 }
 
 async fn stop_releases(stage: &Stage) {
@@ -262,6 +153,20 @@ async fn slow_and_lost_leases(stage: &Stage) {
     let (next, _) = stage.append("slow", "b").await;
     stage.expect(next, 1).await;
     stage.stop("slow", running).await;
+}
+
+async fn planned_handover(stage: &Stage, cluster: &Cluster) {
+    let (first, _) = stage.append("handover", "a").await;
+    let running = stage.start("handover", "handover", 2, LONG_LEASE);
+    let before = stage.expect(first, 1).await;
+    let leader = cluster.leader().await;
+    cluster.make_leader(cluster.others(&[leader])[0]).await;
+    // If the lease were lost, its operation would come first.
+    let (next, _) = stage.append("handover", "b").await;
+    stage.finish(&stage.expect(next, 1).await, "ack").await;
+    stage.finish(&before, "ack").await;
+    stage.wait_until_done("handover").await;
+    stage.stop("handover", running).await;
 }
 
 async fn outages(stage: &Stage, cluster: &mut Cluster) {

@@ -1,17 +1,23 @@
 //! How a client must behave. A misbehaving server plays the same scenarios to the SDKs for Rust, Go and Python. Their workers
-//! also run against a real cluster, as do those for TypeScript. That SDK uses HTTP, so `sdk/typescript/test` has its misbehaving server.
+//! also run against a real cluster, as do `raftctl deliver` and those for TypeScript. That SDK uses HTTP, so `sdk/typescript/test` has
+//! its misbehaving server.
 
 mod appends;
 mod consumers;
+mod gateway;
+mod handlers;
+mod links;
 mod reads;
 mod refused_workers;
 mod server;
+mod workers;
 
 use std::sync::MutexGuard;
 use std::time::Duration;
 
 use processes::drivers::{Built, Driver, Sdk};
 use processes::python::{Grpcio, Python};
+use processes::released::{Released, Version};
 use processes::{binaries, typescript};
 use serde_json::Value;
 use server::{Cluster, State};
@@ -89,6 +95,48 @@ async fn typescript_workers_follow_the_scenarios_in_a_browser() {
     let origin = format!("http://127.0.0.1:{port}");
     let built = Built::typescript(&["--browser", &port]);
     consumers::play_with_node_flags(built, &["--cors-origin", &origin]).await;
+}
+
+#[test_support::test]
+async fn rust_workers_cope_with_deployments_handlers_and_links() {
+    handlers::play(Sdk::Rust.build()).await;
+}
+
+#[test_support::test]
+async fn go_workers_cope_with_deployments_handlers_and_links() {
+    handlers::play(Sdk::Go.build()).await;
+}
+
+#[test_support::test]
+async fn python_workers_cope_with_deployments_handlers_and_links() {
+    handlers::play(Sdk::Python.build()).await;
+}
+
+#[test_support::test]
+async fn blocking_python_workers_cope_with_deployments_handlers_and_links() {
+    handlers::play(Built::python(&Python::with(Grpcio::Newest), &["--blocking"])).await;
+}
+
+#[test_support::test]
+async fn typescript_workers_cope_with_deployments_handlers_and_links() {
+    handlers::play(Built::typescript(&[])).await;
+}
+
+#[test_support::test]
+async fn raftctl_deliver_copes_with_links() {
+    links::play(Built::deliver()).await;
+}
+
+#[test_support::test]
+async fn workers_of_all_sdks_work_with_version_0_3() {
+    let released = Released::unpack(Version::V0_3);
+    for built in Sdk::ALL
+        .map(Sdk::build)
+        .into_iter()
+        .chain([Built::typescript(&[])])
+    {
+        handlers::play_with_release(built, &released).await;
+    }
 }
 
 /// One client lives through all scenarios, so none may leave it unusable. Its first address is dead.

@@ -8,7 +8,7 @@ use serde_json::json;
 use tonic::{Code, Request, Response, Status};
 
 use super::server::Node;
-use super::{Stage, assert_has, consumers};
+use super::{Stage, assert_has, workers};
 
 pub(super) async fn play(stage: &Stage) {
     let says = |code, reason| error::status(code, reason, "the scenario says so");
@@ -19,6 +19,9 @@ pub(super) async fn play(stage: &Stage) {
         says(Code::ResourceExhausted, reason::BACKPRESSURE),
         says(Code::Unavailable, reason::FORWARD_BROKEN),
         says(Code::FailedPrecondition, "A_LATER_REASON"),
+        // A gateway whose authorizer is down.
+        Status::unauthenticated(""),
+        Status::permission_denied(""),
         error::no_longer_held(5, "the scenario says so"),
     ];
     for (refusal, reason) in [
@@ -28,7 +31,7 @@ pub(super) async fn play(stage: &Stage) {
     ] {
         let pulls = passing.drain(..).chain([refusal]);
         stage.begin(reason).pulls.extend(pulls);
-        let call = consumers::consume("refused", reason, 1, Duration::from_secs(30));
+        let call = workers::consume("refused", reason, 1, Duration::from_secs(30));
         assert_has(&stage.call(call).await, &json!({"error": reason}));
     }
 }

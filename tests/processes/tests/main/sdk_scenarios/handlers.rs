@@ -1,0 +1,159 @@
+//! How a worker must behave in a deployment, and with handlers that hang or block.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use processes::cluster::{Cluster, Options};
+use processes::drivers::Built;
+use processes::released::Released;
+use processes::wait::{eventually, holds_for};
+use raftlog_client::consumer::QueueState;
+use serde_json::json;
+
+use super::links;
+use super::workers::{LONG_LEASE, SHORT_LEASE, Stage, assert_warned};
+
+/// Also plays the scenarios of [`links`].
+pub(super) async fn play(built: Built) {
+    let mut cluster = links::start_cluster().await;
+    let stage = Stage::new(built, &cluster);
+    rolling_deployment(&stage.only("deploy"), &mut cluster).await;
+    // These handlers would hold up the workers of the other scenarios.
+    blocking_handlers(&stage.only("block")).await;
+    tokio::join!(
+        Box::pin(drain(stage.only("drain"))),
+        Box::pin(hung_handler(stage.only("hung"))),
+        Box::pin(links::play_on(&stage, &cluster)),
+    );
+}
+
+pub(super) async fn play_with_release(built: Built, released: &Released) {
+    let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
+    cluster.node(1).install_from(&released.path("raft-node"));
+    let replicator = released.path("raft-replicator");
+    cluster.replicator(1).install_from(&replicator);
+    cluster.start_all();
+    let stage = Stage::new(built, &cluster);
+    eventually("the feature level of consumers", async || {
+        let listed = stage.client.list_consumers().await;
+        listed.map(drop).map_err(|error| error.to_string())
+    })
+    .await;
+
+    let (first, _) = stage.append("old", "a").await;
+    let refused = stage.start_with("old", "limited", &json!({"attempt_timeout_ms": 60_000}));
+    let refused = refused.await.unwrap();
+    assert!(refused["error"].is_string(), "{refused}");
+    let running = stage.start("old", "old", 2, LONG_LEASE);
+    stage.finish(&stage.expect(first, 1).await, "ack").await;
+    stage.wait_until_done("old").await;
+    stage.stop("old", running).await;
+}
+
+async fn rolling_deployment(stage: &Stage, cluster: &mut Cluster) {
+    let newer = json!({"prefixes": ["deploy/a", "deploy/b"], "update": true});
+    let new = stage.start_with("deploy", "new", &newer);
+    stage.wait_for_pulls("deploy", 1).await;
+    let old = stage.start_with(
+        "deploy",
+        "old",
+        &json!({"prefixes": ["deploy/a"], "update": true}),
+    );
+    stage.wait_for_pulls("deploy", 2).await;
+    stage.stop("new", new).await;
+    // Only its pulls can tell the next leader what the old worker has declared.
+    cluster.kill_all().await;
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    let (first, _) = stage.append("deploy", "ba").await;
+    assert_eq!(stage.expect(first + 1, 1).await["worker"], "old");
+    let new = stage.start_with("deploy", "again", &newer);
+    stage.expect(first, 1).await;
+
+    let queues = stage.queues("deploy").await;
+    let names: BTreeSet<_> = queues.iter().map(|queue| queue.worker.as_str()).collect();
+    assert!(names.len() == 2 && !names.contains(""), "{queues:?}");
+    stage.stop("again", new).await;
+    stage.stop("old", old).await;
+}
+
+/// Each handler blocks for a tenth of the lease, so together they take longer than it.
+async fn blocking_handlers(stage: &Stage) {
+    let subjects = "abcdefghijkl";
+    stage.append_data("block", subjects, "block").await;
+    let running = stage.start("block", "block", 16, SHORT_LEASE);
+    eventually("all handlers to end", async || {
+        let queues = stage.queues_once_declared("block").await?;
+        assert!(queues.iter().all(|queue| queue.attempts == 0), "{queues:?}");
+        match stage.pending("block").await {
+            0 => Ok(()),
+            pending => Err(format!("{pending} are pending")),
+        }
+    })
+    .await;
+    stage.stop("block", running).await;
+    let mut indexes = BTreeSet::new();
+    for _ in subjects.chars() {
+        let delivery = stage.delivery().await;
+        assert!(
+            indexes.insert(delivery["index"].as_u64()),
+            "{delivery} came twice"
+        );
+    }
+}
+
+async fn drain(stage: Stage) {
+    let (first, _) = stage.append("drain", "aa").await;
+    let patient =
+        json!({"concurrency": 2, "lease_timeout_ms": SHORT_LEASE.as_millis(), "drain_ms": 3_600_000});
+    let running = stage.start_with("drain", "patient", &patient);
+    let delivery = stage.expect(first, 1).await;
+    stage.wait_for_pulls("drain", 1).await;
+    stage.call(json!({"call": "stop", "worker": "patient"})).await;
+    stage.wait_for_pulls("drain", 0).await;
+    stage.append("drain", "b").await;
+    holds_for(SHORT_LEASE.mul_f64(1.2), "the lease", async || {
+        let queues = stage.queues("drain").await;
+        match queues.first().map(|it| (it.index, it.state(), it.attempts)) {
+            Some((index, QueueState::Leased, 0)) if index == first => Ok(()),
+            _ => Err(format!("{queues:?}")),
+        }
+    })
+    .await;
+    stage.finish(&delivery, "ack").await;
+    // If another handler had begun, this would not end.
+    stage.stop("patient", running).await;
+    assert_eq!(stage.pending("drain").await, 2);
+
+    let running = stage.start_with("drain", "hasty", &json!({"drain_ms": 200}));
+    let delivery = stage.delivery().await;
+    stage.stop("hasty", running).await;
+    stage.cancelled(&delivery).await;
+    assert_eq!(stage.pending("drain").await, 2);
+}
+
+async fn hung_handler(stage: Stage) {
+    let (first, _) = stage.append("hung", "a").await;
+    // The first extension is due after two seconds.
+    let options =
+        json!({"concurrency": 2, "lease_timeout_ms": 6_000, "attempt_timeout_ms": 1_500, "stubborn": true});
+    let running = stage.start_with("hung", "hung", &options);
+    let hung = stage.expect(first, 1).await;
+    eventually("the attempt to time out", async || waits_for_worker(&stage).await).await;
+    holds_for(Duration::from_secs(1), "the wait for the handler", async || {
+        waits_for_worker(&stage).await
+    })
+    .await;
+    stage.finish(&hung, "fail").await;
+    // The queue is kept from this worker until it has answered the lost token.
+    stage.finish(&stage.delivery_of(first).await, "ack").await;
+    stage.wait_until_done("hung").await;
+    assert_warned(&stage.stop("hung", running).await, "is lost");
+}
+
+async fn waits_for_worker(stage: &Stage) -> Result<(), String> {
+    match &stage.queues("hung").await[..] {
+        [queue] if !queue.waits_for.is_empty() => Ok(()),
+        other => Err(format!("{other:?}")),
+    }
+}
