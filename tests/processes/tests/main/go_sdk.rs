@@ -12,7 +12,8 @@ fn succeed(command: &mut Command) -> String {
     let errors = String::from_utf8_lossy(&output.stderr);
     // The lines about tests that pass would bury those about the failure.
     let is_routine = |line: &&str| line.starts_with("=== ") || line.trim_start().starts_with("--- PASS");
-    let unusual = Vec::from_iter(text.lines().filter(|line| !is_routine(line))).join("\n");
+    let unusual = text.lines().filter(|line| !is_routine(line));
+    let unusual = unusual.collect::<Vec<_>>().join("\n");
     assert!(
         output.status.success(),
         "{command:?} failed:\n{unusual}\n{errors}"
