@@ -272,8 +272,11 @@ export class Worker {
 
   /** A failure of this work ends the worker. */
   #watch(work: Promise<void>, ended: () => void): void {
-    void work.catch(this.#fail).then(() => {
+    void work.catch(this.#fail).then(async () => {
       ended();
+      this.#active = clock.now();
+      // So the quick leases of one pull share the next requests. A handler that waits for a report has no turn before this wakes.
+      if (!this.#reported || this.#reported.signal.aborted) await this.#turns.passed();
       this.#wake();
     });
   }
@@ -326,9 +329,11 @@ export class Worker {
     let done = 0;
     for (const operation of lease.operations) {
       if (!this.#mayBegin(lease)) break;
-      lease.waitsSince = clock.now();
-      await this.#turns.take();
-      if (!this.#mayBegin(lease)) break;
+      if (!this.#turns.isStillWith(lease)) {
+        lease.waitsSince = clock.now();
+        await this.#turns.take(lease);
+        if (!this.#mayBegin(lease)) break;
+      }
       lease.waitsSince = undefined;
       lease.began ??= clock.now();
       const result = await this.handler({ operation: fromWire(operation), id: operation.id, attempt: done === 0 ? lease.attempt : 1, signal });

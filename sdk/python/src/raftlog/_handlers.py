@@ -212,7 +212,7 @@ class Tasks:
         try:
             while not lease.is_used_up():
                 lease.waits_since = monotonic()
-                await turns.take()
+                await turns.take(lease)
                 lease.waits_since = None
                 if not (delivery := lease.next()):
                     return
