@@ -152,7 +152,10 @@ async fn slow_link(stage: Stage, node: SocketAddr) {
     let gateway = Gateway::start(node).await;
     gateway.restart(Manner::Slow);
     let letters: String = ('a'..='z').chain('A'..='Z').collect();
-    stage.append_data("far", &letters, &"x".repeat(64 << 10)).await;
+    let data = "x".repeat(64 << 10);
+    for letter in letters.chars() {
+        stage.append_data("far", &letter.to_string(), &data).await;
+    }
     let options = json!({"address": gateway.address, "concurrency": letters.len()});
     let running = stage.start_with("far", "far", &options);
     stage.delivery().await;
