@@ -4753,6 +4753,17 @@ spec:
                     maxLength: 256
                     pattern: ^[!-.0-~]+/[!-~][ -~]*$
                     type: string
+                  downStatuses:
+                    description: Statuses that mean that the endpoint is down, as
+                      503 does, and so park no queue, such as [410, 302].
+                    items:
+                      format: int32
+                      maximum: 599
+                      minimum: 300
+                      type: integer
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-type: atomic
                   headersSecretName:
                     description: 'A Secret with additional headers: its key `headers`
                       has a line NAME: VALUE for each. Changes take effect without
