@@ -98,7 +98,7 @@ fn core_of_consumers_keeps_its_rules_under_faults() {
 /// copy the seeds that the test prints with `--nocapture`.
 #[test]
 fn consumers_keep_their_rules_in_clusters_with_faults() {
-    const FIRST_SEEDS: &[u64] = &[354, 366, 420];
+    const FIRST_SEEDS: &[u64] = &[270, 276, 354, 366];
     let options = |seed| Options::draw(seed).with_consumers();
     let mut candidates = FIRST_SEEDS.iter().copied().chain(0..600).filter_map(options);
     let mut runs = BTreeMap::new();
