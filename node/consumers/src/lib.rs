@@ -69,7 +69,8 @@ pub struct Limits {
     /// Maximum number of open queues of a consumer.
     pub queues_max: usize,
     /// The memory, by [`weight`], for the operations that a consumer has read and not leased yet. Up to eight consumers with workers get
-    /// this much each. If there are more, they share eight times this much.
+    /// this much each. If there are more, they share eight times this much. If there are fewer, a backlog of many
+    /// subjects may use the rest.
     pub cache_bytes: usize,
 }
 

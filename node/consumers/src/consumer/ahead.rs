@@ -45,6 +45,11 @@ impl Ahead {
         self.operations.len() as u64
     }
 
+    /// The number of queues that the operations belong to.
+    pub(super) fn queue_count(&self) -> usize {
+        self.by_queue.len()
+    }
+
     pub(super) fn has_queue(&self, queue: &str) -> bool {
         self.by_queue.contains_key(queue)
     }

@@ -1,6 +1,9 @@
 //! How a consumer divides its **budget**: the memory, by [`weight`](crate::weight), for operations that it has read and not leased yet.
 //!
-//! Each constant is a divisor, so a share is `budget / DIVISOR`.
+//! A share is `budget / DIVISOR`.
+
+/// No read is larger, however large the budget is, so that its result arrives soon.
+pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 
 /// A scan reads an eighth of the budget, which leaves most of it to the open queues.
 pub(super) const SCAN_DIVISOR: usize = 8;

@@ -84,6 +84,7 @@ impl Consumer {
             if count == 0 {
                 break;
             }
+            self.note_lease_size(count, wanted);
             leases.extend(self.issue(now, pull, &subject, count));
             self.pass_one(budget);
             self.pass_open_queues(budget, WhenFull::Wait);
@@ -117,6 +118,11 @@ impl Consumer {
             !self.queues.all().contains_key(&first.queue)
                 && self.queues.has_room_for(&first.queue, context.limits.queues_max)
         })
+    }
+
+    /// Whether the position waits because the queue of the next match cannot be opened.
+    pub(super) fn is_table_full(&self, context: &Context) -> bool {
+        self.ahead.first().is_some() && !self.is_next_queue_open() && !self.can_open(context)
     }
 
     /// Whether a pull may get a lease that begins with this operation.
@@ -169,7 +175,7 @@ impl Consumer {
         }
     }
 
-    fn is_next_queue_open(&self) -> bool {
+    pub(super) fn is_next_queue_open(&self) -> bool {
         let first = self.ahead.first();
         first.is_some_and(|first| self.queues.all().contains_key(&first.queue))
     }

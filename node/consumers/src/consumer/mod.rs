@@ -12,6 +12,7 @@ mod checkpoint;
 mod choosing;
 mod commands;
 mod deployment;
+mod gathering;
 mod lease;
 mod loading;
 mod pulls;
@@ -38,8 +39,10 @@ use crate::stored::{Stored, Update};
 use crate::{AT_ONCE, Context};
 use ahead::Ahead;
 use bars::Bars;
+use budget::READ_BYTES_MAX;
 use checkpoint::{Handover, Unstored};
 use choosing::RetryShare;
+use gathering::Gathering;
 use pulls::Pull;
 use queue::Queue;
 use queues::{List, Queues};
@@ -79,6 +82,9 @@ pub(crate) struct Consumer {
     /// It is the turn of a queue that is not open yet to get the next lease.
     opens_next: bool,
     retry_share: RetryShare,
+    /// The number of the latest leases that were all [thin](gathering).
+    thin_leases: usize,
+    gathering: Gathering,
     /// The number of operations that were done since the consumer was created, loaded or reset. A new filter does not restart it. A drop
     /// counts as one operation for each queue, even if it skips several that are gone.
     done: u64,
@@ -133,6 +139,8 @@ impl Consumer {
             reservations: BTreeMap::new(),
             opens_next: true,
             retry_share: RetryShare::default(),
+            thin_leases: 0,
+            gathering: Gathering::Off,
             done: 0,
             tally: None,
             last_tally: 0,
@@ -168,6 +176,14 @@ impl Consumer {
         }
     }
 
+    fn empty_caches_of_queues(&mut self) {
+        if self.queues.cached_bytes() > 0 {
+            for subject in self.queues.select(|_, queue| !queue.cached.is_empty()) {
+                self.queues.edit(&subject, Queue::rewind);
+            }
+        }
+    }
+
     fn activate(&mut self, now: Time) {
         self.forget_idle_scan();
         self.active_until = Some(now + ACTIVE_FOR);
@@ -200,12 +216,15 @@ impl Consumer {
         } else if self.active_until.take_if(|until| *until <= now).is_some() {
             self.ahead.clear();
         }
-        if !self.is_active() && self.queues.cached_bytes() > 0 {
-            for subject in self.queues.select(|_, queue| !queue.cached.is_empty()) {
-                self.queues.edit(&subject, Queue::rewind);
-            }
-        }
         let budget = if self.is_active() { budget } else { 0 };
+        if !self.is_active() {
+            self.empty_caches_of_queues();
+        } else if budget < self.reads.budget && self.cached_bytes() / 2 > budget {
+            // Other consumers need the memory that this one has borrowed.
+            self.ahead.clear();
+            self.empty_caches_of_queues();
+        }
+        self.review_gathering(context);
         if self.is_review_due {
             self.review_workers(now);
         }
@@ -243,7 +262,7 @@ impl Consumer {
             selection,
             from,
             to,
-            bytes_max: bytes_max.max(1),
+            bytes_max: bytes_max.clamp(1, READ_BYTES_MAX),
         }
     }
 }

@@ -16,7 +16,8 @@ use raftlog_time::{Time, UnixMicros};
 
 use super::Consumer;
 use super::budget::{
-    NEXT_SCAN_DIVISOR, ONE_QUEUE_DIVISOR, PASSED_DIVISOR, REFILL_ALL_DIVISOR, RETRIES_DIVISOR, SCAN_DIVISOR,
+    NEXT_SCAN_DIVISOR, ONE_QUEUE_DIVISOR, PASSED_DIVISOR, READ_BYTES_MAX, REFILL_ALL_DIVISOR,
+    RETRIES_DIVISOR, SCAN_DIVISOR,
 };
 use super::queue::{Cached, Queue, State};
 use super::queues::List;
@@ -89,7 +90,7 @@ pub(super) struct Reads {
     /// This many queues have to be refilled singly before the next refill of all.
     single_refills_left: usize,
     /// The budget at the last poll.
-    budget: usize,
+    pub(super) budget: usize,
 }
 
 impl Reads {
@@ -215,7 +216,7 @@ impl Consumer {
             self.ahead.first().is_none() && now >= self.reads.idle_until
         };
         let bytes = if is_active {
-            budget / SCAN_DIVISOR
+            (budget / SCAN_DIVISOR).min(READ_BYTES_MAX)
         } else {
             IDLE_SCAN_BYTES
         };

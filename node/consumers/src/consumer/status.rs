@@ -270,14 +270,9 @@ impl Consumer {
             status.oldest_pending_index = index;
             status.oldest_pending_time_micros = time;
         }
-        let is_blocked = self
-            .ahead
-            .first()
-            .is_some_and(|first| !self.queues.all().contains_key(&first.queue))
-            && !self.can_open(context);
         if is_out_of_range || queues().any(|queue| queue.gone.is_some()) {
             status.set_stalled(ConsumerStall::OutOfRange);
-        } else if is_blocked && !queues().any(Queue::is_healthy) {
+        } else if self.is_table_full(context) && !queues().any(Queue::is_healthy) {
             status.set_stalled(ConsumerStall::TooManyQueues);
         }
         v1::Consumer {

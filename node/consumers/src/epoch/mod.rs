@@ -34,6 +34,14 @@ enum Phase {
     HandedOver,
 }
 
+/// The memory for the operations of one active consumer.
+#[derive(Debug, Clone, Copy)]
+struct Budgets {
+    usual: usize,
+    /// For a consumer that gathers the operations of many subjects.
+    gathering: usize,
+}
+
 /// Tells how a waiting call fails if the epoch ends.
 #[derive(Debug, Clone, Copy)]
 enum CallKind {
@@ -221,18 +229,18 @@ impl Epoch {
                 self.remove_old_entries(now, context);
             }
         }
-        let active = self
-            .consumers
-            .values()
-            .filter(|consumer| consumer.is_active())
-            .count();
-        let budget = context.limits.cache_bytes * FULL_CACHES / active.max(FULL_CACHES);
+        let budgets = self.budgets(context);
         for consumer in self.consumers.values_mut() {
             if self.phase != Phase::Serving {
                 consumer.refuse_pulls(&Refusal::NotLeading, context);
             }
             consumer.store_position_through(self.store_through);
             if now >= consumer.deadline {
+                let budget = if consumer.is_gathering() {
+                    budgets.gathering
+                } else {
+                    budgets.usual
+                };
                 consumer.poll(now, budget, context);
                 self.wants_checkpoint |= consumer.may_have_changed();
             }
@@ -249,6 +257,18 @@ impl Epoch {
         {
             context.answer(held.id, held.answer);
         }
+    }
+
+    /// Divides the memory among the active consumers. Those that gather share what the others leave.
+    fn budgets(&self, context: &Context) -> Budgets {
+        let count =
+            |is_counted: fn(&Consumer) -> bool| self.consumers.values().filter(|it| is_counted(it)).count();
+        let active = count(Consumer::is_active);
+        let all = context.limits.cache_bytes * FULL_CACHES;
+        let usual = all / active.max(FULL_CACHES);
+        let unused = all - usual * active;
+        let gathering = usual + unused / count(Consumer::is_gathering).max(1);
+        Budgets { usual, gathering }
     }
 
     /// Removes the entries of filters that no worker has had for long. That is a command, like the update that has asked for it.

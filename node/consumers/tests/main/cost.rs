@@ -109,6 +109,51 @@ fn a_thousand_subjects_in_round_robin() {
     }
 }
 
+/// A backlog of this many small operations for each device, and the first 20 pulls. Returns the operations in 10 leases, on average.
+fn devices_in_turn(devices: usize, each: usize) -> (Rig, usize) {
+    let mut rig = Rig::new(Limits::default());
+    rig.data = vec![0; 100].into();
+    rig.append(&numbered("s", devices).repeat(each));
+    rig.declare(defaults()).unwrap();
+    let mut sizes = Vec::new();
+    for _ in 0..20 {
+        let leases = rig.pull(100, 64);
+        sizes.extend(leases.iter().map(|lease| lease.operations.len()));
+        rig.end_all(&leases, Ack);
+    }
+    (rig, sizes.iter().sum::<usize>() * 10 / sizes.len())
+}
+
+#[test]
+fn ten_thousand_subjects_get_full_leases_from_memory_that_no_other_consumer_needs() {
+    let all_caches = 8 * Limits::default().cache_bytes;
+    let (mut rig, operations) = devices_in_turn(10_000, 10);
+    assert!(operations >= 60, "{operations} operations in 10 leases");
+    assert!(rig.cost.cached_bytes_max <= all_caches, "{:?}", rig.cost);
+    assert!(rig.core.cached_bytes() > all_caches / 3);
+    for number in 0..7 {
+        rig.name = format!("other-{number}");
+        rig.declare(filtered(&["none"], &[])).unwrap();
+        rig.pull(1, 1);
+    }
+    rig.wait(5 * SECOND);
+    assert!(rig.core.cached_bytes() <= Limits::default().cache_bytes * 3 / 2);
+    rig.name = "c".into();
+    let left = usize::try_from(rig.progress().1).unwrap();
+    work(&mut rig, shape(1_000, 64, 1_000, Ending::OldestFirst), left);
+}
+
+#[test]
+fn more_subjects_than_queues_borrow_no_memory() {
+    let (rig, operations) = devices_in_turn(50_000, 2);
+    assert_eq!(operations, 10);
+    assert!(
+        rig.cost.cached_bytes_max <= Limits::default().cache_bytes,
+        "{:?}",
+        rig.cost
+    );
+}
+
 #[test]
 fn one_queue_with_leases_of_a_hundred() {
     for (order, times_max) in [(ConsumerOrder::Subject, 2.0), (ConsumerOrder::Log, 1.0)] {

@@ -1,0 +1,61 @@
+//! Fuller leases from a backlog of many subjects.
+//!
+//! A lease has only operations that are in memory. If thousands of subjects take turns, the usual budget holds one operation of each, and
+//! every operation costs a lease. A consumer then **gathers**: it borrows the memory that other consumers leave unused.
+
+use super::Consumer;
+use super::budget::SCAN_DIVISOR;
+use crate::Context;
+
+/// With fewer operations after the position, they are so large that a lease for each costs little.
+const OPERATIONS_MIN: u64 = 256;
+/// Gathering begins after this many thin leases in a row. A lease is **thin** if its queue has one operation in memory, although the pull
+/// asks for more.
+const THIN_LEASES: usize = 256;
+
+/// Whether a consumer borrows memory.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Gathering {
+    #[default]
+    Off,
+    On,
+    /// The backlog has more subjects than queues can be open, so more memory would not help. This lasts as long as the backlog.
+    InVain,
+}
+
+impl Consumer {
+    pub(crate) fn is_gathering(&self) -> bool {
+        self.gathering == Gathering::On
+    }
+
+    /// Begins or ends gathering.
+    pub(super) fn review_gathering(&mut self, context: &Context) {
+        let usual_budget = context.limits.cache_bytes;
+        let has_backlog = self.ahead.scanned < self.reads.wanted_through;
+        let is_drained = !has_backlog && self.cached_bytes() < usual_budget / SCAN_DIVISOR;
+        self.gathering = match self.gathering {
+            _ if is_drained || !self.is_active() => Gathering::Off,
+            Gathering::Off if has_backlog && self.would_gain_by_gathering() => Gathering::On,
+            Gathering::On if self.has_too_many_subjects(context) => Gathering::InVain,
+            unchanged => unchanged,
+        };
+    }
+
+    /// Notes a lease with `count` operations, for which the pull has permitted `wanted`.
+    pub(super) fn note_lease_size(&mut self, count: usize, wanted: usize) {
+        self.thin_leases = if count == 1 && wanted > 1 {
+            self.thin_leases.saturating_add(1)
+        } else {
+            0
+        };
+    }
+
+    fn would_gain_by_gathering(&self) -> bool {
+        let has_unopened_queues = self.ahead.first().is_some() && !self.is_next_queue_open();
+        self.thin_leases >= THIN_LEASES && has_unopened_queues && self.ahead.count() >= OPERATIONS_MIN
+    }
+
+    fn has_too_many_subjects(&self, context: &Context) -> bool {
+        self.ahead.queue_count() > context.limits.queues_max || self.is_table_full(context)
+    }
+}
