@@ -48,6 +48,7 @@ pub async fn run(
     monitor: &Arc<Monitor>,
     stop: impl Future,
 ) -> Result<(), Error> {
+    let client = &client.outlasting_proxy_denials();
     let mut stop = pin!(stop);
     let consumer = tokio::select! {
         declared = declare(client, settings, monitor) => declared?,

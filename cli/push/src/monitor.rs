@@ -207,12 +207,7 @@ pub(crate) fn reason_of(error: &Error) -> DeliverReason {
         Error::NoLeader(_) | Error::Unknown { .. } | Error::Failed(_) => DeliverReason::Unreachable,
         Error::NoLongerHeld { .. } => DeliverReason::OutOfRange,
         Error::OtherPast(_) => DeliverReason::Refused,
-        Error::Refused { reason, message } => match reason.as_str() {
-            // The client names a reason in the message only if the cluster has given it. Otherwise it has taken the reason from the 401 or
-            // 403 of a gateway, which denies every request while its authorizer is down.
-            reason::UNAUTHENTICATED | reason::FORBIDDEN if !message.contains(reason.as_str()) => {
-                DeliverReason::Unreachable
-            }
+        Error::Refused { reason, .. } => match reason.as_str() {
             reason::BACKPRESSURE | reason::DISK_FULL => DeliverReason::Unreachable,
             reason::UNAUTHENTICATED => DeliverReason::Unauthenticated,
             reason::FORBIDDEN => DeliverReason::Forbidden,
@@ -231,23 +226,6 @@ mod tests {
 
     fn monitor() -> Monitor {
         Monitor::new("a", &Lines::to(std::io::sink()).unwrap())
-    }
-
-    #[test]
-    fn only_a_denial_by_the_cluster_is_a_refusal() {
-        for (message, expected) in [
-            (
-                "cannot pull: a: no permission [FORBIDDEN]",
-                DeliverReason::Forbidden,
-            ),
-            ("cannot pull: a: 403 Forbidden", DeliverReason::Unreachable),
-        ] {
-            let error = Error::Refused {
-                reason: reason::FORBIDDEN.to_owned(),
-                message: message.to_owned(),
-            };
-            assert_eq!(reason_of(&error), expected, "{message}");
-        }
     }
 
     #[test]

@@ -159,6 +159,15 @@ pub struct QueryAnswer {
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
+    pub(crate) proxy_denials: ProxyDenials,
+}
+
+/// What a status 401 or 403 without one of the cluster's reasons means for a call about consumers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProxyDenials {
+    Refusal,
+    /// A gateway denies every request while its authorizer is down.
+    Outage,
 }
 
 #[derive(Debug)]
@@ -213,6 +222,7 @@ impl Client {
         let targets = Mutex::new(Targets::new(endpoints, options.follow_leader));
         let following = tokio::sync::Mutex::new(());
         Ok(Self {
+            proxy_denials: ProxyDenials::Refusal,
             shared: Arc::new(Shared {
                 options,
                 targets,

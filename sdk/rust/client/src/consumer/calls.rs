@@ -7,7 +7,7 @@ use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason};
 use tonic::{Code, Request, Response, Status};
 
 use super::milliseconds;
-use crate::client::{Call, Client, FailedAttempt, QUERY_ATTEMPT_MIN, QUERY_ATTEMPTS, Writes};
+use crate::client::{Call, Client, FailedAttempt, ProxyDenials, QUERY_ATTEMPT_MIN, QUERY_ATTEMPTS, Writes};
 use crate::connection::{Connection, status_through};
 use crate::error::{Class, Error, describe, is_denied, reason_of};
 use crate::retry::{Attempts, CallKind, Failure, Step, Verdict};
@@ -41,15 +41,17 @@ impl Failed {
     }
 }
 
-/// Makes the denial of a proxy temporary. A gateway denies every request while its authorizer is down.
-pub(super) fn for_running_worker(status: Status) -> Status {
-    if is_denied(status.code()) && reason_of(&status).is_empty() {
-        return Status::unavailable(format!("a proxy denies the call: {}", describe(&status)));
-    }
-    status
-}
-
 impl Client {
+    /// A clone whose calls about consumers take the denial of a proxy for an outage. So they fail with `UNAUTHENTICATED` or `FORBIDDEN`
+    /// only if the cluster has said so. This is no stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn outlasting_proxy_denials(&self) -> Self {
+        let mut client = self.clone();
+        client.proxy_denials = ProxyDenials::Outage;
+        client
+    }
+
     /// Creates a consumer, or changes its settings. It is refused with `CONSUMER_DIFFERS` if the consumer has another order or filter.
     pub async fn declare_consumer(
         &self,
@@ -126,20 +128,16 @@ impl Client {
 
     /// Ends or extends leases, and returns the tokens that are lost. [`Client::consume`] does this for you.
     pub async fn acknowledge(&self, request: v1::AcknowledgeRequest) -> Result<Vec<String>, Error> {
-        let call = self.consumers_call("acknowledge", Writes::Nothing);
-        let answer = self.call_consumers(call, request, |mut service, request| async move {
-            service.acknowledge(request).await
-        });
-        Ok(answer.await?.lost)
+        self.try_acknowledge(request).await.map_err(|failed| failed.error)
     }
 
-    pub(super) async fn acknowledge_as_worker(
+    pub(super) async fn try_acknowledge(
         &self,
         request: v1::AcknowledgeRequest,
     ) -> Result<Vec<String>, Failed> {
         let call = self.consumers_call("acknowledge", Writes::Nothing);
         let answer = self.attempt_consumers(call, request, |mut service, request| async move {
-            service.acknowledge(request).await.map_err(for_running_worker)
+            service.acknowledge(request).await
         });
         Ok(answer.await?.lost)
     }
@@ -260,6 +258,7 @@ impl Client {
                         ConsumersClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
                     let attempt = async {
                         match method(service, request).await {
+                            Err(status) if self.is_outage_of_proxy(&status) => Err(as_outage(&status)),
                             Err(status) => Err(explain_old_node(&channel, status).await),
                             answer => answer,
                         }
@@ -301,6 +300,10 @@ impl Client {
         }
     }
 
+    fn is_outage_of_proxy(&self, status: &Status) -> bool {
+        self.proxy_denials == ProxyDenials::Outage && is_denied(status.code()) && reason_of(status).is_empty()
+    }
+
     /// The answers about consumers do not name the leader. So this asks the current node, in the background.
     pub(super) fn look_for_leader(&self) {
         let client = self.clone();
@@ -314,6 +317,10 @@ impl Client {
             });
         }
     }
+}
+
+fn as_outage(denial: &Status) -> Status {
+    Status::unavailable(format!("a proxy denies the call: {}", describe(denial)))
 }
 
 /// A node that does not know the service keeps its cluster below the feature level. If it knows that level, a gateway has answered.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use raftlog_proto::v1;
 use tonic::Response;
 
-use super::calls::{Failed, for_running_worker};
+use super::calls::Failed;
 use super::milliseconds;
 use super::moment::Moment;
 use super::pace::Transfer;
@@ -169,7 +169,7 @@ impl Pulls {
                 }
                 Err(status) => {
                     self.state().failed(&reason_of(&status));
-                    Err(for_running_worker(status))
+                    Err(status)
                 }
             }
         });

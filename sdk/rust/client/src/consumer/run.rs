@@ -75,7 +75,9 @@ impl Client {
             () = &mut stop => return Ok(()),
         }
         let pulls = Pulls::new(&worker.declaration);
-        self.work(&worker, unit, &pulls, stop, &Arc::new(handler)).await
+        // At the start, the denial of a proxy means wrong credentials.
+        let client = self.outlasting_proxy_denials();
+        client.work(&worker, unit, &pulls, stop, &Arc::new(handler)).await
     }
 
     async fn work<H, F>(
@@ -118,7 +120,7 @@ impl Client {
                 let acks = slots.take_acks(moment);
                 if !acks.is_empty() {
                     let request = v1::AcknowledgeRequest { name, acks };
-                    let call = move || self.acknowledge_as_worker(request.clone());
+                    let call = move || self.try_acknowledge(request.clone());
                     acknowledge = Some(Box::pin(self.outlast_outages(worker, call)));
                 }
             }
