@@ -94,6 +94,12 @@ impl Audit {
     pub(crate) fn admitted(method: &str, from: Option<SocketAddr>, identity: &Identity) {
         tracing::info!(method, from = address(from), %identity, "Audit: {method} from {} by {identity}", address(from));
     }
+
+    /// Like [`Audit::admitted`], for a call with `force`.
+    pub(crate) fn forced(method: &str, from: Option<SocketAddr>, identity: &Identity) {
+        let from = address(from);
+        tracing::info!(method, from, %identity, force = true, "Audit: {method} from {from} by {identity}, with force");
+    }
 }
 
 fn address(from: Option<SocketAddr>) -> String {

@@ -85,7 +85,20 @@ impl Guard {
     }
 }
 
+/// Whether a command was allowed to end running leases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Force {
+    /// The request had `force`.
+    Used,
+    /// It had not, or its method has no such field.
+    Unused,
+}
+
 /// Writes the audit line for a command that has changed a consumer. The name has to be valid, because it is not escaped.
-pub fn audit_consumer(method: &str, name: &str, identity: &Identity, from: Option<SocketAddr>) {
-    Audit::admitted(&format!("{method} of {name}"), from, identity);
+pub fn audit_consumer(method: &str, name: &str, force: Force, identity: &Identity, from: Option<SocketAddr>) {
+    let method = format!("{method} of {name}");
+    match force {
+        Force::Used => Audit::forced(&method, from, identity),
+        Force::Unused => Audit::admitted(&method, from, identity),
+    }
 }

@@ -26,7 +26,7 @@ pub mod status;
 mod table;
 mod token;
 
-pub use consumers::audit_consumer;
+pub use consumers::{Force, audit_consumer};
 pub use forwarded::add_identity;
 pub use guard::{AccessFiles, Guard, LoadError};
 pub use identity::Identity;

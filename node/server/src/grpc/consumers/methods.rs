@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
+use raftlog_access::Force;
 use raftlog_proto::v1::ConsumerFilter;
 use raftlog_proto::v1::consumer_answer::Response;
 use raftlog_proto::v1::consumer_call::Request;
@@ -161,6 +162,14 @@ pub(super) fn changed_consumer(request: &Request) -> Option<&String> {
         | Request::Queues(_)
         | Request::Pull(_)
         | Request::Acknowledge(_) => None,
+    }
+}
+
+pub(super) fn force(request: &Request) -> Force {
+    match request {
+        Request::Retry(request) if request.force => Force::Used,
+        Request::Drop(request) if request.force => Force::Used,
+        _ => Force::Unused,
     }
 }
 

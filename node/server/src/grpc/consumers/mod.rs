@@ -128,6 +128,7 @@ impl ConsumerRouter {
         let method = methods::name(&request);
         let kind = Kind::of(&request);
         let changed = methods::changed_consumer(&request).cloned();
+        let force = methods::force(&request);
         let latest = Instant::now() + CALL_MAX;
         let deadline = origin.answer_until().map_or(latest, |until| until.min(latest));
         let answer = timeout_at(deadline, self.within_limits(request, origin)).await;
@@ -135,7 +136,7 @@ impl ConsumerRouter {
         let answer = answer.map_err(|status| errors::for_client(kind, status));
         match (&answer, changed) {
             (Ok((answer, _)), Some(name)) if answer.decode().is_ok_and(|it| methods::is_audited(&it)) => {
-                audit_consumer(method, &name, identity(origin), origin.from);
+                audit_consumer(method, &name, force, identity(origin), origin.from);
             }
             (Err(status), _) if status.code() == Code::PermissionDenied => {
                 self.node

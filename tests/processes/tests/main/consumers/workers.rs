@@ -146,7 +146,7 @@ async fn an_attempt_times_out_and_its_worker_has_to_answer_before_it_gets_the_qu
 
 #[test_support::test]
 async fn a_running_lease_ends_only_by_force() {
-    let (_cluster, consumer) = start(json!({})).await;
+    let (mut cluster, consumer) = start(json!({})).await;
     let [a, b, c] = ["a", "b", "c"].map(|name| consumer.as_worker(name));
     append_all(&consumer.http, ["s"; 3]).await;
     let first = a.lease("").await;
@@ -171,6 +171,16 @@ async fn a_running_lease_ends_only_by_force() {
         assert_eq!(command(&consumer, "drop", forced).await, queues);
     }
     assert_eq!(indexes(&c.lease("").await), [3]);
+
+    let node = cluster.node(1).process();
+    for (words, is_forced) in [
+        ("Audit: DropOperations of c from", false),
+        ("Audit: RetryQueues of c from", true),
+        ("Audit: DropOperations of c from", true),
+    ] {
+        let is_audit = |line: &str| line.contains(words) && line.contains(", with force") == is_forced;
+        node.wait_for_line_after(0, words, is_audit).await;
+    }
 }
 
 #[test_support::test]
