@@ -80,6 +80,8 @@ func TestEachAttemptOfAPullHasANewNumber(t *testing.T) {
 		return nil
 	}
 	equal(t, node.start(t).Consume(ctx, "a", ConsumerSettings{Prefixes: []string{"b"}}, handler, WithConcurrency(1)), nil)
+	node.mu.Lock()
+	defer node.mu.Unlock()
 	for at, lastAnswered := range []uint64{0, 0, 0, 3} {
 		equal(t, node.pulls[at].GetNumber(), uint64(at+1))
 		equal(t, node.pulls[at].GetLastAnswered(), lastAnswered)
@@ -97,7 +99,7 @@ func TestLeasesThatWerePulledAheadAreGivenBackWhenHandlersHang(t *testing.T) {
 		if running.Add(1) > concurrency {
 			t.Error("too many handlers run")
 		}
-		if hanging.Load() > 0 || node.openLeases() > 100*concurrency {
+		if hanging.Load() > 0 || node.openLeases() > 10*concurrency {
 			hanging.Add(1)
 			<-ctx.Done()
 		}

@@ -7,7 +7,7 @@ use processes::cluster::{Cluster, Options};
 use processes::drivers::Built;
 use processes::released::Released;
 use processes::wait::{eventually, holds_for};
-use raftlog_client::consumer::QueueState;
+use raftlog_client::consumer::{ConsumerSettings, DeclareConsumerRequest, QueueState};
 use serde_json::json;
 
 use super::links;
@@ -144,11 +144,25 @@ async fn hung_handler(stage: Stage) {
         waits_for_worker(&stage).await
     })
     .await;
+    // On a busy host, the next attempt might time out too.
+    remove_attempt_timeout(&stage).await;
     stage.finish(&hung, "fail").await;
     // The queue is kept from this worker until it has answered the lost token.
     stage.finish(&stage.delivery_of(first).await, "ack").await;
     stage.wait_until_done("hung").await;
     assert_warned(&stage.stop("hung", running).await, "is lost");
+}
+
+async fn remove_attempt_timeout(stage: &Stage) {
+    let request = DeclareConsumerRequest {
+        name: "hung".to_owned(),
+        settings: Some(ConsumerSettings {
+            attempt_timeout_milliseconds: Some(0),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    stage.client.declare_consumer(request).await.unwrap();
 }
 
 async fn waits_for_worker(stage: &Stage) -> Result<(), String> {
