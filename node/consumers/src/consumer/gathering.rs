@@ -4,7 +4,7 @@
 //! every operation costs a lease. A consumer then **gathers**: it borrows the memory that other consumers leave unused.
 
 use super::Consumer;
-use super::budget::SCAN_DIVISOR;
+use super::budget::{GATHERED_DIVISOR, NEXT_SCAN_DIVISOR, SCAN_DIVISOR};
 use crate::Context;
 
 /// With fewer operations after the position, they are so large that a lease for each costs little.
@@ -26,6 +26,22 @@ pub(super) enum Gathering {
 impl Consumer {
     pub(crate) fn is_gathering(&self) -> bool {
         self.gathering == Gathering::On
+    }
+
+    /// The next scan begins when the matches after the position have at most this weight. For gathering, they have to include a whole turn
+    /// of the subjects.
+    pub(super) fn look_ahead(&self, budget: usize) -> usize {
+        let divisor = if self.is_gathering() {
+            SCAN_DIVISOR
+        } else {
+            NEXT_SCAN_DIVISOR
+        };
+        budget / divisor
+    }
+
+    /// Whether scans have yet to fill the borrowed memory. Pulls had better wait for that, or a quick worker would keep its leases thin.
+    pub(super) fn is_filling_memory(&self, budget: usize) -> bool {
+        self.is_gathering() && self.reads.is_scanning() && self.ahead.bytes < budget / GATHERED_DIVISOR
     }
 
     /// Begins or ends gathering.

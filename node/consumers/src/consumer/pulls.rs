@@ -190,10 +190,9 @@ impl Consumer {
                 at += 1;
                 continue;
             }
-            let waits_for_more = now < pull.arrived + FILL_WAIT
-                && self.cached_bytes() < PLENTY_BYTES.min(budget / PLENTY_DIVISOR)
-                && self.is_reading_for(pull);
-            if waits_for_more {
+            let has_little = self.cached_bytes() < PLENTY_BYTES.min(budget / PLENTY_DIVISOR);
+            let expects_more = (has_little && self.is_reading_for(pull)) || self.is_filling_memory(budget);
+            if expects_more && now < pull.arrived + FILL_WAIT {
                 return;
             }
             let pull = pull.clone();

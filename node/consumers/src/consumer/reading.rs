@@ -16,8 +16,7 @@ use raftlog_time::{Time, UnixMicros};
 
 use super::Consumer;
 use super::budget::{
-    NEXT_SCAN_DIVISOR, ONE_QUEUE_DIVISOR, PASSED_DIVISOR, READ_BYTES_MAX, REFILL_ALL_DIVISOR,
-    RETRIES_DIVISOR, SCAN_DIVISOR,
+    ONE_QUEUE_DIVISOR, PASSED_DIVISOR, READ_BYTES_MAX, REFILL_ALL_DIVISOR, RETRIES_DIVISOR, SCAN_DIVISOR,
 };
 use super::queue::{Cached, Queue, State};
 use super::queues::List;
@@ -211,7 +210,7 @@ impl Consumer {
     fn scan(&mut self, now: Time, budget: usize, context: &mut Context) {
         let is_active = self.is_active();
         let is_wanted = if is_active {
-            self.ahead.bytes <= budget / NEXT_SCAN_DIVISOR
+            self.ahead.bytes <= self.look_ahead(budget)
         } else {
             self.ahead.first().is_none() && now >= self.reads.idle_until
         };
