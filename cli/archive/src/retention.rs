@@ -100,7 +100,8 @@ fn intact<T>(read: Result<T, Error>, unavailable: &mut Option<Error>) -> Result<
 }
 
 /// The names before `base`, in the order in which they are deleted: the plain log, so that it never stands in for operations with
-/// attributes, then the rest of the log, manifests, and the data of snapshots.
+/// attributes, then the rest of the log, manifests, and the data of snapshots. The plain log has only the data of operations: see
+/// [`Format::Plain`].
 fn deletable(names: &[(String, u64)], contents: &Contents, base: SnapshotName) -> Vec<String> {
     let first = contents.containing(base.index).map_or(0, |listed| listed.first);
     let complete: BTreeSet<_> = contents.snapshots.iter().copied().collect();

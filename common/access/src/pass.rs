@@ -15,7 +15,7 @@ use crate::layer::{END_MAX, cancellation, revocation};
 use crate::limits::Limits;
 use crate::reader::Reader;
 
-/// The permission of a request, for as long as the rules allow it.
+/// The permission of a request, for as long as the rules allow it. It is empty if the guard can refuse no call, now or later.
 pub struct Pass(Option<Box<Checked>>);
 
 /// A request to a guard that can refuse calls.
@@ -76,7 +76,8 @@ impl Pass {
         })
     }
 
-    /// Waits for an answer. If that does not come soon after the permission was removed, the outcome is unknown.
+    /// Waits for an answer. If that does not come soon after the permission was removed, the outcome is unknown. A pull of a
+    /// consumer is refused at once instead, because it would answer with operations.
     pub async fn while_valid<T>(&self, answer: impl Future<Output = T>) -> Result<T, Status> {
         let cancelled = async {
             match &self.0 {

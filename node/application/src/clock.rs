@@ -112,7 +112,7 @@ impl Clocks {
         })
     }
 
-    /// The time now, had no clock ever jumped ahead since this member's start.
+    /// The time now, had no clock ever jumped ahead since this member's start. It keeps a jump from expiring idempotency keys early.
     pub(crate) fn slowest(&self, now: Time) -> Option<UnixMicros> {
         self.slowest.map(|slowest| slowest.at(now))
     }

@@ -1,4 +1,6 @@
 //! Ends or extends leases when their workers acknowledge them, and ends them when they time out.
+//!
+//! The token of an expired lease still works, until the queue moves on: for example by another lease, a drop, a reset or a failover.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +26,7 @@ const DELAY_MAX: Duration = Duration::from_hours(1);
 const ERROR_BYTES_MAX: usize = 1_024;
 const EXPIRED: &str = "the lease has expired: the worker has stopped, or needs longer than lease_timeout";
 const TIMED_OUT: &str = "the attempt has made no progress within attempt_timeout: its handler may hang";
-/// A wait of at least this length is stored, so that it survives a change of leader.
+/// From feature level 5 on, a wait of at least this length is stored, so that it survives a change of leader.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
 /// The longest start of a text that has at most this many bytes.
@@ -73,6 +75,7 @@ impl Consumer {
             return false;
         };
         if action != LeaseAction::Extend {
+            // The handler has returned, so the queue need not be kept from its worker any more.
             self.bars.lift(number);
         }
         let Some(subject) = self.queues.of_lease(number) else {

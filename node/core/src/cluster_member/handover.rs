@@ -45,6 +45,7 @@ impl ClusterMember {
         outputs: &mut Vec<Output>,
     ) {
         let request = Some(TransferRequest { id, target });
+        // A node that stops stores the leases even without a successor, for its own next start.
         let needs_handover =
             self.raft.can_transfer_to(target) || self.replicator.epochs.is_closing(&self.raft);
         match &mut self.handover {

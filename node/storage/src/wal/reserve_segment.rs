@@ -26,7 +26,7 @@ pub(super) enum ReserveSegment {
     /// It is being created, or being renamed to a segment.
     Changing,
     Ready(u64),
-    /// The disk had no space even to rename it. That is tried again at the next retry.
+    /// The disk had no space even to rename it. The file still exists, and [`Wal::retry`] makes it ready again.
     Held(u64),
 }
 

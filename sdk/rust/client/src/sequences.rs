@@ -23,7 +23,8 @@ impl Sequences {
         }
     }
 
-    /// Takes the next sequence; `None` if it is [`SEQUENCES_MAX`] above the lowest pending sequence.
+    /// Takes the next sequence; `None` if it is [`SEQUENCES_MAX`] above the lowest pending sequence. A `Session` then waits, while the
+    /// client replaces its shared session with a new one.
     pub fn begin(&mut self) -> Option<u64> {
         if self.capacity() == 0 {
             return None;

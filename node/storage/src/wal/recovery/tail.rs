@@ -24,7 +24,8 @@ pub(super) struct LogEnd {
 /// The content after the end of the log.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    /// A corrupt final batch that may have been fsynced, with its position and the problem.
+    /// A corrupt final batch that may have been fsynced, with its position and the problem. Recovery drops it and opens the log, but
+    /// reports a suspect tail until the lost entries are repaired.
     pub(super) suspect: Option<String>,
     /// By segment, the range of sectors that were written but belong to no valid batch.
     pub(super) stale: BTreeMap<u64, (u64, u64)>,
