@@ -50,6 +50,12 @@ impl Ahead {
         self.by_queue.len()
     }
 
+    /// Whether the queue of the first operation has another.
+    pub(super) fn first_recurs(&self) -> bool {
+        let count = self.first().and_then(|first| self.by_queue.get(&first.queue));
+        count.is_some_and(|count| *count > 1)
+    }
+
     pub(super) fn has_queue(&self, queue: &str) -> bool {
         self.by_queue.contains_key(queue)
     }

@@ -4,7 +4,8 @@
 //! every operation costs a lease. A consumer then **gathers**: it borrows the memory that other consumers leave unused.
 
 use super::Consumer;
-use super::budget::{GATHERED_DIVISOR, NEXT_SCAN_DIVISOR, SCAN_DIVISOR};
+use super::budget::{GATHERED_DIVISOR, NEXT_SCAN_DIVISOR, PASSED_DIVISOR, SCAN_DIVISOR};
+use super::reading::{Keep, WhenFull};
 use crate::Context;
 
 /// With fewer operations after the position, they are so large that a lease for each costs little.
@@ -39,9 +40,21 @@ impl Consumer {
         budget / divisor
     }
 
-    /// Whether scans have yet to fill the borrowed memory. Pulls had better wait for that, or a quick worker would keep its leases thin.
-    pub(super) fn is_filling_memory(&self, budget: usize) -> bool {
-        self.is_gathering() && self.reads.is_scanning() && self.ahead.bytes < budget / GATHERED_DIVISOR
+    /// Whether the borrowed memory is not filled yet. Pulls had better wait for scans then, or a quick worker would keep its leases thin.
+    pub(super) fn has_memory_to_fill(&self, budget: usize) -> bool {
+        self.is_gathering() && self.ahead.bytes < budget / GATHERED_DIVISOR
+    }
+
+    /// Opens the queues of the next matches for as long as their subjects recur, so that the position does not wait for their leases.
+    pub(super) fn gather(&mut self, budget: usize, context: &Context) {
+        while self.is_gathering()
+            && self.queues.cached_bytes() < budget / PASSED_DIVISOR
+            && self.ahead.first_recurs()
+            && self.can_open(context)
+        {
+            self.pass(Keep::InCache);
+            self.pass_open_queues(budget, WhenFull::Wait);
+        }
     }
 
     /// Begins or ends gathering.

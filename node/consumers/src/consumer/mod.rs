@@ -234,6 +234,7 @@ impl Consumer {
             self.expire(now, context);
         }
         self.pass_open_queues(budget, WhenFull::Wait);
+        self.gather(budget, context);
         self.end_needless_reservations();
         self.serve_pulls(now, budget, context);
         self.begin_reads(now, budget, context);

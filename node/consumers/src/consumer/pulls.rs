@@ -191,7 +191,7 @@ impl Consumer {
                 continue;
             }
             let has_little = self.cached_bytes() < PLENTY_BYTES.min(budget / PLENTY_DIVISOR);
-            let expects_more = (has_little && self.is_reading_for(pull)) || self.is_filling_memory(budget);
+            let expects_more = (has_little || self.has_memory_to_fill(budget)) && self.is_reading_for(pull);
             if expects_more && now < pull.arrived + FILL_WAIT {
                 return;
             }
