@@ -4,6 +4,8 @@
 //! each step of the next commit would wait for all of them. Therefore whatever wakes such a task only puts it into a queue here. At most
 //! [`READY_MAX`] of them are passed on to the runtime at a time, and the next only after it has polled its sockets and timers.
 //!
+//! That order holds for a runtime with one worker. The queue is also used with several workers, where the order is not strict.
+//!
 //! The queue has each task at most once, so the slots bound it, and their metric shows that bound.
 
 use std::future::poll_fn;

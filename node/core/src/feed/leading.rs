@@ -50,6 +50,7 @@ impl Feed {
         if leading.leads != Some(term) || self.progress.leading_term != Some(term) {
             return None;
         }
+        // A mark also records the latest report of parked operations, so that must be the report on which this progress depends.
         if !self.parking.has_version(self.progress.parking_version) {
             return None;
         }
@@ -110,6 +111,7 @@ impl Feed {
         if leads.is_some() && leads != last.leads {
             self.parking.begin_epoch();
         } else if leads.is_some() && !view.log.state().has_uncommitted_mark() {
+            // Every mark is committed, and with them the last report of parked operations that the log has.
             self.parking.confirm();
         }
         let now = Leading {

@@ -15,6 +15,7 @@ const COMMANDS_MAX: usize = 64;
 #[derive(Debug)]
 enum Pending {
     /// The executor has not answered yet. The index is that of the operation that the command skips, and 0 for other commands.
+    /// It matters only with [`Durable::Mark`], where the answer waits until the mark has reached it.
     AtExecutor(OperationIndex),
     /// The executor has applied it to this many operations.
     Applied(u64, Wait),
@@ -72,7 +73,7 @@ impl Commands {
         self.0.is_empty()
     }
 
-    /// Answers the commands whose effect is durable.
+    /// Answers the commands whose effect is durable. `reported` is the version of the last report of the parked set to the node.
     pub(super) fn answer(&mut self, reported: u64, durable: Durable, effects: &mut dyn Effects) {
         self.0.retain(|&id, pending| {
             let Pending::Applied(operations, wait) = pending else {

@@ -1,4 +1,5 @@
-//! The subjects of consecutive operations, in memory.
+//! The subjects of consecutive operations, in memory. A full table is written to a file. If too many already wait for that, it is given
+//! up, and the gap is filled from the log later.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,7 +16,8 @@ use super::range::Visitor;
 const SUBJECT_BYTES: usize = 136;
 /// The memory for a further operation of a subject, in a list that is half full.
 const INDEX_BYTES: usize = 16;
-/// An operation that was not looked at counts as this many bytes of the log.
+/// The index skips operations that are known to have no subject. Their size is unknown, but a restart may have to read them, so each
+/// counts as this many bytes of the log.
 const SKIPPED_BYTES: u64 = 64;
 
 /// A table is full as soon as it reaches one of these sizes.

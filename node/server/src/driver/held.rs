@@ -1,5 +1,7 @@
 //! Submissions that wait until the log has space for more uncommitted entries. The core would refuse them, and their clients would send
 //! them again, which costs most when the node is busiest.
+//!
+//! Only a leader limits the space. When it steps down, all submissions go to the core, which refuses them.
 
 use std::collections::VecDeque;
 use std::time::Duration;

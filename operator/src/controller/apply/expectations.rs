@@ -1,4 +1,5 @@
 //! Writes of this process that the cache does not show yet. Until it does, the view is stale, and no decision is made.
+//! Nothing here wakes the controller: it asks again after a short pause.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

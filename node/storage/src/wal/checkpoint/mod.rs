@@ -98,7 +98,8 @@ impl Checkpoints {
             });
     }
 
-    /// The write has ended. After a failure, the previous checkpoint stays until the next is due.
+    /// The write has succeeded, or has found the disk full: then the previous checkpoint stays until the next is due. Any other failure
+    /// is an error of the whole log.
     pub(crate) fn written(&mut self) {
         self.is_writing = false;
     }
