@@ -22,7 +22,7 @@ const EXPLAINED_MAX: usize = 256;
 /// This much of an error is stored.
 const ERROR_BYTES_MAX: usize = 200;
 
-/// What has happened to a consumer since its last checkpoint, besides edits of its queues.
+/// The changes of a consumer since its last checkpoint, besides edits of its queues.
 #[derive(Debug, Default)]
 pub(crate) struct Unstored {
     /// A command has changed it.

@@ -112,17 +112,22 @@ impl Consumer {
         })
     }
 
+    /// The queue of the next match, if it is not open.
+    pub(super) fn unopened_queue(&self) -> Option<&str> {
+        let queue = &*self.ahead.first()?.queue;
+        (!self.queues.all().contains_key(queue)).then_some(queue)
+    }
+
     /// Whether the next match belongs to a queue that is not open, and can be opened.
     pub(super) fn can_open(&self, context: &Context) -> bool {
-        self.ahead.first().is_some_and(|first| {
-            !self.queues.all().contains_key(&first.queue)
-                && self.queues.has_room_for(&first.queue, context.limits.queues_max)
-        })
+        let queues_max = context.limits.queues_max;
+        self.unopened_queue()
+            .is_some_and(|queue| self.queues.has_room_for(queue, queues_max))
     }
 
     /// Whether the position waits because the queue of the next match cannot be opened.
     pub(super) fn is_table_full(&self, context: &Context) -> bool {
-        self.ahead.first().is_some() && !self.is_next_queue_open() && !self.can_open(context)
+        self.unopened_queue().is_some() && !self.can_open(context)
     }
 
     /// Whether a pull may get a lease that begins with this operation.
@@ -168,16 +173,11 @@ impl Consumer {
             if self.can_open(context) {
                 let has_room = self.queues.cached_bytes() < budget / PASSED_DIVISOR;
                 self.pass(if has_room { Keep::InCache } else { Keep::OnlyInLog });
-            } else if !self.is_next_queue_open() {
+            } else if self.is_table_full(context) {
                 return;
             }
             self.pass_open_queues(budget, WhenFull::Pass);
         }
-    }
-
-    pub(super) fn is_next_queue_open(&self) -> bool {
-        let first = self.ahead.first();
-        first.is_some_and(|first| self.queues.all().contains_key(&first.queue))
     }
 
     /// Chooses the queue for the next lease, and opens it if necessary. The queue is ready, and its next operation is cached.

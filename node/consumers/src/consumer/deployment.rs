@@ -46,7 +46,10 @@ impl Consumer {
         // With the order `log`, an operation that no worker takes would hold up all later ones.
         let only_adds = worker.is_named() && self.settings.order == Order::Subject;
         plant!(context.planted, UpdateReplacesFilter, let only_adds = false);
-        let union = filter::union(&self.settings.filter, declared).filter(|_| only_adds);
+        if !only_adds {
+            return Arc::clone(declared);
+        }
+        let union = filter::union(&self.settings.filter, declared);
         union.map_or_else(|| Arc::clone(declared), Arc::new)
     }
 

@@ -80,8 +80,9 @@ impl Consumer {
     }
 
     fn would_gain_by_gathering(&self) -> bool {
-        let has_unopened_queues = self.ahead.first().is_some() && !self.is_next_queue_open();
-        self.thin_leases >= THIN_LEASES && has_unopened_queues && self.ahead.count() >= OPERATIONS_MIN
+        self.thin_leases >= THIN_LEASES
+            && self.unopened_queue().is_some()
+            && self.ahead.count() >= OPERATIONS_MIN
     }
 
     fn has_too_many_subjects(&self, context: &Context) -> bool {
