@@ -193,6 +193,16 @@ bugs! {
     OutputsNotRewound "outputs-not-rewound" "outputs still count as appended when their entries are truncated",
     OutputsNotInSnapshot "outputs-not-in-snapshot" "a snapshot lacks the number of outputs",
     OutputsAskedOnce "outputs-asked-once" "a leader does not repeat its request for outputs when its replicator has reconnected",
+    CompactedBeforeKept "compacted-before-kept" "a node gives up operations that its replicator does not have",
+    KeptBeforeFsync "kept-before-fsync" "a replicator reports operations as kept before it has fsynced them",
+    SnapshotBeforeCopy "snapshot-before-copy" "a member installs a snapshot before it has copied the operations that it skips",
+    SealedBeforeStored "sealed-before-stored" "a replicator drops its log although the disk had no space for the chunk",
+    PromiseForgotten "promise-forgotten" "a replicator drops history without --retain-all, although its node relies on it",
+    WaitsInsteadOfCopying "waits-instead-of-copying" "a replicator that is ahead of its node waits, although the node waits for its copy",
+    CopiesFromOwnConfiguration "copies-from-own-configuration" "a member copies history only from the members that its own log lists",
+    EmptiedReplicatorRestored "emptied-replicator-restored" "an emptied replicator starts from a snapshot instead of copying history",
+    LogReportedAsHistory "log-reported-as-history" "a member reports where its log begins instead of where its history begins",
+    NoSpaceLeftForSealing "no-space-left-for-sealing" "a node's log takes the space that its replicator needs to take over operations",
 }
 
 /// Plants a bug: the only form that a bug has in the code of the product.

@@ -10,6 +10,8 @@ mod api;
 mod cluster_member;
 mod feed;
 mod force_new_cluster;
+mod headroom;
+mod history_file;
 mod join;
 mod joining;
 mod log_budget;
@@ -36,16 +38,18 @@ use rand_chacha::ChaCha8Rng;
 
 pub use api::{
     BootstrapRefusal, Bounds, Change, ChangeRefusal, CheckpointCounts, Committed, CommittedTable, Compared,
-    Condition, ConditionUse, ConsumerUse, Disks, ElectedBy, Found, FromReplicator, Input, InstallSnapshot,
-    InstallSnapshotResponse, KeyUse, Leader, Leading, LookupId, MemberProgress, MembershipChange, NodeConfig,
-    OperationPosition, Outline, Output, Parent, PeerReport, Position, Progress, Proposal, Query,
-    QueryRefusal, QueryRefused, QueryResult, ReadCounts, Refusal, ReplicatorEvent, ReplicatorView, Request,
-    RequestId, RetainedLog, Role, SessionUse, SnapshotAnswer, SnapshotChunk, SnapshotFailure, SnapshotId,
-    SnapshotPart, SnapshotPolicy, SnapshotRefusal, Soundness, Standing, StartAction, StateSnapshot, Status,
-    StreamEnd, StreamId, TakenSnapshot, ToReplicator, TransferRefusal, Transferred, Unreachable, WhyRefused,
+    Condition, ConditionUse, ConsumerUse, CopyRequest, Disks, ElectedBy, Found, FromReplicator, HistoryOffer,
+    HistoryState, Input, InstallSnapshot, InstallSnapshotResponse, KeyUse, Leader, Leading, LookupId,
+    MemberProgress, MembershipChange, NodeConfig, OperationPosition, Outline, Output, Parent, PeerReport,
+    Position, Progress, Proposal, Query, QueryRefusal, QueryRefused, QueryResult, ReadCounts, Refusal,
+    ReplicatorEvent, ReplicatorView, Request, RequestId, RetainedLog, Role, SessionUse, SnapshotAnswer,
+    SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy, SnapshotRefusal, Soundness,
+    Standing, StartAction, StateSnapshot, Status, StreamEnd, StreamId, TakenSnapshot, ToReplicator,
+    TransferRefusal, Transferred, Unreachable, WhyRefused,
 };
 pub use cluster_member::HANDOVER_WAIT_MAX;
 pub use force_new_cluster::{MemberIdentity, OfflineMember};
+pub use history_file::HistoryStart;
 pub use notice::Notice;
 pub use result_comparison::ResultComparison;
 pub use saved_snapshot::{SavedSnapshot, SavedSnapshotError};
@@ -184,7 +188,9 @@ impl Node {
             }
             Input::Submit(request) => member.raft_mut().submit(now, request),
             Input::WallClock(wall_clock) => member.raft_mut().set_wall_clock(now, wall_clock),
-            Input::VolumeMeasured { bytes, free_bytes } => member.volume_measured(bytes, free_bytes),
+            Input::VolumeMeasured { bytes, free_bytes } => member.volume_measured(bytes, free_bytes, store),
+            Input::HistoryCopied { id, operations } => member.history_copied(id, operations),
+            Input::AcceptHistoryLoss => member.accept_history_loss(store, outputs),
             Input::RaiseFeatureLevel => member.raft_mut().end_feature_level_delay(now),
             Input::SubjectsFound { id, found } => member.raft_mut().subjects_found(now, id, found),
             Input::Tick => {
@@ -240,7 +246,10 @@ impl Node {
             }
             self.store_removal(now);
             while let Some((id, op)) = self.store.next_op() {
-                self.outputs.push(Output::Disk(id, op));
+                match self.store.refusal(id, &op) {
+                    Some(full) => self.disk_done(now, id, Err(full)),
+                    None => self.outputs.push(Output::Disk(id, op)),
+                }
             }
         }
         std::mem::take(&mut self.outputs)

@@ -9,6 +9,8 @@ use super::log_size::LogSize;
 /// By default, the log between two snapshots is at least this multiple of the size of the earlier snapshot. So writing the same state again
 /// costs a fixed part of writing the log, however large the state is.
 const LOG_PER_SNAPSHOT_SIZE: u64 = 4;
+/// About the size of the default number of entries, with events of a few hundred bytes. Larger events then take no more space.
+const SECOND_COPY_BYTES: u64 = 48 << 20;
 /// Upper bound of the default for bytes between two snapshots.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// By default, this fraction of the volume lies between two snapshots. The log reaches back to the older of two snapshots, and the
@@ -36,6 +38,11 @@ pub(super) struct SnapshotInterval {
 }
 
 impl SnapshotInterval {
+    /// Whether this many bytes count like the default limit on entries, in a log whose operations the replicator keeps too.
+    pub(super) fn is_long_second_copy(self, bytes: u64) -> bool {
+        self.size_multiple > 0 && bytes >= SECOND_COPY_BYTES
+    }
+
     /// The bytes of log from which the limit on entries counts, after a snapshot of that size.
     pub(super) fn bytes_min(self, snapshot_bytes: u64) -> u64 {
         snapshot_bytes.saturating_mul(self.size_multiple)

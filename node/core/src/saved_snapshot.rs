@@ -205,7 +205,7 @@ fn read_replicated_state(file: &SnapshotFile, contents: Contents) -> Result<Deco
 fn begin_log(disk: &mut dyn Disk, owner: MemberId) -> Result<(), OpenError> {
     let (wal, _) = Wal::<Entry>::open(disk, WalOptions::new(owner.get()), &mut |_| Ok(()))?;
     let (snapshots, _) = Snapshots::open(disk)?;
-    let mut store = Store { wal, snapshots };
+    let mut store = Store::open(disk, wal, snapshots)?;
     let mut state = Vec::new();
     HardState::default().encode(&mut state);
     store.wal.append(Append {

@@ -8,8 +8,10 @@ use raftlog_application::entry::Entry;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::log::Base;
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent, Snapshots};
-use raftlog_storage::{Disk, DiskError, Fatal, Op, OpId, OpenError, Outcome, Wal, WalEvent};
+use raftlog_storage::{Disk, DiskError, DiskErrorKind, Fatal, Op, OpId, OpenError, Outcome, Wal, WalEvent};
 
+use crate::headroom::Headroom;
+use crate::history_file::{CHANGE_HISTORY_FILE, HistoryFile, HistoryStart};
 use crate::snapshot::contents::{self, Contents};
 
 /// The time between two attempts to write to a full disk.
@@ -20,6 +22,9 @@ pub(super) const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Store {
     pub(super) wal: Wal<Entry>,
     pub(super) snapshots: Snapshots,
+    pub(super) history: HistoryFile,
+    /// Present while the member moves its history, once the volume was measured.
+    pub(super) headroom: Option<Headroom>,
 }
 
 /// An event of the log or of the snapshots, after an operation completed.
@@ -34,9 +39,36 @@ fn contents_of(manifest: &Manifest) -> Option<(LogIndex, Contents)> {
 }
 
 impl Store {
+    /// Joins the open log and snapshots of a disk, and reads its other files.
+    pub(super) fn open(
+        disk: &mut dyn Disk,
+        wal: Wal<Entry>,
+        snapshots: Snapshots,
+    ) -> Result<Self, OpenError> {
+        Ok(Self {
+            wal,
+            snapshots,
+            history: HistoryFile::open(disk)?,
+            headroom: None,
+        })
+    }
+
     /// The next operation to submit. The log comes first, because commits wait for it.
     pub(super) fn next_op(&mut self) -> Option<(OpId, Op)> {
-        self.wal.next_op().or_else(|| self.snapshots.next_op())
+        self.wal
+            .next_op()
+            .or_else(|| self.snapshots.next_op())
+            .or_else(|| self.history.next_op())
+    }
+
+    /// The result of an operation that would let the log grow into the [`Headroom`]. The log then acts as on a full disk.
+    pub(super) fn refusal(&self, id: OpId, op: &Op) -> Option<DiskError> {
+        let is_at_limit = self.wal.disk_bytes() >= self.headroom?.log_bytes_max;
+        let grows_log = !Snapshots::is_own(id) && matches!(op, Op::Create { .. } | Op::Fill { .. });
+        (is_at_limit && grows_log).then(|| DiskError {
+            kind: DiskErrorKind::Full,
+            message: "the rest of the volume is left to the replicator".to_owned(),
+        })
     }
 
     /// Takes the result of an operation.
@@ -45,7 +77,10 @@ impl Store {
         id: OpId,
         result: Result<Outcome, DiskError>,
     ) -> Result<Vec<StoreEvent>, Fatal> {
-        if Snapshots::is_own(id) {
+        if id == CHANGE_HISTORY_FILE {
+            self.history.complete(result)?;
+            Ok(Vec::new())
+        } else if Snapshots::is_own(id) {
             let events = self.snapshots.complete(id, result)?;
             Ok(events.into_iter().map(StoreEvent::Snapshot).collect())
         } else {
@@ -100,9 +135,22 @@ impl Store {
         first.unwrap_or(*log.base())
     }
 
+    /// Like [`Store::history_start`], in the form that is recorded. `None` if no intact snapshot tells the position.
+    pub(super) fn start_of_log(&self) -> Option<HistoryStart> {
+        if self.wal.compacted_through() == LogIndex(0) {
+            return Some(HistoryStart::default());
+        }
+        let (entry, contents) = self.first_contents()?;
+        Some(HistoryStart {
+            entry,
+            position: contents.position,
+        })
+    }
+
     /// A log line that says which operations a node loses with the corrupt snapshot at this index; `None` unless its history began there.
     pub(super) fn lost_history(&self, corrupt: LogIndex, log: &Log) -> Option<String> {
-        self.snapshots.would_be_first(corrupt).then(|| {
+        let is_lost = self.history.stored().is_none() && self.snapshots.would_be_first(corrupt);
+        is_lost.then(|| {
             let index = self.history_start(log).operation_index;
             format!(
                 "no longer passes on the operations up to index {index}, because the snapshot at which its history began is corrupt: \
@@ -113,12 +161,13 @@ impl Store {
 
     /// Whether the last write of the log or of a snapshot failed because the disk was full.
     pub(super) fn is_full_disk(&self) -> bool {
-        self.wal.is_full_disk() || self.snapshots.is_full_disk()
+        self.wal.is_full_disk() || self.snapshots.is_full_disk() || self.history.is_full_disk()
     }
 
     /// Tries the writes again that failed because the disk was full.
     pub(super) fn retry(&mut self) -> Option<WalEvent<Entry>> {
         self.snapshots.retry();
+        self.history.retry();
         self.wal.retry()
     }
 }

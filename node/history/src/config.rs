@@ -1,5 +1,6 @@
 //! Limits and pacing of the log.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use raftlog_planted::Planted;
@@ -37,6 +38,8 @@ pub struct LogConfig {
     pub trailing_bytes: Option<u64>,
     /// Size of a segment of the log, in bytes. `None`: depends on the size of the volume.
     pub segment_bytes: Option<u64>,
+    /// A chunk ends once it has this many operations. Only tests set a limit, to get many chunks from a short log.
+    pub chunk_operations: NonZeroU64,
     /// Bugs that tests of the simulator plant.
     pub planted: Planted,
 }
@@ -56,6 +59,7 @@ impl LogConfig {
             retain_all: false,
             trailing_bytes: None,
             segment_bytes: None,
+            chunk_operations: NonZeroU64::MAX,
             planted: Planted::default(),
         }
     }

@@ -4,14 +4,21 @@ use std::fmt;
 use std::time::Duration;
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_storage::{Op, OpId};
+use raftlog_storage::{Op, OpId, Ticket};
+use replicate_log::Operation;
 use thiserror::Error;
+
+use crate::log::chunks::DamagedChunk;
+use crate::log::compression::Compression;
+use crate::log::request::Purpose;
 
 /// An action for the caller of the log.
 #[derive(Debug)]
 pub enum LogEffect {
     /// Execute this operation on the disk, after the earlier ones.
     Disk(OpId, Op),
+    /// Run this, and pass the result to [`Log::compressed`](crate::Log::compressed). Only one is pending at a time.
+    Compress(Compression),
     /// Call [`Log::woken`](crate::Log::woken) after this delay. Only one delay is pending at a time.
     WakeIn(Duration),
     /// The commit index has moved.
@@ -23,6 +30,19 @@ pub enum LogEffect {
     },
     /// Print this line.
     Notice(LogNotice),
+}
+
+/// A result of the disk that the caller of the log has to act on.
+#[derive(Debug)]
+pub enum LogEvent {
+    /// Pass this to [`Log::persisted`](crate::Log::persisted).
+    Persisted(Ticket),
+    /// The answer to a read. It is empty if the first operation was dropped meanwhile.
+    Read(Purpose, Vec<Operation>),
+    /// The read for this [`Purpose::Fetch`] needs a damaged chunk.
+    FetchFailed(u64, DamagedChunk),
+    /// Pass this to [`Log::disk_full_changed`](crate::Log::disk_full_changed).
+    Full(bool),
 }
 
 /// Takes effects in the order in which they arise, among those of the caller.
@@ -38,8 +58,11 @@ impl<E: From<LogEffect>> Effects for Vec<E> {
 }
 
 /// Why a request for operations failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum FetchError {
+    /// The operations are in a damaged chunk.
+    #[error(transparent)]
+    Damaged(DamagedChunk),
     /// Too many requests are pending.
     #[error(transparent)]
     Busy(Busy),
@@ -80,6 +103,18 @@ pub enum LogNotice {
         /// The first operation in the log, or the next if the log is empty.
         first: OperationIndex,
     },
+    /// A chunk was found to be damaged.
+    Damaged {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// The chunk and its problem.
+        damaged: DamagedChunk,
+    },
+    /// The replicator keeps all operations only because it has promised that.
+    PromiseHolds {
+        /// The replicator's node.
+        node: NodeNumber,
+    },
     /// The disk is full, or has room again.
     DiskFull {
         /// The replicator's node.
@@ -104,6 +139,12 @@ impl fmt::Display for LogNotice {
             Self::Compacted { node, first } => write!(
                 f,
                 "Node {node}: its replicator holds operations from index {first} on, earlier ones are in snapshots"
+            ),
+            Self::Damaged { node, damaged } => write!(f, "Node {node}: {damaged}"),
+            Self::PromiseHolds { node } => write!(
+                f,
+                "Node {node}: its replicator keeps every operation despite its flags, because the node has --retain-all and no other \
+                 copy: give the replicator --retain-all, or give both --retain-all=false to drop old operations"
             ),
             Self::DiskFull { node, full: true } => {
                 write!(

@@ -8,7 +8,9 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
 
-use crate::{Cause, Checkpoint, Malformed, OperationPosition, Outputs, ParkingReport, StateSnapshot};
+use crate::{
+    Cause, Checkpoint, KeptHistory, Malformed, OperationPosition, Outputs, ParkingReport, StateSnapshot,
+};
 
 /// Maximum size of a chunk of a snapshot, in bytes.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -88,6 +90,8 @@ pub struct Position {
     pub executes_all: bool,
     /// It keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it.
     pub awaits_snapshot: bool,
+    /// It has promised to keep all operations. The promise holds without `retain_all`, as long as the node has that setting.
+    pub has_promised: bool,
 }
 
 impl Position {
@@ -121,6 +125,8 @@ pub struct Progress {
     pub parking_version: u64,
     /// The number of the state machine's newest output; 0 if it has none, or is not connected.
     pub last_output: u64,
+    /// Present once the replicator's promise to keep all operations is on its disk.
+    pub history: Option<KeptHistory>,
 }
 
 /// A chunk of an executor's state. Chunks arrive in order and without gaps.
@@ -189,6 +195,7 @@ impl FromReplicator {
                 // Only the runtimes know of watches.
                 watched: false,
                 last_output: progress.last_output,
+                history: progress.history.map(Into::into),
             }),
             Self::Executor(status) => Message::Executor(*status),
             Self::Parking(report) => Message::Parking(report.encode()),
@@ -246,6 +253,7 @@ impl FromReplicator {
                     wake_at: Some(UnixMicros(progress.wake_at_micros)).filter(|at| at.0 > 0),
                     parking_version: progress.parking_version,
                     last_output: progress.last_output,
+                    history: progress.history.map(Into::into),
                     leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
                 Message::Executor(status) => Self::Executor(Box::new(with_short_texts(status))),
@@ -304,6 +312,7 @@ impl Position {
             retain_all: self.retain_all,
             executes_all: self.executes_all,
             awaits_snapshot: self.awaits_snapshot,
+            has_promised: self.has_promised,
         }
     }
 
@@ -323,6 +332,7 @@ impl Position {
             retain_all: position.retain_all,
             executes_all: position.executes_all,
             awaits_snapshot: position.awaits_snapshot,
+            has_promised: position.has_promised,
         }
     }
 }
@@ -459,6 +469,17 @@ mod tests {
     #[test]
     fn every_message_survives_a_round_trip() {
         let progress = Progress {
+            history: Some(KeptHistory {
+                kept_through: OperationIndex(9),
+                sealed_through: OperationIndex(8),
+                chunk_bytes: 7,
+                log_bytes: 6,
+                damaged: Some(crate::ChunkRange {
+                    first: OperationIndex(2),
+                    last: OperationIndex(3),
+                }),
+                unverified_bytes: 5,
+            }),
             last_index: OperationIndex(9),
             commit_index: OperationIndex(8),
             executed_index: OperationIndex(7),
@@ -473,6 +494,7 @@ mod tests {
         let mut messages = vec![
             FromReplicator::Position(Position::default()),
             FromReplicator::Position(Position {
+                has_promised: true,
                 cluster_id: ClusterId::new(1),
                 member_id: MemberId::new(11),
                 first_index: OperationIndex(2),

@@ -42,11 +42,7 @@ impl Hello {
             cluster_id: self.cluster_id.get(),
             member_id: self.member_id.get(),
             node: self.node,
-            parent: self.parent.map(|parent| v1::Parent {
-                cluster_id: parent.cluster.get(),
-                index: parent.operation_index.0,
-                running_hash: parent.running_hash,
-            }),
+            parent: self.parent.map(parent_to_wire),
             protocol_version: self.protocol_version,
         };
         ReplicateLogRequest {
@@ -64,13 +60,7 @@ impl Hello {
                 cluster_id,
                 member_id,
                 node: hello.node,
-                parent: hello.parent.and_then(|parent| {
-                    Some(Parent {
-                        cluster: ClusterId::new(parent.cluster_id)?,
-                        operation_index: OperationIndex(parent.index),
-                        running_hash: parent.running_hash,
-                    })
-                }),
+                parent: hello.parent.and_then(parent_from_wire),
                 protocol_version: hello.protocol_version,
             }),
             _ => Err(Malformed(
@@ -78,6 +68,24 @@ impl Hello {
             )),
         }
     }
+}
+
+/// The message for a parent.
+pub fn parent_to_wire(parent: Parent) -> v1::Parent {
+    v1::Parent {
+        cluster_id: parent.cluster.get(),
+        index: parent.operation_index.0,
+        running_hash: parent.running_hash,
+    }
+}
+
+/// The parent in a message; `None` if it names no cluster.
+pub fn parent_from_wire(parent: v1::Parent) -> Option<Parent> {
+    Some(Parent {
+        cluster: ClusterId::new(parent.cluster_id)?,
+        operation_index: OperationIndex(parent.index),
+        running_hash: parent.running_hash,
+    })
 }
 
 /// Identifies a `ReplicateLog` stream from a node. Never reused.

@@ -9,6 +9,7 @@
 mod consumers;
 mod from_replicator;
 mod hello;
+mod history;
 mod operation;
 mod outputs;
 mod packed;
@@ -20,12 +21,13 @@ pub use consumers::{Checkpoint, ConsumersControl};
 pub use from_replicator::{
     FromReplicator, OperationResult, Position, Progress, QueryRefused, SnapshotChunk, WhyRefused,
 };
-pub use hello::{Hello, PROTOCOL_VERSION, StreamId};
+pub use hello::{Hello, PROTOCOL_VERSION, StreamId, parent_from_wire, parent_to_wire};
+pub use history::{COPIED_BYTES_MAX, ChunkRange, KeptHistory};
 pub use operation::{Operation, OperationPosition, STATE_HEADER_BYTES, StateSnapshot};
 pub use outputs::Outputs;
 pub use packed::{ACCEPTS_PACKED_FEED, PackedOperations, unpack_feed};
 pub use parking::{Cause, CommittedParking, ParkingReport};
-pub use to_replicator::{Leading, StartAction, ToReplicator};
+pub use to_replicator::{Leading, StartAction, ToReplicator, decode_operations};
 
 use thiserror::Error;
 

@@ -1,7 +1,7 @@
 //! Operations, and positions in the log.
 
 use crate::Malformed;
-use bytes::Bytes;
+use bytes::{Buf, BufMut as _, Bytes, TryGetError};
 use raftlog_application::attributes::{Attributes, Envelope, Submitter};
 use raftlog_application::entry::{Entry, Hashes, Payload, running_hash};
 use raftlog_proto::v1;
@@ -34,6 +34,26 @@ pub struct OperationPosition {
     pub running_hash: u64,
     /// The hash over their attributes; 0 if none has any.
     pub attributes_hash: u64,
+}
+
+impl OperationPosition {
+    /// Appends the form for files: the fields as little-endian u64.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.index.0);
+        out.put_u64_le(self.term.0);
+        out.put_u64_le(self.running_hash);
+        out.put_u64_le(self.attributes_hash);
+    }
+
+    /// Takes the output of [`OperationPosition::encode`].
+    pub fn decode(from: &mut impl Buf) -> Result<Self, TryGetError> {
+        Ok(Self {
+            index: OperationIndex(from.try_get_u64_le()?),
+            term: Term(from.try_get_u64_le()?),
+            running_hash: from.try_get_u64_le()?,
+            attributes_hash: from.try_get_u64_le()?,
+        })
+    }
 }
 
 /// Size of the header before the executor's own state: `version u8, executor u8`.

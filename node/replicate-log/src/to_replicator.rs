@@ -7,7 +7,8 @@ use raftlog_proto::v1::{self, ReplicateLogRequest, start};
 use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::{
-    CommittedParking, ConsumersControl, Malformed, Operation, PackedOperations, StateSnapshot, packed,
+    CommittedParking, ConsumersControl, Malformed, Operation, OperationPosition, PackedOperations,
+    StateSnapshot, packed,
 };
 
 /// A message from a node to its replicator. `O` is the form of its operations: a node sends [`PackedOperations`], and a replicator
@@ -31,6 +32,13 @@ pub enum ToReplicator<O = Vec<Operation>> {
         operations: O,
         /// The last committed operation on the node's disk.
         commit: OperationIndex,
+    },
+    /// Committed operations that the node has copied from another member. The replicator receives them as [`ToReplicator::Feed`].
+    Copied(Vec<Operation>),
+    /// Feature level 5 is committed, so a replicator that keeps all operations stores them in chunks. Sent once on each stream.
+    SealHistory {
+        /// The node keeps all operations. If both do, the replicator promises that; if neither does, its promise ends.
+        retain_all: bool,
     },
     /// Whether the node leads. Only sent to a replicator that executes only while its node leads.
     Leading(Leading),
@@ -100,6 +108,9 @@ pub enum StartAction {
     /// log, and the node sends the operation after it next. Otherwise the log stays, at most the executor's state is replaced, and the
     /// replicator sends its position again.
     Restore(StateSnapshot),
+    /// The replicator has no operation, and its member's history begins after this position. The node sends the following operation once
+    /// the replicator has reported the position as committed.
+    BeginAfter(OperationPosition),
 }
 
 /// Whether the node leads, and the execution mark.
@@ -133,6 +144,12 @@ impl ToReplicator<PackedOperations> {
                 term: leads.unwrap_or(Term(0)).0,
                 execute_after: execute_after.0,
             }),
+            Self::Copied(operations) => Message::Feed(v1::Feed {
+                commit_index: operations.last().map_or(0, |last| last.index.0),
+                operations: operations.into_iter().map(Into::into).collect(),
+                traces: Vec::new(),
+            }),
+            Self::SealHistory { retain_all } => Message::SealHistory(v1::SealHistory { retain_all }),
             Self::Parking(parking) => Message::Parking(parking.encode()),
             Self::Consumers(control) => Message::Consumers(control.encode()),
             Self::OutputsWanted { after } => Message::OutputsWanted(v1::OutputsWanted { after }),
@@ -186,6 +203,7 @@ impl ToReplicator {
                 leads: leading.leads.then_some(Term(leading.term)),
                 execute_after: OperationIndex(leading.execute_after),
             }),
+            Message::SealHistory(v1::SealHistory { retain_all }) => Self::SealHistory { retain_all },
             Message::Parking(parking) => Self::Parking(CommittedParking::decode(parking)?),
             Message::Consumers(control) => Self::Consumers(ConsumersControl::decode(control)?),
             Message::OutputsWanted(v1::OutputsWanted { after }) => Self::OutputsWanted { after },
@@ -217,7 +235,8 @@ impl ToReplicator {
     }
 }
 
-fn decode_operations(received: Vec<v1::ReplicatedOperation>) -> Result<Vec<Operation>, Malformed> {
+/// Checks the form of each operation, but no hash.
+pub fn decode_operations(received: Vec<v1::ReplicatedOperation>) -> Result<Vec<Operation>, Malformed> {
     let mut operations = Vec::with_capacity(received.len());
     for operation in received {
         operations.push(operation.try_into()?);
@@ -231,6 +250,7 @@ impl StartAction {
             Self::ResumeFrom(index) => start::Action::ResumeFrom(index.0),
             Self::CutTo(index) => start::Action::CutTo(index.0),
             Self::WaitUntil(index) => start::Action::WaitUntil(index.0),
+            Self::BeginAfter(position) => start::Action::BeginAfter(position.into()),
             Self::Restore(snapshot) => start::Action::Restore(snapshot.into()),
         }
     }
@@ -246,6 +266,7 @@ impl StartAction {
                     .into();
                 Self::Restore(StateSnapshot { position, size })
             }
+            Some(start::Action::BeginAfter(position)) => Self::BeginAfter(position.into()),
             None => return Err(Malformed("start has no action: resume, cut, wait or restore")),
         })
     }

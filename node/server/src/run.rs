@@ -60,6 +60,7 @@ use crate::peers::look_up;
 use crate::peers::outbox::Outbox;
 use crate::relay::{Relay, Upstream};
 use crate::replicator::comparison::Comparer;
+use crate::replicator::copier::Copier;
 use crate::replicator::history::{Connected, History};
 use crate::replicator::link::ReplicatorLink;
 use crate::replicator::member_history::MemberHistory;
@@ -444,6 +445,7 @@ fn start_engine(
         ),
         formation: Formation::new(core.clone(), addresses.dialer.clone()),
         subjects: Subjects::start(core.clone(), replicator.clone(), metrics.clone()),
+        copier: Copier::new(core.clone(), addresses.dialer.clone()),
         history: History::start(core.clone(), replicator, metrics.clone()),
         published,
         leader_commit: core.leader_commit().clone(),

@@ -266,5 +266,5 @@ pub use error::{Fatal, FilesLost, OpenError, Refusal};
 pub use record::Record;
 pub use wal::{
     Append, BATCH_BYTES_MAX, FORMAT_VERSION, OpId, RECORD_BYTES_MAX, Recovery, STATE_BYTES_MAX, Ticket,
-    Visit, Wal, WalEvent, WalOptions,
+    Visit, Wal, WalEvent, WalOptions, sealed_segment_bytes,
 };

@@ -4974,7 +4974,7 @@ pub struct HistoryQuestion {
     pub to_index: u64,
     #[prost(oneof = "history_question::Selection", tags = "3, 4")]
     pub selection: ::core::option::Option<history_question::Selection>,
-    #[prost(oneof = "history_question::Wanted", tags = "5, 6, 7")]
+    #[prost(oneof = "history_question::Wanted", tags = "5, 6, 7, 8")]
     pub wanted: ::core::option::Option<history_question::Wanted>,
 }
 /// Nested message and enum types in `HistoryQuestion`.
@@ -4998,9 +4998,12 @@ pub mod history_question {
         /// The last operation before this Unix time in microseconds, as through_index. The selection and from_index do not matter.
         #[prost(uint64, tag = "7")]
         SinceMicros(u64),
+        /// All operations, also those with reserved subjects, as HistoryPart.copied: about 1 MiB at most. The selection does not matter.
+        #[prost(bool, tag = "8")]
+        Copy(bool),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryAnswer {
     /// Absent: it cannot be told now.
     #[prost(oneof = "history_answer::Outcome", tags = "1, 2")]
@@ -5009,7 +5012,7 @@ pub struct HistoryAnswer {
 /// Nested message and enum types in `HistoryAnswer`.
 pub mod history_answer {
     /// Absent: it cannot be told now.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Outcome {
         #[prost(message, tag = "1")]
         Part(super::HistoryPart),
@@ -5018,7 +5021,7 @@ pub mod history_answer {
         FirstIndex(u64),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryPart {
     /// The answer covers the range up to here.
     #[prost(uint64, tag = "1")]
@@ -5028,6 +5031,9 @@ pub struct HistoryPart {
     pub operations: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(uint64, tag = "3")]
     pub count: u64,
+    /// The answer to HistoryQuestion.copy: consecutive operations from from_index on.
+    #[prost(message, repeated, tag = "4")]
+    pub copied: ::prost::alloc::vec::Vec<ReplicatedOperation>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadOwnHistoryRequest {
@@ -5037,7 +5043,7 @@ pub struct ReadOwnHistoryRequest {
     #[prost(message, optional, tag = "2")]
     pub question: ::core::option::Option<HistoryQuestion>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeliverHistoryRequest {
     #[prost(fixed64, tag = "1")]
     pub id: u64,
@@ -5190,7 +5196,7 @@ pub struct LookUpSubjectsResponse {
 pub struct ReplicateLogRequest {
     #[prost(
         oneof = "replicate_log_request::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23"
     )]
     pub message: ::core::option::Option<replicate_log_request::Message>,
 }
@@ -5226,6 +5232,8 @@ pub mod replicate_log_request {
         Consumers(super::ConsumersControl),
         #[prost(message, tag = "22")]
         OutputsWanted(super::OutputsWanted),
+        #[prost(message, tag = "23")]
+        SealHistory(super::SealHistory),
     }
 }
 /// The first message of the stream.
@@ -5268,7 +5276,7 @@ pub struct Start {
     /// stream or a later one.
     #[prost(bool, tag = "7")]
     pub snapshot_follows: bool,
-    #[prost(oneof = "start::Action", tags = "1, 2, 3, 5")]
+    #[prost(oneof = "start::Action", tags = "1, 2, 3, 5, 8")]
     pub action: ::core::option::Option<start::Action>,
 }
 /// Nested message and enum types in `Start`.
@@ -5288,6 +5296,9 @@ pub mod start {
         /// in chunks. The node continues with the operation after the snapshot.
         #[prost(message, tag = "5")]
         Restore(super::Snapshot),
+        /// The replicator has no operation, and the history of its member begins after this position. Only sent after SealHistory.
+        #[prost(message, tag = "8")]
+        BeginAfter(super::Place),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5635,6 +5646,9 @@ pub struct Position {
     /// The replicator keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it.
     #[prost(bool, tag = "13")]
     pub awaits_snapshot: bool,
+    /// It has promised to keep all operations. The promise holds without retain_all, until SealHistory says that the node has none either.
+    #[prost(bool, tag = "14")]
+    pub has_promised: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
@@ -5669,6 +5683,40 @@ pub struct Progress {
     /// The number of the state machine's newest output; 0 if it has none, or is not connected.
     #[prost(uint64, tag = "11")]
     pub last_output: u64,
+    /// Present once the replicator's promise to keep all operations is on its disk.
+    #[prost(message, optional, tag = "12")]
+    pub history: ::core::option::Option<KeptHistory>,
+}
+/// Feature level 5 is committed, so a replicator with --retain-all stores its history in chunks. Sent once on each stream.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SealHistory {
+    /// The node has --retain-all.
+    #[prost(bool, tag = "1")]
+    pub retain_all: bool,
+}
+/// The history that a replicator has promised to keep.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptHistory {
+    /// The operations up to here are committed and fsynced, so the node may give them up.
+    #[prost(uint64, tag = "1")]
+    pub kept_through: u64,
+    /// The operations up to here are in chunks.
+    #[prost(uint64, tag = "2")]
+    pub sealed_through: u64,
+    /// The size of the chunks.
+    #[prost(uint64, tag = "3")]
+    pub chunk_bytes: u64,
+    /// The size of the log after the chunks, which is not compressed yet.
+    #[prost(uint64, tag = "4")]
+    pub log_bytes: u64,
+    /// The first and the last operation of the oldest chunk that is known to be damaged or missing; 0 if there is none.
+    #[prost(uint64, tag = "5")]
+    pub damaged_first: u64,
+    #[prost(uint64, tag = "6")]
+    pub damaged_last: u64,
+    /// The size of the chunks and segments that the replicator has yet to check.
+    #[prost(uint64, tag = "7")]
+    pub unverified_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {
@@ -6930,12 +6978,15 @@ pub struct AnnounceAddressesRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceAddressesResponse {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InstallSnapshotRequest {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<Header>,
     #[prost(uint64, tag = "2")]
     pub term: u64,
+    /// Accompanies the offer of a leader whose history has moved to its replicator.
+    #[prost(message, optional, tag = "5")]
+    pub history: ::core::option::Option<HistoryOffer>,
     #[prost(oneof = "install_snapshot_request::Part", tags = "3, 4")]
     pub part: ::core::option::Option<install_snapshot_request::Part>,
 }
@@ -6949,6 +7000,24 @@ pub mod install_snapshot_request {
         #[prost(message, tag = "4")]
         Data(super::SnapshotPart),
     }
+}
+/// A member with --retain-all copies the operations that a snapshot covers before it installs the snapshot. Its own log does not tell it
+/// these facts yet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoryOffer {
+    /// The leader's history begins after this entry, and after this operation.
+    #[prost(uint64, tag = "1")]
+    pub after_log_index: u64,
+    #[prost(message, optional, tag = "2")]
+    pub after: ::core::option::Option<Place>,
+    /// The members to copy from.
+    #[prost(message, optional, tag = "3")]
+    pub configuration: ::core::option::Option<Configuration>,
+    /// The cluster that this cluster was recovered from, and the last operation that needs no further execution.
+    #[prost(message, optional, tag = "4")]
+    pub parent: ::core::option::Option<Parent>,
+    #[prost(uint64, tag = "5")]
+    pub executed_by_parent: u64,
 }
 /// Identifies a snapshot. Snapshots with equal manifests are equal, so that a receiver can continue with the data that it already has.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -168,6 +168,11 @@ impl Replica {
         self.raft.set_prepares_transfers(prepares);
     }
 
+    /// Reports after which entry the history begins that has moved to the replicator.
+    pub fn set_history_moved(&mut self, after: Option<LogIndex>) {
+        self.raft.set_history_moved(after);
+    }
+
     /// Reports whether clients watch the replicator.
     pub fn set_watched(&mut self, is_watched: bool) {
         self.raft.set_watched(is_watched);

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, MemberId, Term};
 use raftlog_storage::snapshots::Manifest;
 
+use super::history::HistoryOffer;
+
 /// Identifies a snapshot across members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotId {
@@ -34,6 +36,8 @@ pub struct InstallSnapshot {
     pub term: Term,
     /// The part of the transfer that this message carries.
     pub part: SnapshotPart,
+    /// Only with an offer.
+    pub history: Option<Box<HistoryOffer>>,
 }
 
 /// The parts of a transfer.

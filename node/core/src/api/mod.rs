@@ -1,6 +1,7 @@
 //! The inputs and outputs of a [`super::Node`], its settings and its status.
 
 mod config;
+mod history;
 mod install_snapshot;
 mod response;
 mod status;
@@ -33,6 +34,7 @@ pub use replicate_log::{
 };
 
 pub use config::{Bounds, NodeConfig, SnapshotPolicy};
+pub use history::{CopyRequest, HistoryOffer, HistoryState};
 pub use install_snapshot::{
     InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId, SnapshotPart,
 };
@@ -168,6 +170,16 @@ pub enum Input {
     },
     /// An event of the stream to this node's replicator.
     Replicator(ReplicatorEvent),
+    /// The answer to [`Output::CopyHistory`].
+    HistoryCopied {
+        /// The ID of the request.
+        id: u64,
+        /// Empty if the member does not have the first operation, or has not answered.
+        operations: Vec<replicate_log::Operation>,
+    },
+    /// An administrator gives up the operations that the replicator lacks: the member's history then begins with the node's log. It has no
+    /// effect unless the state is [`HistoryState::Lacking`], or a stalled [`HistoryState::Copying`].
+    AcceptHistoryLoss,
     /// The answer to [`Output::HashOperation`].
     OperationHashed {
         /// The ID of that output.
@@ -349,6 +361,8 @@ pub enum Output {
         /// The initial members.
         members: Vec<Member>,
     },
+    /// Send this request. [`Input::HistoryCopied`] has to answer it, also after a failure.
+    CopyHistory(Box<CopyRequest>),
     /// To this node's own replicator.
     Replicator(ToReplicator),
     /// Ask the replicator for the [`raftlog_application::entry::ContentHash`] of a committed submission. A proposal waits until

@@ -12,7 +12,7 @@ use raftlog_raft::feature::{FeatureLevel, Holdback, Supports};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
 
-use super::{Leader, Progress};
+use super::{HistoryState, Leader, Progress};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -265,6 +265,8 @@ pub struct CheckpointCounts {
 /// The part of the history that a node keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetainedLog {
+    /// Whether the member has every operation from `first_index` on.
+    pub history: HistoryState,
     /// The node drops no entry.
     pub retain_all: bool,
     /// The first operation in the log. Earlier operations are in a snapshot.
@@ -286,6 +288,7 @@ impl Default for RetainedLog {
     fn default() -> Self {
         Self {
             retain_all: false,
+            history: HistoryState::NotKept,
             first_index: OperationIndex(1),
             snapshot_index: OperationIndex(0),
             snapshot_bytes: 0,

@@ -1,9 +1,14 @@
-//! A member with `retain_all`. It compacts only its log in memory, so that its memory and the time of its next start stay bounded.
+//! A member with `retain_all`. It compacts its log in memory as usual, so that its memory and the time of its next start stay bounded.
+//! The log on disk follows only as far as the history has [moved](super::moved_history).
 
+use raftlog_planted::plant;
 use raftlog_raft::ids::LogIndex;
 use raftlog_time::Time;
 
 use super::ClusterMember;
+use crate::api::HistoryState;
+use crate::headroom::Headroom;
+use crate::snapshot::contents;
 use crate::store::Store;
 
 impl ClusterMember {
@@ -13,6 +18,7 @@ impl ClusterMember {
         if !self.raft.config().retain_all {
             return;
         }
+        self.compact_moved_entries(store);
         let start = store.history_start(self.raft.log());
         self.raft.set_history_start(start);
         // A start begins with the older snapshot, whose last entry it compares with the log.
@@ -26,9 +32,41 @@ impl ClusterMember {
             .checkpoint(older.min(self.raft.commit()).saturating_sub(1));
     }
 
+    /// Lets the log on disk begin with a later snapshot, at most with the base.
+    fn compact_moved_entries(&self, store: &mut Store) {
+        let candidates = store.wal.compacted_through() + 1..=self.raft.log().base().position.index;
+        let snapshots = store
+            .snapshots
+            .manifests()
+            .filter(|manifest| candidates.contains(&manifest.index));
+        let ends = snapshots.filter_map(|manifest| contents::base(manifest).ok());
+        let end = ends
+            .rev()
+            .find(|end| self.may_give_up(end.operation_index, store));
+        if let Some(end) = end {
+            store.wal.compact(end.position.index);
+            store.keep_first_snapshot();
+        }
+    }
+
+    /// Whether the replicator has taken over history, or is about to.
+    pub(super) fn moves_history(&self, store: &Store) -> bool {
+        store.history.stored().is_some() || self.replicator.feed.reported_progress().history.is_some()
+    }
+
+    /// The headroom after a measurement of the volume; `None` if the replicator needs none.
+    pub(super) fn headroom(&self, volume_bytes: u64, free_bytes: u64, store: &Store) -> Option<Headroom> {
+        plant!(self.raft.config().planted, NoSpaceLeftForSealing, return None);
+        let snapshot_bytes = store.snapshots.newest().map_or(0, |newest| newest.whole.bytes);
+        self.moves_history(store)
+            .then(|| Headroom::measure(volume_bytes, free_bytes, store.wal.disk_bytes(), snapshot_bytes))
+    }
+
     /// Tells consensus whether the disk is full. The replicator's disk counts too, if the replicator can drop nothing to free space.
     pub(super) fn report_disk_space(&mut self, now: Time, store: &Store) {
-        let is_full = store.wal.is_full_disk() || self.replicator.feed.has_no_space_for_history();
+        let is_full = store.wal.is_full_disk()
+            || store.headroom.is_some_and(|headroom| headroom.is_reached)
+            || self.replicator.feed.has_no_space_for_history();
         if is_full != self.raft.disk_full() {
             self.raft.set_disk_full(now, is_full);
         }
@@ -45,6 +83,23 @@ impl ClusterMember {
                  with --retain-all=false, which gives up their history"
             ));
         }
-        self.replicator.feed.gap().map(str::to_owned)
+        if let Some(gap) = self.replicator.feed.gap() {
+            return Some(gap.to_owned());
+        }
+        match self.history {
+            HistoryState::Copying { reached, target, is_stalled: false } => Some(format!(
+                "copies the history from other members, and has reached operation {reached} of {target}"
+            )),
+            HistoryState::Copying { reached, .. } => Some(format!(
+                "lacks the history after operation {reached}, and no other member sends it: start a member that has it, or put its \
+                 replicator's directory back; if neither exists, see 'raftctl health'"
+            )),
+            HistoryState::Lacking => Some(
+                "its replicator lacks the beginning of the history, or runs without --retain-all: if 'raftctl status' shows another \
+                 member with the whole history, start the replicator with --retain-all and an empty directory"
+                    .to_owned(),
+            ),
+            HistoryState::NotKept | HistoryState::InLog | HistoryState::InReplicator | HistoryState::Unknown | HistoryState::Damaged => None,
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Keeps the log within its budget: compacts it up to a snapshot that members which catch up can do without, requests the leader's snapshot
 //! if the replicator does not execute, and refuses submissions when nothing more can be compacted. With `retain_all`, compacted
-//! entries stay on disk, and no longer count.
+//! entries stay on disk until the replicator keeps their operations, and no longer count.
 
 use std::time::Duration;
 
@@ -111,7 +111,8 @@ fn can_be_compacted(log: &Log) -> bool {
 }
 
 impl ClusterMember {
-    pub(crate) fn volume_measured(&mut self, bytes: u64, free_bytes: u64) {
+    pub(crate) fn volume_measured(&mut self, bytes: u64, free_bytes: u64, store: &mut Store) {
+        store.headroom = self.headroom(bytes, free_bytes, store);
         self.log_retention.is_volume_nearly_full = free_bytes < SPARE_BYTES_MAX.min(bytes / SPARE_PER_VOLUME);
     }
 
@@ -157,11 +158,16 @@ impl ClusterMember {
         if index > index_max {
             return;
         }
+        let Ok(base) = contents::base(target) else { return };
+        // Without `retain_all`, the log on disk goes together with the log in memory.
+        if !self.raft.config().retain_all && !self.may_give_up(base.operation_index, store) {
+            return;
+        }
         let left_behind = self.catching_up.members_before(index);
         if !left_behind.is_empty() {
             outputs.push(self.leaves_behind(&left_behind));
         }
-        let Ok(base) = contents::base(target) else { return };
+
         self.raft.compact_to(base);
         if !self.raft.config().retain_all {
             plant!(self.raft.config().planted, CompactedBeyondSnapshot, let index = held);

@@ -11,6 +11,7 @@ mod history;
 mod log_io;
 mod log_retention;
 mod membership;
+mod moved_history;
 mod newest_snapshot;
 mod outputs;
 mod queries;
@@ -35,8 +36,8 @@ use raftlog_raft::membership::Configuration;
 use raftlog_storage::WalEvent;
 use raftlog_time::Time;
 
-use super::api::{Output, Query};
-use super::feed::View;
+use super::api::{HistoryState, Output, Query};
+use super::feed::{HistoryView, View};
 use super::log_budget::LogBudget;
 use super::log_size::LogSize;
 use super::notice::Notice;
@@ -67,6 +68,8 @@ pub(super) struct ClusterMember {
     replicator: ReplicatorLink,
     handover: Option<Handover>,
     queries: Queries,
+    /// As of the last flush.
+    history: HistoryState,
     /// When writes to a full disk are tried again.
     retry_full_disk: Time,
 }
@@ -115,6 +118,7 @@ impl ClusterMember {
             replicator,
             handover: None,
             queries: Queries::default(),
+            history: HistoryState::NotKept,
             retry_full_disk: Time::NEVER,
             raft,
         }
@@ -273,6 +277,8 @@ impl ClusterMember {
             .set_replicator_level(now, self.replicator.feed.replicator_level());
         self.report_disk_space(now, store);
         self.report_consumers(now);
+        self.record_history_start(store);
+        self.pass_gate(now, store, outputs)?;
         if self.retry_full_disk == Time::NEVER {
             // The log reports a full disk only once, and may have done so before this member existed.
             self.schedule_disk_retry(now, store);
@@ -280,12 +286,14 @@ impl ClusterMember {
         while self.flush_once(now, store, outputs)? {}
         let replicator = &mut self.replicator;
         let execution_fails_since = replicator.health.observe(now, &replicator.feed, &self.raft);
-        let is_unfit = replicator.machine.is_unfit_to_lead(now, &replicator.feed);
+        let is_unfit =
+            replicator.machine.is_unfit_to_lead(now, &replicator.feed) || replicator.feed.copying().is_some();
         self.raft
             .set_execution_failure(execution_fails_since.or(is_unfit.then_some(now)));
         self.raft.set_unfit_to_lead(now, is_unfit);
         self.retain_log(now, store, outputs);
         self.retain_history(store);
+        self.observe_history(store, outputs);
         // Consumers come after the compaction, which may have freed space for a checkpoint.
         while self.poll_consumers(now, outputs) {
             while self.flush_once(now, store, outputs)? {}
@@ -410,7 +418,7 @@ impl ClusterMember {
     }
 }
 
-/// The part of the log that the feed may see. The view has no snapshots and allows no delay: `poll_feed` fills in both.
+/// The part of the log that the feed may see. The view has no snapshots and no history, and allows no delay: `poll_feed` fills them in.
 fn view(raft: &Replica) -> View<'_> {
     let planted = raft.config().planted;
     let persisted = raft.persisted_index();
@@ -426,5 +434,6 @@ fn view(raft: &Replica) -> View<'_> {
         planted,
         executes_in: raft.executes_in(),
         mark: raft.execution_mark(),
+        history: HistoryView::default(),
     }
 }

@@ -16,7 +16,7 @@ use super::outputs::OutputRequests;
 use super::soundness::MachineWatch;
 use super::{ClusterMember, view};
 use crate::api::{FromReplicator, Output, ReplicatorEvent, Soundness, StreamEnd, ToReplicator};
-use crate::feed::{Feed, Step, View};
+use crate::feed::{Feed, HistoryView, Step, View};
 use crate::snapshot::builder::Situation;
 use crate::store::Store;
 
@@ -70,6 +70,7 @@ impl ReplicatorLink {
     pub(super) fn deadline(&self, raft: &Replica) -> Time {
         self.mark_deadline(raft)
             .min(self.pace.deadline())
+            .min(self.feed.deadline())
             .min(self.next_tick)
             .min(self.output_requests.deadline())
     }
@@ -169,7 +170,9 @@ impl ClusterMember {
         outputs: &mut Vec<Output>,
     ) {
         match message {
-            FromReplicator::Position(position) => {
+            FromReplicator::Position(mut position) => {
+                // The promise holds until neither process has the setting.
+                position.retain_all |= position.has_promised && self.raft.config().retain_all;
                 self.replicator
                     .first_outputs
                     .replicator_has(position.commit.index);
@@ -236,7 +239,15 @@ impl ClusterMember {
 
     /// Feeds the replicator. Returns whether entries were read from memory, so that there may be more to do.
     pub(super) fn poll_feed(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
+        let awaited = self.transfers.awaited.as_ref();
         let view = View {
+            history: HistoryView {
+                retain_all: self.raft.config().retain_all,
+                moved_after: store.history.stored().map(|start| start.position),
+                is_changing: store.history.is_changing(),
+                awaited: awaited.map(|awaited| awaited.operation),
+                offer: awaited.and_then(|awaited| awaited.offer.as_deref()),
+            },
             snapshot: store.newest_contents(),
             first_snapshot: store.first_contents(),
             may_wait: self.replicator.pace.may_wait(now)
@@ -248,8 +259,14 @@ impl ClusterMember {
         let is_delayed = had_news && view.may_wait;
         self.replicator.pace.observe(now, view.committed(), is_delayed);
         let mut has_read = false;
-        for step in self.replicator.feed.poll(view) {
+        let mut steps = self.replicator.feed.poll(view);
+        if self.replicator.feed.copying().is_some() {
+            let sources = self.copy_sources();
+            self.replicator.feed.poll_copy(now, view, &sources, &mut steps);
+        }
+        for step in steps {
             match step {
+                Step::Copy(request) => outputs.push(Output::CopyHistory(request)),
                 Step::Send(message) => {
                     let is_start = matches!(message, ToReplicator::Start { .. });
                     outputs.push(Output::Replicator(message));

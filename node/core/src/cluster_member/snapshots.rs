@@ -153,6 +153,7 @@ impl ClusterMember {
                 || would_spoil && can_wait,
             is_needed,
             lacks_state: self.lacks_state(store),
+            moves_history: self.moves_history(store),
             ..Situation::of(
                 &self.raft,
                 &self.log_retention.size,

@@ -59,7 +59,7 @@ impl ClusterMember {
         let raft = &self.raft;
         let log = self.raft.log();
         status.bootstrap = Some(Arc::clone(&self.membership.bootstrap));
-        status.parent = log.replicated_state().parent;
+        status.parent = self.parent();
         status.feature_level_holdback = raft.feature_level_holdback(now);
         status.attributes_from = log.state().committed_attributes_from();
         status.attributes_hash = log.replicated_state().attributes_hash;
@@ -118,9 +118,11 @@ impl ClusterMember {
 
     fn kept(&self, store: &Store) -> RetainedLog {
         let snapshots = store.snapshots.manifests();
+        let moved_after = store.history.stored().map(|start| start.position.index);
         RetainedLog {
             retain_all: self.raft.config().retain_all,
-            first_index: self.raft.history_start().operation_index + 1,
+            history: self.history,
+            first_index: moved_after.unwrap_or(self.raft.history_start().operation_index) + 1,
             snapshot_index: store
                 .newest_contents()
                 .map_or(OperationIndex(0), |(_, contents)| contents.position.index),

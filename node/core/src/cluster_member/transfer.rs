@@ -8,6 +8,7 @@ use raftlog_storage::snapshots::{Manifest, SnapshotEvent};
 use raftlog_time::Time;
 
 use super::ClusterMember;
+use super::moved_history::Awaited;
 use super::newest_snapshot::{NewestRequest, no_snapshot};
 use crate::api::{
     InstallSnapshot, InstallSnapshotResponse, Output, SnapshotAnswer, SnapshotId, SnapshotPart,
@@ -23,6 +24,7 @@ pub(super) struct Transfers {
     pub(super) sender: SnapshotSender,
     pub(super) receiver: SnapshotReceiver,
     pub(super) newest: Option<NewestRequest>,
+    pub(super) awaited: Option<Awaited>,
 }
 
 impl ClusterMember {
@@ -39,7 +41,7 @@ impl ClusterMember {
         }
         let base = self.raft.log().base().position.index;
         if base == LogIndex(0) && store.snapshots.newest().is_none() {
-            return outputs.push(self.install_snapshot(member, SnapshotPart::Offer(no_snapshot())));
+            return outputs.push(self.install_snapshot(member, SnapshotPart::Offer(no_snapshot()), store));
         }
         let lacks_entries = |(id, progress): (MemberId, &Progress)| id == member && progress.needs_snapshot();
         let gets_first = self.raft.sends_history_to(member) && self.raft.progress().any(lacks_entries);
@@ -54,19 +56,21 @@ impl ClusterMember {
             let node = self.membership.node_of(member);
             outputs.push(self.notice(format!("sends a snapshot {} to Node {node}", extent(manifest))));
         }
-        outputs.push(self.install_snapshot(member, part));
+        outputs.push(self.install_snapshot(member, part, store));
     }
 
     /// Takes a part of a leader's snapshot. An error stops the node.
     pub(crate) fn snapshot_message(
         &mut self,
         now: Time,
-        message: InstallSnapshot,
+        mut message: InstallSnapshot,
         store: &mut Store,
         outputs: &mut Vec<Output>,
     ) -> anyhow::Result<()> {
+        let mut offered = None;
         if let SnapshotPart::Offer(manifest) = &message.part {
             let is_current = message.term >= self.raft.term();
+            offered = is_current.then(|| manifest.clone());
             if let Some(request) = self.transfers.newest.as_mut().filter(|_| is_current) {
                 request.offered = Some(manifest.index);
             }
@@ -83,10 +87,17 @@ impl ClusterMember {
                 return Ok(());
             }
         }
+        let history = message.history.take();
+        let gate = self.gate(history.as_deref(), store);
         let steps = self
             .transfers
             .receiver
-            .message(now, message, &mut self.raft, &mut store.snapshots);
+            .message(now, message, gate, &mut self.raft, &mut store.snapshots);
+        if let Some(manifest) = offered
+            && self.transfers.receiver.incoming() == Some(&manifest)
+        {
+            self.snapshot_accepted(&manifest, history);
+        }
         if self.transfers.receiver.is_under_way() {
             self.snapshot_builder.displaced();
         }
@@ -139,9 +150,30 @@ impl ClusterMember {
             _ => None,
         };
         if let Some((member, part)) = to_send {
-            outputs.push(self.install_snapshot(member, part));
+            outputs.push(self.install_snapshot(member, part, store));
         }
         match self.transfers.receiver.snapshot_event(event, &store.snapshots) {
+            Some(step) => self.take_step(now, step, store, outputs),
+            None => Ok(()),
+        }
+    }
+
+    /// Continues with a snapshot that has waited for the replicator's copy. An error stops the node.
+    pub(super) fn pass_gate(
+        &mut self,
+        now: Time,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) -> anyhow::Result<()> {
+        if !self.transfers.receiver.is_under_way() {
+            return Ok(());
+        }
+        let gate = self.gate(None, store);
+        match self
+            .transfers
+            .receiver
+            .truncate_log(now, gate, &mut self.raft, &mut store.snapshots)
+        {
             Some(step) => self.take_step(now, step, store, outputs),
             None => Ok(()),
         }
@@ -229,8 +261,10 @@ impl ClusterMember {
                 extent(manifest)
             )));
         }
-        if installed == Installed::LogReplaced && self.raft.config().retain_all {
-            let first = self.raft.log().base().operation_index + 1;
+        let moved_after = store.history.stored().map(|start| start.position.index);
+        let history_after = moved_after.unwrap_or(self.raft.log().base().operation_index);
+        if installed == Installed::LogReplaced && self.raft.config().retain_all && history_after > committed {
+            let first = history_after + 1;
             outputs.push(self.notice(format!(
                 "keeps all operations from index {first} on: no member could send earlier operations"
             )));
@@ -250,12 +284,17 @@ impl ClusterMember {
         Ok(())
     }
 
-    fn install_snapshot(&self, to: MemberId, part: SnapshotPart) -> Output {
+    fn install_snapshot(&self, to: MemberId, part: SnapshotPart, store: &Store) -> Output {
+        let history = match part {
+            SnapshotPart::Offer(_) => self.history_offer(store),
+            SnapshotPart::Data { .. } => None,
+        };
         Output::InstallSnapshot(InstallSnapshot {
             from: self.raft.id(),
             to,
             term: self.raft.term(),
             part,
+            history,
         })
     }
 

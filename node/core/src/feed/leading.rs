@@ -85,7 +85,8 @@ impl Feed {
         if self.is_on_leader() || matches!(self.state, State::Closed | State::Opened) {
             return;
         }
-        let execute_after = view.log.replicated_state().executed_by_parent();
+        let own = view.log.replicated_state().executed_by_parent();
+        let execute_after = view.history.offer.map_or(own, |offer| offer.executed_by_parent);
         if execute_after > self.progress.executed_index.max(self.executed_by_parent) {
             self.executed_by_parent = execute_after;
             steps.push(Step::Send(ToReplicator::Leading(Leading {

@@ -9,9 +9,14 @@
 //! If node and replicator keep all operations, the replicator gets those before the base of the log from disk instead. A new state
 //! machine gets the newest snapshot nevertheless, once the replicator's log has reached it.
 //!
+//! Once the history has moved to the replicator, the node copies the operations that both lack from other members. These are committed,
+//! but not on this node's disk.
+//!
 //! A replicator that executes only on the leader also learns whether this node leads, the execution mark, and the parked set.
 
+mod copying;
 mod feeding;
+mod history;
 mod leading;
 mod parking;
 mod read_back;
@@ -31,9 +36,11 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::log::Base;
 
-use super::api::{Leading, Position, Progress, ReplicatorView, StreamEnd, ToReplicator};
+use super::api::{CopyRequest, Leading, Position, Progress, ReplicatorView, StreamEnd, ToReplicator};
 use super::snapshot::Contents;
+use copying::Copying;
 use feeding::Feeding;
+pub(crate) use history::HistoryView;
 use parking::ParkingFeed;
 use read_back::ReadBack;
 use restoring::Restoring;
@@ -42,6 +49,7 @@ use restoring::Restoring;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct Feed {
     cluster: ClusterId,
     state: State,
@@ -53,6 +61,11 @@ pub(super) struct Feed {
     level: Option<FeatureLevel>,
     /// Whether the replicator that connected last keeps all operations. The node has a setting of its own with this name.
     retain_all: bool,
+    /// The replicator that connected last had promised to keep all operations.
+    has_promised: bool,
+    /// The replicator on this stream was sent [`ToReplicator::SealHistory`], or has no use for it.
+    has_permitted_sealing: bool,
+    last_copy_id: u64,
     /// Whether the replicator that connected last must not skip operations; `None` until one has connected.
     executes_all: Option<bool>,
     /// The executor needs a snapshot. Once the replicator's commit index has reached this operation, the stream starts over, and the next
@@ -84,6 +97,7 @@ enum State {
         was_told_to_wait: bool,
     },
     Restoring(Restoring),
+    Copying(Copying),
     Feeding(Feeding),
 }
 
@@ -92,6 +106,8 @@ enum State {
 pub(super) enum Step {
     /// Send this to the replicator.
     Send(ToReplicator),
+    /// Ask another member for operations, then call [`Feed::copied`].
+    Copy(Box<CopyRequest>),
     /// End the stream.
     End(StreamEnd),
     /// Read these entries, as many as fit into `bytes_max`, then call [`Feed::entries_read`].
@@ -123,6 +139,7 @@ pub(super) struct View<'a> {
     pub(super) executes_in: Option<Term>,
     /// The committed execution mark.
     pub(super) mark: OperationIndex,
+    pub(super) history: HistoryView<'a>,
 }
 
 impl View<'_> {
@@ -147,6 +164,9 @@ impl Feed {
             client_port: 0,
             level: None,
             retain_all: false,
+            has_promised: false,
+            has_permitted_sealing: false,
+            last_copy_id: 0,
             executes_all: None,
             restores_at: None,
             has_newest_snapshot: true,
@@ -179,6 +199,7 @@ impl Feed {
     pub(super) fn opened(&mut self) {
         self.read_back.clear();
         self.executed_by_parent = OperationIndex(0);
+        self.has_permitted_sealing = false;
         self.state = State::Opened;
     }
 
@@ -201,10 +222,12 @@ impl Feed {
                 wake_at: None,
                 parking_version: 0,
                 last_output: 0,
+                history: None,
             };
             self.client_port = position.client_port;
             self.level = Some(position.feature_level);
             self.retain_all = position.retain_all;
+            self.has_promised = position.has_promised;
             self.leading = position.on_leader.then(Leading::default);
             self.executes_all = Some(position.executes_all);
             self.parking = ParkingFeed::default();
@@ -359,6 +382,8 @@ impl Feed {
             self.close(why, &mut steps);
             return steps;
         }
+        self.permit_sealing(view, &mut steps);
+        self.switch_to_copy(view, &mut steps);
         self.send_executed_by_parent(view, &mut steps);
         if let State::Comparing { .. } = self.state {
             self.compare(view, &mut steps);

@@ -53,6 +53,9 @@ impl Feed {
             );
             return self.close(why, steps);
         }
+        if self.begin_copy(&position, view, steps) {
+            return;
+        }
         // A snapshot must not replace the log of a replicator that keeps all operations. If its executor needs one, the log gets there
         // first.
         let newest = view.snapshot.map(|(_, contents)| contents.position.index);
@@ -105,9 +108,10 @@ impl Feed {
 
     /// Whether the replicator's data belong to this cluster, or to the cluster that this cluster was recovered from and to no later
     /// operation than the last that both share.
-    fn is_own_cluster(&self, position: &Position, view: View<'_>) -> bool {
-        let parent = view.log.replicated_state().parent;
-        let shared = parent.filter(|parent| position.commit.index <= parent.operation_index);
+    pub(super) fn is_own_cluster(&self, position: &Position, view: View<'_>) -> bool {
+        let shared = view
+            .parent()
+            .filter(|parent| position.commit.index <= parent.operation_index);
         position.cluster_id.is_none_or(|cluster| {
             cluster == self.cluster || shared.is_some_and(|parent| parent.cluster == cluster)
         })
@@ -139,6 +143,7 @@ impl Feed {
                 State::Restoring(Restoring::new(last, contents))
             }
             (StartAction::Restore(_), None) => unreachable!("only an existing snapshot is restored"),
+            (StartAction::BeginAfter(_), _) => unreachable!("only a copy begins without a snapshot"),
             (StartAction::CutTo(index), _) => feeding(index),
             (StartAction::ResumeFrom(next), _) => feeding(next - 1),
         };

@@ -21,6 +21,7 @@ use raftlog_storage::snapshots::{Corruption, Snapshots};
 use raftlog_storage::{Disk, OpenError, Wal, WalOptions};
 
 use super::api::Bounds;
+
 use super::log_budget::LogBudget;
 use super::log_size::LogSize;
 use super::snapshot::replicated_state::unsupported;
@@ -169,7 +170,7 @@ pub(super) fn read(
         snapshots.write_now(disk)?;
         return read(disk, identity, settings, log_budget);
     }
-    let mut store = Store { wal, snapshots };
+    let mut store = Store::open(disk, wal, snapshots)?;
     let mut appends = if replay.has_base_entry {
         0
     } else {

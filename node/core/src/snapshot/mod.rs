@@ -3,6 +3,7 @@
 
 pub(super) mod builder;
 pub(super) mod contents;
+pub(super) mod gate;
 pub(super) mod receiver;
 pub(super) mod replicated_state;
 pub(super) mod sender;

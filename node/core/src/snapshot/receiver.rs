@@ -16,6 +16,7 @@ use raftlog_storage::snapshots::{DataLength, Manifest, Refused, SnapshotEvent, S
 use raftlog_time::Time;
 
 use super::contents::{self, Contents};
+use super::gate::{Gate, Verdict};
 use super::replicated_state::{self, ReplicatedStateError};
 use crate::api::{InstallSnapshot, SnapshotAnswer, SnapshotId, SnapshotPart};
 
@@ -87,6 +88,11 @@ impl SnapshotReceiver {
         self.incoming.is_some()
     }
 
+    /// The snapshot that is being received.
+    pub(crate) fn incoming(&self) -> Option<&Manifest> {
+        self.incoming.as_ref().map(|incoming| &incoming.manifest)
+    }
+
     /// Whether this member has refused a snapshot that would leave a gap, and has got no further since.
     pub(crate) fn has_refused_gap(&self, raft: &Replica) -> bool {
         self.gap_after == Some(raft.commit())
@@ -97,6 +103,7 @@ impl SnapshotReceiver {
         &mut self,
         now: Time,
         message: InstallSnapshot,
+        gate: Gate,
         raft: &mut Replica,
         snapshots: &mut Snapshots,
     ) -> Vec<Step> {
@@ -109,7 +116,7 @@ impl SnapshotReceiver {
         // Consensus has adopted a later term by now, unless no election can have reached it.
         let answer = if term == raft.term() {
             match part {
-                SnapshotPart::Offer(manifest) => self.offer(from, manifest, raft, snapshots),
+                SnapshotPart::Offer(manifest) => self.offer(from, manifest, gate, raft, snapshots),
                 SnapshotPart::Data { id, offset, data } => self.data(id, offset, &data, snapshots),
             }
         } else {
@@ -119,7 +126,7 @@ impl SnapshotReceiver {
             .map(|answer| Step::Respond(from, id, answer))
             .into_iter()
             .collect();
-        steps.extend(self.truncate_log(now, raft, snapshots));
+        steps.extend(self.truncate_log(now, gate, raft, snapshots));
         steps
     }
 
@@ -127,6 +134,7 @@ impl SnapshotReceiver {
         &mut self,
         from: MemberId,
         manifest: Manifest,
+        gate: Gate,
         raft: &Replica,
         snapshots: &mut Snapshots,
     ) -> Option<SnapshotAnswer> {
@@ -147,9 +155,7 @@ impl SnapshotReceiver {
             incoming.from = from;
             return None;
         }
-        self.gap_after = raft
-            .leaves_gap(contents::position(&manifest))
-            .then(|| raft.commit());
+        self.gap_after = (gate.verdict(raft, &manifest) == Verdict::Refuse).then(|| raft.commit());
         if self.gap_after.is_some() {
             return refused(GAP.to_owned());
         }
@@ -195,17 +201,25 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Once all data are here, truncates the log where it contradicts them.
-    fn truncate_log(&mut self, now: Time, raft: &mut Replica, snapshots: &mut Snapshots) -> Option<Step> {
+    /// Once all data are here and the gate is open, truncates the log where it contradicts them.
+    pub(crate) fn truncate_log(
+        &mut self,
+        now: Time,
+        gate: Gate,
+        raft: &mut Replica,
+        snapshots: &mut Snapshots,
+    ) -> Option<Step> {
         let incoming = self.incoming.as_mut()?;
         let all = (incoming.manifest.index, incoming.manifest.whole.bytes);
         if !matches!(incoming.stage, Stage::Receiving) || snapshots.incoming() != Some(all) {
             return None;
         }
         let position = contents::position(&incoming.manifest);
-        if raft.leaves_gap(position) {
+        match gate.verdict(raft, &incoming.manifest) {
+            Verdict::Install => {}
+            Verdict::Wait => return None,
             // Another leader has sent entries meanwhile.
-            return self.end(snapshots, SnapshotAnswer::Refused(GAP.to_owned()));
+            Verdict::Refuse => return self.end(snapshots, SnapshotAnswer::Refused(GAP.to_owned())),
         }
         match raft.prepare_snapshot(now, position) {
             Some(ticket) => {

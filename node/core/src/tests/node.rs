@@ -231,6 +231,7 @@ pub(super) fn proposal(id: RequestId, data: impl Into<Bytes>) -> Proposal {
 
 fn empty_position(on_leader: bool) -> Position {
     Position {
+        has_promised: false,
         cluster_id: None,
         member_id: None,
         first_index: OperationIndex(0),
@@ -250,6 +251,7 @@ fn empty_position(on_leader: bool) -> Position {
 /// The progress of a replicator that holds, and has durably executed, the operations up to this operation.
 pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Progress {
     Progress {
+        history: None,
         last_index: OperationIndex(index),
         commit_index: OperationIndex(index),
         executed_index: OperationIndex(index),

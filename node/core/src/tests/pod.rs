@@ -69,6 +69,7 @@ impl TestReplicator {
 
     pub(super) fn position(&self) -> Position {
         Position {
+            has_promised: false,
             cluster_id: None,
             member_id: None,
             first_index: OperationIndex(if self.retain_all { self.begins_after + 1 } else { 0 }),
@@ -109,6 +110,9 @@ impl TestReplicator {
     /// Takes a message of the node and returns the responses.
     fn handle(&mut self, message: ToReplicator) -> Vec<FromReplicator> {
         match message {
+            // This replicator makes no promise, so the node keeps its whole log.
+            ToReplicator::SealHistory { .. } => {}
+            ToReplicator::Copied(_) => panic!("a replicator without a promise gets no copy"),
             ToReplicator::Start {
                 action,
                 snapshot_follows,

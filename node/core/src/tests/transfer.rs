@@ -165,6 +165,7 @@ fn send(pair: &mut Pair, term: u64, part: SnapshotPart) {
     let from = pair.leader.id();
     let to = pair.learner.id();
     let message = InstallSnapshot {
+        history: None,
         from,
         to,
         term: Term(term),

@@ -72,6 +72,7 @@ fn operation(
     let operations = match fetched {
         Ok(operations) => operations,
         Err(FetchError::Busy(busy)) => return Err(refusal(WhyRefused::Busy, busy.to_string())),
+        Err(FetchError::Damaged(damaged)) => return Err(refusal(WhyRefused::Busy, damaged.to_string())),
         Err(FetchError::Compacted { first }) => {
             return Err(refusal(
                 WhyRefused::OutOfRange,

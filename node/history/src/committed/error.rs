@@ -5,6 +5,8 @@ use raftlog_raft::ids::{ClusterId, OperationIndex};
 use thiserror::Error;
 use tonic::{Code, Status};
 
+use crate::log::chunks::DamagedChunk;
+
 /// Why a read cannot begin or go on.
 #[derive(Debug, Error)]
 pub enum ReadError {
@@ -19,6 +21,9 @@ pub enum ReadError {
         /// The first operation that is kept.
         first: OperationIndex,
     },
+    /// The operation is in a damaged chunk.
+    #[error(transparent)]
+    Damaged(DamagedChunk),
     /// The log has too many readers now.
     #[error(transparent)]
     Busy(Box<dyn std::error::Error + Send + Sync>),
@@ -57,6 +62,8 @@ impl From<ReadError> for Status {
     fn from(failed: ReadError) -> Self {
         let (code, reason) = match failed {
             ReadError::Dropped { first, .. } => return error::no_longer_held(first.0, failed.to_string()),
+            // All clients try another member after this reason.
+            ReadError::Damaged(_) => (Code::Unavailable, reason::NO_REPLICATOR),
             ReadError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),
             ReadError::Stopping => (Code::Unavailable, reason::STOPPING),
             ReadError::InvalidToken => (Code::InvalidArgument, reason::INVALID_REQUEST),

@@ -14,7 +14,7 @@ pub use error::ReadError;
 /// The committed operations.
 #[tonic::async_trait]
 pub trait CommittedLog: Debug + Send + Sync {
-    /// Consecutive operations from `first` up to `last`: as many as fit into `bytes_max`, and at least one if `first` is committed.
+    /// Consecutive operations from `first` up to `last`: at most as many as fit into `bytes_max`, and at least one if `first` is committed.
     async fn fetch(
         &self,
         first: OperationIndex,

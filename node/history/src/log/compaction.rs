@@ -10,6 +10,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::Wal;
 
 use super::ages::{Ages, CommitTimes};
+use super::chunks::Chunks;
 use super::record::OperationRecord;
 use super::retention::{self, LogSize};
 use crate::config::LogConfig;
@@ -20,7 +21,7 @@ pub struct Compaction {
     /// The node has said that it needs nothing at or below this index. It may be beyond this log.
     pub(super) kept: OperationIndex,
     pub(super) ages: Ages,
-    volume_bytes: u64,
+    pub(super) volume_bytes: u64,
     /// Maximum size of the log that is kept for clients that watch; at most a share of `volume_bytes`.
     room_bytes: u64,
     /// The last compaction dropped operations that were within all limits, because the disk had no room for
@@ -75,25 +76,29 @@ impl Compaction {
     pub(super) fn begin(
         &mut self,
         wal: &mut Wal<OperationRecord>,
+        chunks: &Chunks,
         config: &LogConfig,
         executed: OperationIndex,
         commit: OperationIndex,
         disk_full: bool,
     ) -> Option<OperationIndex> {
-        if self.reading || config.retain_all {
+        if self.reading {
             return None;
         }
         let needless = self.kept.min(executed);
         let allowance = config
             .retention
             .allowance(&self.log_size(config, commit, disk_full));
-        let beyond_limits = wal
-            .droppable(needless.min(allowance.through), 0)
-            .max(wal.droppable(needless, allowance.keep_bytes));
-        let beyond_room = wal.droppable(needless, allowance.room_bytes);
+        let droppable = |through, keep_bytes: u64| {
+            let of_chunks = || chunks.droppable(through, keep_bytes.saturating_sub(wal.used_bytes()));
+            wal.droppable(through, keep_bytes).or_else(of_chunks)
+        };
+        let beyond_limits =
+            droppable(needless.min(allowance.through), 0).max(droppable(needless, allowance.keep_bytes));
+        let beyond_room = droppable(needless, allowance.room_bytes);
         let through = beyond_limits.max(beyond_room)?;
-        if through <= wal.compacted_through() {
-            // The base on disk already covers these segments.
+        if through <= wal.compacted_through() && wal.droppable(through, 0) == Some(through) {
+            // The state on disk already covers these segments.
             wal.compact(through);
             return None;
         }

@@ -19,8 +19,7 @@ pub struct DurableState {
     pub cluster: Option<ClusterId>,
     /// The member ID of the last paired node.
     pub member: Option<MemberId>,
-    /// The log begins at or before the operation after this position. Everything up to this position is in
-    /// snapshots.
+    /// The history begins after this position. Everything up to it is in snapshots.
     pub base: OperationPosition,
     /// The last committed operation.
     pub commit: OperationPosition,
@@ -37,11 +36,40 @@ pub struct DurableState {
     pub commit_time: UnixMicros,
     /// The operation after `base` belongs to the same submission.
     pub base_continues: bool,
+    /// Present from feature level 5 on, if the replicator has kept all operations since.
+    pub sealed: Option<Sealed>,
 }
 
+/// The state of the chunks. It says which files must exist, so a missing chunk is never taken for dropped history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sealed {
+    /// The chunks hold the operations after [`DurableState::base`] up to here, and the segments hold the rest. It is at least the base.
+    pub last: OperationPosition,
+    /// The node relies on this replicator to keep all operations.
+    pub is_promised: bool,
+    /// The verification of a long history has yet to check the chunks up to here. With index 0, the next start checks all chunks.
+    pub unverified: OperationPosition,
+}
+
+impl Sealed {
+    /// The state with chunks up to `last`, and without a promise.
+    pub(crate) fn through(last: OperationPosition) -> Self {
+        Self {
+            last,
+            is_promised: false,
+            unverified: OperationPosition::default(),
+        }
+    }
+}
+
+/// With chunks. Version 0.3.0 refuses it, instead of taking sealed history for dropped.
+const VERSION: u8 = 6;
+/// A flag of [`VERSION`].
+const IS_PROMISED: u8 = 4;
+
 /// With the attributes of feature level 3. Below that level, earlier versions are written, so that an upgrade can be undone.
-const VERSION: u8 = 5;
-/// Flags of [`VERSION`].
+const VERSION_WITHOUT_CHUNKS: u8 = 5;
+/// Flags from [`VERSION_WITHOUT_CHUNKS`] on.
 const HAS_MARK: u8 = 1;
 const BASE_CONTINUES: u8 = 2;
 /// With an execution mark and ages.
@@ -54,23 +82,37 @@ const VERSION_WITHOUT_AGES: u8 = 2;
 const VERSION_WITHOUT_BASE: u8 = 1;
 
 impl DurableState {
+    /// The position after which the segments begin.
+    pub(crate) fn before_segments(&self) -> OperationPosition {
+        self.sealed.map_or(self.base, |sealed| sealed.last)
+    }
+
+    /// See [`Sealed::is_promised`].
+    pub fn is_promised(&self) -> bool {
+        self.sealed.is_some_and(|sealed| sealed.is_promised)
+    }
+
     /// `version u8, cluster u64 (0: none), member u64 (0: none)`, then commit, executed, base and, if any, the mark, each as
     /// `index u64, term u64, running_hash u64`; little-endian. Then the ages, if there are any or there is a mark.
     ///
     /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each position, and
-    /// always the ages.
+    /// always the ages. Version 6 has the two positions of [`Sealed`] before the ages.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(163);
         let version = match (self.mark, self.ages.is_empty()) {
-            _ if self.attributes_from > OperationIndex(0) || self.commit.attributes_hash != 0 => VERSION,
+            _ if self.sealed.is_some() => VERSION,
+            _ if self.attributes_from > OperationIndex(0) || self.commit.attributes_hash != 0 => {
+                VERSION_WITHOUT_CHUNKS
+            }
             (Some(_), _) => VERSION_WITHOUT_ATTRIBUTES,
             (None, false) => VERSION_WITHOUT_MARK,
             (None, true) => VERSION_WITHOUT_AGES,
         };
         out.put_u8(version);
-        if version == VERSION {
+        if version >= VERSION_WITHOUT_CHUNKS {
             let continues = if self.base_continues { BASE_CONTINUES } else { 0 };
-            out.put_u8(self.mark.map_or(0, |_| HAS_MARK) | continues);
+            let promised = if self.is_promised() { IS_PROMISED } else { 0 };
+            out.put_u8(self.mark.map_or(0, |_| HAS_MARK) | continues | promised);
             out.put_u64_le(self.attributes_from.0);
             out.put_u64_le(self.commit_time.0);
         }
@@ -79,11 +121,16 @@ impl DurableState {
         for position in [self.commit, self.executed, self.base]
             .into_iter()
             .chain(self.mark)
+            .chain(
+                self.sealed
+                    .iter()
+                    .flat_map(|sealed| [sealed.last, sealed.unverified]),
+            )
         {
             out.put_u64_le(position.index.0);
             out.put_u64_le(position.term.0);
             out.put_u64_le(position.running_hash);
-            if version == VERSION {
+            if version >= VERSION_WITHOUT_CHUNKS {
                 out.put_u64_le(position.attributes_hash);
             }
         }
@@ -103,15 +150,16 @@ impl DurableState {
         };
         let cut_short = |_| anyhow!("the replicator's state is cut short");
         let flags = match version {
-            VERSION => from.try_get_u8().map_err(cut_short)?,
+            VERSION_WITHOUT_CHUNKS.. => from.try_get_u8().map_err(cut_short)?,
             VERSION_WITHOUT_ATTRIBUTES => HAS_MARK,
             _ => 0,
         };
-        if flags & !(HAS_MARK | BASE_CONTINUES) != 0 {
+        let later_flags = if version == VERSION { IS_PROMISED } else { 0 };
+        if flags & !(HAS_MARK | BASE_CONTINUES | later_flags) != 0 {
             bail!("the replicator's state has the unknown flags {flags:#x}");
         }
         let mut next = || from.try_get_u64_le().map_err(cut_short);
-        let (attributes_from, commit_time) = if version == VERSION {
+        let (attributes_from, commit_time) = if version >= VERSION_WITHOUT_CHUNKS {
             (next()?, next()?)
         } else {
             (0, 0)
@@ -123,7 +171,11 @@ impl DurableState {
                 index: OperationIndex(next()?),
                 term: Term(next()?),
                 running_hash: next()?,
-                attributes_hash: if version == VERSION { next()? } else { 0 },
+                attributes_hash: if version >= VERSION_WITHOUT_CHUNKS {
+                    next()?
+                } else {
+                    0
+                },
             })
         };
         let commit = position()?;
@@ -133,7 +185,15 @@ impl DurableState {
         } else {
             position()?
         };
-        let mark = (flags & HAS_MARK != 0).then(position).transpose()?;
+        let mark = (flags & HAS_MARK != 0).then(&mut position).transpose()?;
+        let sealed = match version {
+            VERSION => Some(Sealed {
+                last: position()?,
+                is_promised: flags & IS_PROMISED != 0,
+                unverified: position()?,
+            }),
+            _ => None,
+        };
         let ages = if version >= VERSION_WITHOUT_MARK {
             CommitTimes::decode(&mut from, commit.index)?
         } else {
@@ -150,6 +210,7 @@ impl DurableState {
             attributes_from: OperationIndex(attributes_from),
             commit_time: UnixMicros(commit_time),
             base_continues: flags & BASE_CONTINUES != 0,
+            sealed,
         };
         if from.has_remaining() {
             bail!("the replicator's state is {} bytes too long", from.remaining());

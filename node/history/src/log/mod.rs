@@ -2,13 +2,19 @@
 
 pub(crate) mod ages;
 pub(crate) mod chain;
+pub(crate) mod chunks;
 pub(crate) mod compaction;
+pub(crate) mod compression;
 pub(crate) mod durable_state;
 pub(crate) mod identity;
+pub(crate) mod offline;
 pub(crate) mod reader;
+mod reading;
 pub(crate) mod record;
 pub(crate) mod recovery;
+pub(crate) mod request;
 pub(crate) mod retention;
+mod sealing;
 mod tail;
 pub(crate) mod writing;
 
@@ -21,29 +27,43 @@ use raftlog_time::UnixMicros;
 use replicate_log::{Operation, OperationPosition};
 
 use super::config::LogConfig;
-use super::effect::{LogEffect, LogNotice};
+use super::effect::{LogEffect, LogEvent, LogNotice};
 use crate::effect::Effects;
 use chain::TimedPosition;
+use chunks::Chunks;
 use compaction::Compaction;
-use durable_state::DurableState;
-use reader::{Purpose, Reader};
+use durable_state::{DurableState, Sealed};
+use reader::Reader;
+use reading::Reading;
 use record::OperationRecord;
+use request::Purpose;
 use retention::Distance;
+use sealing::{STORE_CHUNK, Sealing};
 use tail::LogTail;
 use writing::Writing;
 
 /// The default of [`LogConfig::unexecuted_bytes_max`], in segments.
 const UNEXECUTED_SEGMENTS: u64 = 3;
+/// A failed write or read of a chunk is repeated at every tenth wake-up, which is once a second by default.
+const WAKES_PER_RETRY: u64 = 10;
 
 /// The operations, and how far they are committed, written and compacted. In every state,
-/// `compacted ≤ durable base ≤ base ≤ commit ≤ last`.
+/// `durable base ≤ base ≤ sealed ≤ commit ≤ last`, and the segments begin at or before the end of the chunks that the state on disk names.
 #[derive(Debug)]
 pub struct Log {
     config: LogConfig,
     wal: Wal<OperationRecord>,
+    chunks: Chunks,
+    /// Present once sealing is permitted. Its bookmark is outdated: `chunks` has the current one.
+    sealed: Option<Sealed>,
+    sealing: Sealing,
+    /// The last attempt to write a chunk has found the disk full.
+    lacks_space_for_chunk: bool,
+    reading: Reading,
+    wakes: u64,
     /// Its first position is `commit`, except between [`Log::commit_to`] and [`Log::finish_commit`].
     tail: LogTail,
-    /// The log may begin after this position; index 0 until it is first compacted. It never decreases. It is ahead
+    /// The history may begin after this position; index 0 until it is first compacted. It never decreases. It is ahead
     /// of the base on disk while a compaction is being written, and segments are dropped only up to the latter.
     base: OperationPosition,
     /// The operation after `base` belongs to the same submission.
@@ -63,17 +83,27 @@ impl Log {
     fn recovered(
         config: LogConfig,
         mut wal: Wal<OperationRecord>,
+        chunks: Chunks,
         tail: LogTail,
         state: DurableState,
         volume_bytes: u64,
     ) -> Self {
         // The process may have ended after it wrote the state and before it compacted the log.
-        wal.compact(state.base.index);
+        wal.compact(state.before_segments().index);
+        if state.sealed.is_some() {
+            wal.keep_short(volume_bytes);
+        }
         // The ages are only needed with a limit for them.
         let ages = Some(Arc::clone(&state.ages)).filter(|_| config.retention.age.is_some());
         Self {
             config,
             wal,
+            chunks,
+            sealed: state.sealed,
+            sealing: Sealing::NotBegun,
+            lacks_space_for_chunk: false,
+            reading: Reading::default(),
+            wakes: 0,
             base: state.base,
             base_continues: state.base_continues,
             attributes_from: state.attributes_from,
@@ -92,9 +122,14 @@ impl Log {
         let base = self.base.index;
         let commit = self.commit.index;
         let last = self.last().index;
+        let sealed = self.sealed.map_or(base, |sealed| sealed.last.index);
         assert!(
-            [compacted, durable_base, base, commit, last].is_sorted(),
-            "compacted {compacted} <= durable base {durable_base} <= base {base} <= commit {commit} <= last {last}"
+            [durable_base, base, sealed, commit, last].is_sorted(),
+            "durable base {durable_base} <= base {base} <= sealed {sealed} <= commit {commit} <= last {last}"
+        );
+        assert!(
+            compacted <= self.writing.durable().before_segments().index,
+            "the state on disk covers the compacted operation {compacted}"
         );
         assert_eq!(
             self.tail.first(),
@@ -129,7 +164,12 @@ impl Log {
 
     /// First index in the log, or the next if the log is empty.
     pub fn first_index(&self) -> OperationIndex {
-        self.wal.compacted_through().saturating_add(1)
+        self.dropped().saturating_add(1)
+    }
+
+    /// The last operation that can no longer be read.
+    pub fn dropped(&self) -> OperationIndex {
+        self.writing.durable_base().index
     }
 
     /// The position of an operation at or above the commit index.
@@ -157,6 +197,10 @@ impl Log {
             attributes_from: self.attributes_from,
             commit_time: commit.expect("there is always the commit position").time,
             base_continues: self.base_continues,
+            sealed: self.sealed.map(|sealed| Sealed {
+                unverified: self.chunks.bookmark(),
+                ..sealed
+            }),
         }
     }
 
@@ -190,6 +234,21 @@ impl Log {
         &self.wal
     }
 
+    /// The size of all chunks.
+    pub fn chunk_bytes(&self) -> u64 {
+        self.chunks.row().bytes()
+    }
+
+    /// The size of the chunks and segments that the start has skipped, and that are not checked yet.
+    pub fn unverified_bytes(&self) -> u64 {
+        self.wal.unverified_bytes() + self.chunks.unverified_bytes()
+    }
+
+    /// Whether a segment or a chunk waits for free space.
+    pub fn is_disk_full(&self) -> bool {
+        self.writing.is_disk_full() || self.lacks_space_for_chunk
+    }
+
     /// How much is on disk.
     pub fn writing(&self) -> &Writing {
         &self.writing
@@ -203,7 +262,7 @@ impl Log {
     /// How near an operation is to the first retention limit that it will reach, from 0 to 1. If only other members have it, this
     /// estimates it by its `age`, and by the size of the operations here.
     pub fn retention_used(&self, index: OperationIndex, age: Duration) -> f64 {
-        if self.config.retain_all {
+        if self.retains_all() {
             return 0.0;
         }
         let first = self.first_index();
@@ -246,7 +305,7 @@ impl Log {
             .config
             .unexecuted_bytes_max
             .unwrap_or(UNEXECUTED_SEGMENTS * segment);
-        !self.config.retain_all && self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
+        !self.retains_all() && self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
     }
 
     /// Adds the operation after the last. The caller has checked that it continues the log.
@@ -311,12 +370,14 @@ impl Log {
 
     /// Writes at once if that is urgent or enough is waiting. Otherwise asks to be woken later.
     pub fn write_when_due(&mut self, state: &DurableState, is_urgent: bool, effects: &mut dyn Effects) {
-        if is_urgent || self.writing.unwritten_bytes() >= self.config.write_bytes {
+        // The next chunk waits for the state with the previous one.
+        let delays_sealing = matches!(self.sealing, Sealing::ToStore(_)) && self.writing.is_idle();
+        if is_urgent || delays_sealing || self.writing.unwritten_bytes() >= self.config.write_bytes {
             self.write(state);
         }
         if self.writing.is_disk_full() {
             self.writing.wake_in(self.config.full_disk_delay, effects);
-        } else if self.has_to_write(state) {
+        } else if self.has_to_write(state) || self.lacks_space_for_chunk || !self.reading.stalled.is_empty() {
             self.writing.wake_in(self.config.write_delay, effects);
         }
     }
@@ -333,13 +394,21 @@ impl Log {
     }
 
     /// Notes that the delay that the log has asked for has passed. If the disk is full, the write is tried again.
-    pub fn woken(&mut self) -> Option<WalEvent<OperationRecord>> {
+    pub fn woken(&mut self) -> Vec<LogEvent> {
         self.writing.woken();
-        if self.writing.is_disk_full() {
-            self.wal.retry()
-        } else {
-            None
+        self.wakes += 1;
+        let mut events = Vec::new();
+        // On a full disk, the wake-ups are already rare.
+        if self.writing.is_disk_full() || self.wakes.is_multiple_of(WAKES_PER_RETRY) {
+            self.sealing.retry();
+            self.repeat_stalled_reads(&mut events);
         }
+        if self.writing.is_disk_full()
+            && let Some(event) = self.wal.retry()
+        {
+            events.extend(self.wal_event(event));
+        }
+        events
     }
 
     /// Shrinks the operations in memory to [`LogConfig::cache_bytes`], as far as they are on disk.
@@ -356,6 +425,15 @@ impl Log {
         while let Some((id, op)) = self.wal.next_op() {
             effects.push(LogEffect::Disk(id, op));
         }
+        for (id, op) in std::mem::take(&mut self.chunks.ops) {
+            effects.push(LogEffect::Disk(id, op));
+        }
+        for damaged in std::mem::take(&mut self.chunks.findings) {
+            effects.push(LogEffect::Notice(LogNotice::Damaged {
+                node: self.config.node,
+                damaged,
+            }));
+        }
     }
 
     /// Takes the result of a disk operation.
@@ -363,8 +441,29 @@ impl Log {
         &mut self,
         id: OpId,
         outcome: Result<Outcome, DiskError>,
-    ) -> Result<Vec<WalEvent<OperationRecord>>, Fatal> {
-        self.wal.complete(id, outcome)
+    ) -> Result<Vec<LogEvent>, Fatal> {
+        if id == STORE_CHUNK {
+            self.chunk_stored(outcome)?;
+            return Ok(Vec::new());
+        }
+        if self.chunks.awaits(id) {
+            let finished = self.chunks.complete(id, outcome)?;
+            return Ok(Vec::from_iter(
+                finished.and_then(|finished| self.finish_read(finished)),
+            ));
+        }
+        let events = self.wal.complete(id, outcome)?.into_iter();
+        Ok(events.filter_map(|event| self.wal_event(event)).collect())
+    }
+
+    fn wal_event(&mut self, event: WalEvent<OperationRecord>) -> Option<LogEvent> {
+        match event {
+            WalEvent::Persisted(ticket) => Some(LogEvent::Persisted(ticket)),
+            WalEvent::Read { id, records } => self.segment_read(id, records),
+            WalEvent::Full(is_full) => Some(LogEvent::Full(is_full)),
+            // The repair was requested at the start, and nothing waits for it.
+            WalEvent::Repaired => None,
+        }
     }
 
     /// The disk is full, or has free space again.
@@ -379,10 +478,10 @@ impl Log {
     /// Everything up to `ticket` is on disk. Returns the position of a snapshot that has thereby replaced the log.
     pub fn persisted(&mut self, ticket: Ticket, effects: &mut dyn Effects) -> Option<OperationPosition> {
         let node = self.config.node;
+        let dropped_before = self.dropped();
         self.writing.written(ticket, &self.tail);
-        let base = self.writing.durable_base().index;
-        if base > self.wal.compacted_through() {
-            self.wal.compact(base);
+        self.remove_needless_files();
+        if self.dropped() > dropped_before {
             let first = self.first_index();
             effects.push(LogEffect::Notice(LogNotice::Compacted { node, first }));
         }
@@ -393,13 +492,31 @@ impl Log {
         self.compaction.ages.begin_anew();
         self.tail = LogTail::at(position);
         self.commit = position;
-        self.base = position;
+        self.move_base(position);
         self.base_continues = false;
         self.writing.restored(state);
-        self.wal.compact(index);
+        self.remove_needless_files();
         effects.push(LogEffect::Notice(LogNotice::Restored { node, index }));
         self.finish_commit(effects);
         Some(position)
+    }
+
+    /// Drops the segments and chunks that the state on disk does without.
+    fn remove_needless_files(&mut self) {
+        let before_segments = self.writing.durable().before_segments().index;
+        if before_segments > self.wal.compacted_through() {
+            self.wal.compact(before_segments);
+        }
+        self.chunks.drop_through(self.dropped());
+    }
+
+    fn move_base(&mut self, base: OperationPosition) {
+        self.base = base;
+        if let Some(sealed) = &mut self.sealed
+            && sealed.last.index < base.index
+        {
+            sealed.last = base;
+        }
     }
 
     /// Begins to replace the log by a snapshot at `position`, which is above the commit index. `state` is the current state, of which
@@ -414,6 +531,10 @@ impl Log {
             mark: state.mark.map(|_| position),
             commit_time: UnixMicros(0),
             base_continues: false,
+            sealed: state.sealed.map(|sealed| Sealed {
+                last: position,
+                ..sealed
+            }),
             ..*state
         };
         let ticket = self.writing.write_state(&mut self.wal, &state);
@@ -423,7 +544,7 @@ impl Log {
     /// Takes the time, which only [`Retention::age`](crate::Retention::age) needs.
     pub fn tick(&mut self, unix_millis: u64) {
         if let Some(age) = self.config.retention.age {
-            let dropped = self.wal.compacted_through();
+            let dropped = self.dropped();
             let commit = self.commit.index;
             self.compaction.ages.tick(unix_millis, age, dropped, commit);
         }
@@ -432,7 +553,7 @@ impl Log {
     /// Takes the free space of the volume.
     pub fn free_space_changed(&mut self, free_bytes: u64) {
         self.compaction
-            .free_space_changed(self.wal.used_bytes(), free_bytes);
+            .free_space_changed(self.wal.used_bytes() + self.chunk_bytes(), free_bytes);
     }
 
     /// The node has snapshots on disk, and needs no operation up to `index` from here.
@@ -440,17 +561,22 @@ impl Log {
         self.compaction.kept = index;
     }
 
-    /// Drops whole segments that the node does not need, up to `executed`, which no replicator will execute
+    /// Drops whole chunks and segments that the node does not need, up to `executed`, which no replicator will execute
     /// again.
     pub fn compact_when_due(&mut self, executed: OperationIndex) {
-        if self.base.index > self.wal.compacted_through() {
+        if self.retains_all() || self.base.index > self.dropped() {
             return;
         }
         let commit = self.commit.index;
         let disk_full = self.writing.is_disk_full();
-        let due = self
-            .compaction
-            .begin(&mut self.wal, &self.config, executed, commit, disk_full);
+        let due = self.compaction.begin(
+            &mut self.wal,
+            &self.chunks,
+            &self.config,
+            executed,
+            commit,
+            disk_full,
+        );
         if let Some(through) = due
             && let Some(operations) = self.reader().read_one(Purpose::Compaction, through)
         {
@@ -464,7 +590,7 @@ impl Log {
         self.compaction.read_back();
         let is_needless = |first: &&Operation| first.index > self.base.index && first.index <= executed;
         if let Some(operation) = operations.first().filter(is_needless) {
-            self.base = operation.position();
+            self.move_base(operation.position());
             self.base_continues = !operation.ends_submission();
         }
     }

@@ -4,55 +4,7 @@ use raftlog_raft::ids::OperationIndex;
 use replicate_log::{Operation, OperationPosition};
 
 use super::Log;
-use super::record::OperationRecord;
-
-/// The purpose of a read from disk, which tells where its result goes. Each purpose has at most one read pending.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
-    /// The next run for the executor.
-    Execution,
-    /// A client's request. These count from 1.
-    Fetch(u64),
-    /// The position of an execution mark.
-    Mark,
-    /// The position that the executor continues after.
-    Adoption,
-    /// The position that the log will begin after.
-    Compaction,
-    /// The end of a submission, for a snapshot.
-    SubmissionEnd,
-    /// Parked operations, which are copied out of the log.
-    Copy,
-}
-
-impl Purpose {
-    fn id(self) -> u64 {
-        match self {
-            Self::Execution => 0,
-            Self::Fetch(number) => number,
-            Self::Copy => u64::MAX - 4,
-            Self::SubmissionEnd => u64::MAX - 3,
-            Self::Mark => u64::MAX - 2,
-            Self::Adoption => u64::MAX - 1,
-            Self::Compaction => u64::MAX,
-        }
-    }
-
-    /// The purpose of the read with this ID.
-    pub fn of(id: u64) -> Self {
-        [
-            Self::Execution,
-            Self::Mark,
-            Self::Adoption,
-            Self::Compaction,
-            Self::SubmissionEnd,
-            Self::Copy,
-        ]
-        .into_iter()
-        .find(|purpose| purpose.id() == id)
-        .unwrap_or(Self::Fetch(id))
-    }
-}
+use super::request::{Purpose, Read};
 
 /// A view of the log. Only committed operations are read from disk, so they are still valid when they arrive;
 /// but the log may have been compacted meanwhile.
@@ -128,22 +80,21 @@ impl Reader<'_> {
         bytes_max: usize,
     ) -> Option<Vec<Operation>> {
         let last = last.min(self.0.tail.recent_from() - 1);
-        self.0
-            .wal
-            .read(purpose.id(), first, last, bytes_max)
-            .map(operations)
+        self.0.read(Read {
+            purpose: Some(purpose),
+            first,
+            last,
+            bytes_max,
+        })
     }
 
     /// Reads one operation, or none if it is compacted. `None` if the answer comes later, from disk.
     pub fn read_one(&mut self, purpose: Purpose, index: OperationIndex) -> Option<Vec<Operation>> {
-        self.0.wal.read(purpose.id(), index, index, 1).map(operations)
+        self.0.read(Read {
+            purpose: Some(purpose),
+            first: index,
+            last: index,
+            bytes_max: 1,
+        })
     }
-}
-
-/// The operations in records that were read from disk.
-pub fn operations(records: Vec<OperationRecord>) -> Vec<Operation> {
-    records
-        .into_iter()
-        .map(|OperationRecord(operation)| operation)
-        .collect()
 }

@@ -11,6 +11,7 @@ use replicate_log::{Operation, OperationPosition};
 use crate::config::LogConfig;
 use crate::log::Log;
 use crate::log::chain::TimedPosition;
+use crate::log::chunks::Chunks;
 use crate::log::durable_state::DurableState;
 use crate::log::identity::Pairing;
 use crate::log::record::OperationRecord;
@@ -78,7 +79,8 @@ pub fn open(
             offset: 0,
             problem: problem.to_string(),
         })?;
-    let log = Log::recovered(config.clone(), wal, tail, state.clone(), volume_bytes);
+    let chunks = Chunks::open(disk, owner, &state)?;
+    let log = Log::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
     Ok((Pairing::new(identity), log, state))
 }
 
@@ -139,7 +141,11 @@ impl Recovering {
             position: self.state.commit,
             time: self.state.commit_time,
         };
-        let known = [TimedPosition::default(), commit, self.state.base.into()];
+        let known = [
+            TimedPosition::default(),
+            commit,
+            self.state.before_segments().into(),
+        ];
         known
             .into_iter()
             .find(|known| known.position.index.checked_add(1) == Some(index))
@@ -154,6 +160,7 @@ impl Recovering {
             ..
         } = state;
         let mark = mark.unwrap_or(executed);
+        let sealed = state.before_segments();
         let before = std::mem::replace(&mut self.state, state);
         let is_between =
             |position: OperationPosition| base.index <= position.index && position.index <= commit.index;
@@ -167,6 +174,14 @@ impl Recovering {
                 commit.index,
                 before.base.index,
                 before.commit.index
+            );
+        }
+        if !is_between(sealed) || sealed.index < before.before_segments().index {
+            bail!(
+                "the state says that the chunks end at {}, with base {} and commit index {}",
+                sealed.index,
+                base.index,
+                commit.index
             );
         }
         let last = self
@@ -193,6 +208,7 @@ impl Recovering {
             ("base", base),
             ("executed", executed),
             ("mark", mark),
+            ("sealed", sealed),
             ("commit", commit),
         ] {
             self.check(what, position)?;
@@ -233,7 +249,8 @@ impl Recovering {
         compacted_through: OperationIndex,
         skipped_through: OperationIndex,
     ) -> anyhow::Result<LogTail> {
-        let DurableState { base, commit, .. } = self.state;
+        let base = self.state.before_segments();
+        let commit = self.state.commit;
         if let Some(first) = self.unverified_first {
             bail!(
                 "the log begins with operation {}, and its predecessor is unknown",

@@ -29,13 +29,9 @@ pub struct Writing {
     under_way: VecDeque<Written>,
     /// The last operation on disk. A truncation lowers it. All later operations are in memory.
     persisted: OperationIndex,
-    /// The executed position on disk. It is ahead of the executor after that has lost state, or has gone back to
+    /// The state on disk. Its executed position is ahead of the executor after that has lost state, or has gone back to
     /// the execution mark.
-    durable_executed: OperationPosition,
-    /// The base in the state on disk.
-    durable_base: OperationPosition,
-    /// The commit index in the state on disk.
-    durable_commit: OperationIndex,
+    durable: DurableState,
     /// Size of the operations above `appended`; at most `unpersisted_bytes`.
     unwritten_bytes: usize,
     /// Size of the operations above `persisted`; at most that of the operations in memory.
@@ -61,9 +57,7 @@ impl Writing {
             truncate_from: None,
             under_way: VecDeque::new(),
             persisted: last,
-            durable_executed: state.executed,
-            durable_base: state.base,
-            durable_commit: state.commit.index,
+            durable: state.clone(),
             state_written: state,
             unwritten_bytes: 0,
             unpersisted_bytes: 0,
@@ -73,7 +67,7 @@ impl Writing {
     }
 
     pub(super) fn assert_invariants(&self, tail: &LogTail) {
-        let executed = self.durable_executed.index;
+        let executed = self.durable.executed.index;
         let last = tail.last().index;
         let persisted = self.persisted;
         let appended = self.appended;
@@ -104,16 +98,20 @@ impl Writing {
 
     /// The executed position on disk.
     pub fn durable_executed(&self) -> OperationPosition {
-        self.durable_executed
+        self.durable.executed
     }
 
     /// The base on disk.
     pub fn durable_base(&self) -> OperationPosition {
-        self.durable_base
+        self.durable.base
     }
 
     pub(super) fn durable_commit(&self) -> OperationIndex {
-        self.durable_commit
+        self.durable.commit.index
+    }
+
+    pub(super) fn durable(&self) -> &DurableState {
+        &self.durable
     }
 
     /// Size of the operations that are not on disk.
@@ -265,9 +263,7 @@ impl Writing {
                 self.persisted = written.through;
             }
             if let Some(state) = &written.state {
-                self.durable_executed = state.executed;
-                self.durable_base = state.base;
-                self.durable_commit = state.commit.index;
+                self.durable.clone_from(state);
             }
             self.under_way.pop_front();
         }

@@ -27,6 +27,8 @@ const UNWRITTEN_TO_FILL_MAX: usize = 2;
 const UNWRITTEN_MAX: usize = 3;
 /// Time until the next attempt to read the log, if too many others read it.
 const BUSY_DELAY: Duration = Duration::from_millis(10);
+/// Time until the next attempt to read a damaged chunk, which someone may have put back.
+const DAMAGED_DELAY: Duration = Duration::from_secs(10);
 /// Time until the next attempt to write a file.
 const WRITE_DELAY: Duration = Duration::from_secs(2);
 /// The number of operations at the end of a gap that are indexed first. Later pieces adapt to the size of a table.
@@ -89,12 +91,17 @@ impl Shared {
                 files::remove(&file.path);
                 continue;
             }
-            match self
-                .fetch(last.index, last.index)
-                .await?
-                .first()
-                .map(Operation::position)
-            {
+            let in_log = match self.log.look_up(last.index).await {
+                Ok(operation) => operation.as_ref().map(Operation::position),
+                // The file could not be built again, and the reads of all other chunks need it.
+                Err(ReadError::Damaged(_)) => Some(last),
+                Err(_) => self
+                    .fetch(last.index, last.index)
+                    .await?
+                    .first()
+                    .map(Operation::position),
+            };
+            match in_log {
                 Some(position) if position == last => {
                     described_from = first;
                     self.parts_mut().insert(Part::File(Arc::new(file)));
@@ -317,6 +324,7 @@ impl Shared {
             match self.log.fetch(first, last, FETCH_BYTES).await {
                 Ok(operations) => return Ok(operations),
                 Err(ReadError::Busy(_)) => sleep(BUSY_DELAY).await,
+                Err(ReadError::Damaged(_)) => sleep(DAMAGED_DELAY).await,
                 Err(ReadError::Dropped { .. }) => {
                     let mut dropped = self.log.dropped();
                     dropped

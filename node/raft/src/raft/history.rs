@@ -4,6 +4,9 @@
 //! A log that was compacted before its member began to keep everything follows a snapshot. Only a follower that has nothing to lose
 //! starts from such a snapshot, and only if no voter may have older entries: the leader hands over to that voter, or waits for it
 //! as long as the cluster can commit without the follower.
+//!
+//! A member may also have *moved* its history to the application. Its log on disk then begins later than its history, and a follower gets
+//! the operations in between from the application, before it installs a snapshot.
 
 use std::time::Duration;
 
@@ -26,6 +29,8 @@ const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct History {
     /// The log on disk begins after this entry, which is at or before the base. Only used with `retain_all`.
     pub(super) start: Base,
+    /// The history begins after this entry, if it has moved to the application.
+    moved_after: Option<LogIndex>,
     /// The last leader was of a version that hands over to a member with older entries.
     pub(super) leader_hands_over: bool,
     next_handover: Time,
@@ -35,6 +40,7 @@ impl History {
     pub(super) fn new(start: Base) -> Self {
         Self {
             start,
+            moved_after: None,
             leader_hands_over: false,
             next_handover: Time(0),
         }
@@ -61,17 +67,30 @@ impl<A: Application> Raft<A> {
         }
     }
 
+    /// Reports after which entry the history begins that has moved to the application; `None` while the log has all history.
+    pub fn set_history_moved(&mut self, after: Option<LogIndex>) {
+        plant!(self.config.planted, LogReportedAsHistory, return);
+        self.history.moved_after = after;
+    }
+
+    /// The entry after which this member has all operations, in its log or in the application.
+    fn own_history_after(&self) -> LogIndex {
+        self.history
+            .moved_after
+            .unwrap_or(self.history_start().position.index)
+    }
+
     /// The entry after which this member's history begins, for its leader; `None` unless it keeps its whole log.
     pub(super) fn history_after(&self) -> Option<LogIndex> {
         plant!(self.config.planted, HistoryGapAccepted, return None);
-        self.config
-            .retain_all
-            .then_some(self.history.start.position.index)
+        self.config.retain_all.then_some(self.own_history_after())
     }
 
-    /// Whether this leader sends that follower the entries before its base.
+    /// Whether this leader keeps all entries before its base, and sends them to that follower.
     pub fn sends_history_to(&self, member: MemberId) -> bool {
-        self.config.retain_all && self.leading().is_some_and(|leading| leading.retains_all(member))
+        self.config.retain_all
+            && self.history.moved_after.is_none()
+            && self.leading().is_some_and(|leading| leading.retains_all(member))
     }
 
     /// Followers whose next entry this leader no longer sends need a snapshot.
@@ -95,11 +114,15 @@ impl<A: Application> Raft<A> {
         let Some(start) = self.history_after() else {
             return false;
         };
-        let holds_it =
-            position.index <= self.log.committed() || self.log.term_at(position.index) == Some(position.term);
+
         let has_nothing =
             self.log.committed() == start || self.log.committed_operations() == OperationIndex(0);
-        !(holds_it || has_nothing && self.history.leader_hands_over)
+        !(self.holds(position) || has_nothing && self.history.leader_hands_over)
+    }
+
+    /// Whether the log has reached this committed entry, so that a snapshot which ends there skips nothing.
+    pub fn holds(&self, position: LogPosition) -> bool {
+        position.index <= self.log.committed() || self.log.term_at(position.index) == Some(position.term)
     }
 
     /// The voter for whose entries that follower waits. A voter does not wait if nothing can be committed without it, not even the
@@ -122,10 +145,11 @@ impl<A: Application> Raft<A> {
     /// count.
     fn voter_with_history_for(&self, member: MemberId) -> Option<MemberId> {
         let peers = &self.leader_state()?.peers;
-        let needs_history =
-            |progress: &&Progress| progress.needs_snapshot() && progress.reported.history_after.is_some();
+        let own = self.own_history_after();
+        let needs_history = |progress: &&Progress| {
+            progress.needs_snapshot() && progress.reported.history_after.is_some_and(|after| after < own)
+        };
         peers.get(&member).filter(needs_history)?;
-        let own = self.history_start().position.index;
         let node = self.node_of(member);
         let may_have_more = |progress: &Progress| match progress.reported.history_after {
             Some(after) => after < own && !progress.needs_snapshot(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicator_executors::{ExecutionEffect, ExecutionNotice, NeedsState, Order, SnapshotState};
-use raftlog_replicator_log::{Busy, FetchError, LogEffect, LogNotice};
+use raftlog_replicator_log::{Busy, Compression, FetchError, LogEffect, LogNotice};
 use raftlog_storage::{Op, OpId};
 use replicate_log::{Operation, OperationPosition, Outputs, ParkingReport, Position, Progress, StreamId};
 use thiserror::Error;
@@ -19,6 +19,9 @@ pub enum Effect {
     /// Execute this operation on the disk. [`Event::Disk`](super::Event::Disk) returns the result. Operations
     /// reach the disk in this order.
     Disk(OpId, Op),
+    /// Run this, preferably on another thread. [`Event::Compressed`](super::Event::Compressed) returns the result. Only one is pending at a
+    /// time.
+    Compress(Compression),
     /// Send the position to the node, before anything else on the stream.
     Position(StreamId, Position),
     /// Send the progress to the node. Only the latest progress matters.
@@ -82,6 +85,7 @@ impl From<LogEffect> for Effect {
     fn from(effect: LogEffect) -> Self {
         match effect {
             LogEffect::Disk(id, op) => Self::Disk(id, op),
+            LogEffect::Compress(compression) => Self::Compress(compression),
             LogEffect::WakeIn(delay) => Self::WakeIn(delay),
             LogEffect::Committed { commit, total } => Self::Story(Story::Committed { commit, total }),
             LogEffect::Notice(notice) => Self::Notice(Notice::Log(notice)),

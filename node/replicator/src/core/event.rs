@@ -2,6 +2,7 @@
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_executors::ExecutorEvent;
+use raftlog_replicator_log::Compressed;
 use raftlog_storage::{DiskError, OpId, Outcome};
 use replicate_log::{Hello, StreamId, ToReplicator};
 
@@ -37,6 +38,8 @@ pub enum Event {
     },
     /// The result of an [`Effect::Disk`](super::Effect::Disk).
     Disk(OpId, Result<Outcome, DiskError>),
+    /// The result of an [`Effect::Compress`](super::Effect::Compress).
+    Compressed(Compressed),
     /// The executor reports something, or an administrator has a command for it.
     Executor(ExecutorEvent),
     /// A client requests committed operations.

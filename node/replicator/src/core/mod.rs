@@ -17,6 +17,7 @@
 //!         for effect in effects {
 //!             match effect {
 //!                 Effect::Disk(id, op) => replicator.handle(Event::Disk(id, disk.execute(&op))),
+//!                 Effect::Compress(work) => replicator.handle(Event::Compressed(work.run())),
 //!                 other => others.push(other),
 //!             }
 //!         }

@@ -9,10 +9,8 @@ use raftlog_planted::Planted;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::{Core, Execution, ExecutorEvent, Order, PARKING_FILES, Parking};
-use raftlog_replicator_log::{
-    DurableState, Log, LogNotice, OperationRecord, Pairing, Purpose, STORE_IDENTITY,
-};
-use raftlog_storage::{Disk, OpenError, WalEvent};
+use raftlog_replicator_log::{DurableState, Log, LogEvent, LogNotice, Pairing, Purpose, STORE_IDENTITY};
+use raftlog_storage::{Disk, OpenError};
 use replicate_log::{
     Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId, ToReplicator,
 };
@@ -65,7 +63,7 @@ impl Replicator {
             log.finish_commit(&mut effects);
         }
         let awaits_snapshot = config.starts_from_snapshot
-            && config.log.retain_all
+            && log.retains_all()
             && config.execution.executor.has_state()
             && state.executed.index <= log.base().index;
         Ok(Self {
@@ -125,11 +123,16 @@ impl Replicator {
             Event::Disk(id, outcome) => match self.log.disk_done(id, outcome) {
                 Ok(events) => {
                     for event in events {
-                        self.wal_event(event);
+                        self.log_event(event);
                     }
                 }
                 Err(error) => self.end(Effect::Fatal(error.to_string())),
             },
+            Event::Compressed(compressed) => {
+                if let Err(damage) = self.log.compressed(compressed) {
+                    self.end(Effect::Fatal(format!("cannot seal the next chunk, because {damage}: nothing was dropped; check memory and disk, and start again")));
+                }
+            }
             Event::Executor(event) => self.executor_event(event),
             Event::Fetch {
                 id,
@@ -145,8 +148,8 @@ impl Replicator {
             Event::Tick { unix_millis } => self.log.tick(unix_millis),
             Event::FreeSpace { bytes } => self.log.free_space_changed(bytes),
             Event::Wake => {
-                if let Some(event) = self.log.woken() {
-                    self.wal_event(event);
+                for event in self.log.woken() {
+                    self.log_event(event);
                 }
                 self.log.write(&self.durable_state());
                 self.parking.woken(&mut self.effects);
@@ -224,6 +227,7 @@ impl Replicator {
             feature_level: FeatureLevel::LATEST,
             executes_all: self.config.execution.parks && !self.execution.is_on_leader(),
             awaits_snapshot: self.awaits_snapshot,
+            has_promised: self.log.has_promised(),
             retain_all: self.config.log.retain_all,
         }
     }
@@ -238,10 +242,11 @@ impl Replicator {
             durable_executed_index: self.execution.durable_executed(on_disk).index,
             leading_term: self.execution.leader_term(),
             first_index: self.log.first_index(),
-            disk_full: self.log.writing().is_disk_full(),
+            disk_full: self.log.is_disk_full(),
             wake_at: self.execution.wake_at(),
             parking_version: self.parking.version(),
             last_output: self.execution.last_output(),
+            history: self.log.kept_history(),
         }
     }
 
@@ -270,11 +275,11 @@ impl Replicator {
             parent: self.link.parent(),
             member: position.member_id,
             connected: self.link.stream().map(|_| self.config.log.node),
-            compacted_through: wal.compacted_through(),
+            compacted_through: self.log.dropped(),
             before_first: writing.durable_base(),
             history_room_bytes: compaction.room_bytes(),
             history_cut_short: compaction.is_cut_short(),
-            retain_all: self.config.log.retain_all,
+            retain_all: self.log.retains_all(),
             first_index: position.first_index,
             last: position.last,
             commit: position.commit,
@@ -291,9 +296,11 @@ impl Replicator {
             unpersisted_bytes: writing.unpersisted_bytes(),
             cached_bytes: self.log.cached_bytes(),
             wal_bytes: wal.disk_bytes(),
+            chunk_bytes: self.log.chunk_bytes(),
+            history: self.log.kept_history(),
             wal_segments: wal.segments(),
-            unverified_bytes: wal.unverified_bytes(),
-            disk_full: writing.is_disk_full(),
+            unverified_bytes: self.log.unverified_bytes(),
+            disk_full: self.log.is_disk_full(),
             readiness: self.readiness(),
         }
     }
@@ -304,7 +311,7 @@ impl Replicator {
     pub fn readiness(&self) -> Readiness {
         let node = self.config.log.node;
         let commit = self.log.commit().index;
-        let is_full = self.log.writing().is_disk_full();
+        let is_full = self.log.is_disk_full();
         let not_ready = |reason: String| Readiness {
             ready: false,
             reason: if is_full {
@@ -366,6 +373,9 @@ impl Replicator {
         }
         if !self.is_restoring() {
             self.log.compact_when_due(self.final_executed());
+        }
+        if self.phase == Phase::Running {
+            self.log.seal_when_due(&mut self.effects);
         }
         let state = self.durable_state();
         let is_stopping = self.phase == Phase::Stopping;
@@ -529,6 +539,11 @@ impl Replicator {
             }),
             // The driver handles these itself.
             ToReplicator::ResultsWanted { .. } | ToReplicator::Consumers(_) => {}
+            ToReplicator::SealHistory { retain_all } => self.log.permit_sealing(retain_all, effects),
+            ToReplicator::Copied(operations) => {
+                let commit = operations.last().map_or(committed, |last| last.index);
+                return self.received(stream, ToReplicator::Feed { operations, commit });
+            }
             ToReplicator::OutputsWanted { after } => self.execution.outputs_wanted(Some(after)),
             ToReplicator::TakeSnapshot { id } => self.link.snapshot_requested(id),
             ToReplicator::Restore { offset, data } => self.restore_chunk(offset, &data)?,
@@ -581,6 +596,12 @@ impl Replicator {
             let node = self.config.log.node;
             self.notice(Notice::Waiting { node, until });
         }
+        if let StartAction::BeginAfter(position) = action {
+            self.log
+                .install(position, &self.durable_state(), &mut self.effects);
+            // No state comes with the position. A state machine reports its own again, and then gets a snapshot.
+            self.reattach_state_machine();
+        }
         // The agreed index belongs to the stream, so it is read before `check_executor_state`, which may close the stream.
         let agreed = self.link.agreed();
         self.check_executor_state();
@@ -611,10 +632,7 @@ impl Replicator {
                 });
                 // The executor has to learn the new cluster of its state before it gets operations of that
                 // cluster.
-                if self.config.execution.executor.has_state() {
-                    self.execution.detach();
-                    self.effects.push(Effect::Executor(Order::Reattach));
-                }
+                self.reattach_state_machine();
             }
             _ => {}
         }
@@ -626,6 +644,13 @@ impl Replicator {
             before,
         });
         self.pairing.pair(cluster, member);
+    }
+
+    fn reattach_state_machine(&mut self) {
+        if self.config.execution.executor.has_state() {
+            self.execution.detach();
+            self.effects.push(Effect::Executor(Order::Reattach));
+        }
     }
 
     /// Advances the commit index to `index`, if that is higher.
@@ -793,20 +818,20 @@ impl Replicator {
         self.link.installed(self.position(), &mut self.effects);
     }
 
-    fn wal_event(&mut self, event: WalEvent<OperationRecord>) {
+    fn log_event(&mut self, event: LogEvent) {
         match event {
-            WalEvent::Persisted(ticket) => {
+            LogEvent::Persisted(ticket) => {
                 if let Some(snapshot) = self.log.persisted(ticket, &mut self.effects) {
                     self.installed(snapshot);
                 }
                 self.pairing.store(&mut self.effects);
             }
-            WalEvent::Read { id, records } => {
-                self.read_back(Purpose::of(id), raftlog_replicator_log::operations(records));
+            LogEvent::Read(purpose, operations) => self.read_back(purpose, operations),
+            LogEvent::FetchFailed(read, damaged) => {
+                self.fetches
+                    .read_back(read, Err(damaged), &self.log.reader(), &mut self.effects);
             }
-            WalEvent::Full(full) => self.log.disk_full_changed(full, &mut self.effects),
-            // The repair was requested at the start, and nothing waits for it.
-            WalEvent::Repaired => {}
+            LogEvent::Full(full) => self.log.disk_full_changed(full, &mut self.effects),
         }
     }
 
@@ -830,7 +855,7 @@ impl Replicator {
             Purpose::Compaction => self.log.base_read_back(&operations, self.final_executed()),
             Purpose::Fetch(read) => {
                 self.fetches
-                    .read_back(read, operations, &self.log.reader(), &mut self.effects);
+                    .read_back(read, Ok(operations), &self.log.reader(), &mut self.effects);
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator_log::{Busy, FetchError, Purpose, Reader};
+use raftlog_replicator_log::{Busy, DamagedChunk, FetchError, Purpose, Reader};
 use replicate_log::{Operation, StreamId};
 
 use super::config::Config;
@@ -61,7 +61,7 @@ impl Fetches {
             self.last_read += 1;
             self.pending.insert(self.last_read, id);
             if let Some(operations) = log.read(Purpose::Fetch(self.last_read), from, last, bytes_max) {
-                self.read_back(self.last_read, operations, log, effects);
+                self.read_back(self.last_read, Ok(operations), log, effects);
             }
             return;
         };
@@ -71,7 +71,7 @@ impl Fetches {
     pub(super) fn read_back(
         &mut self,
         read: u64,
-        operations: Vec<Operation>,
+        result: Result<Vec<Operation>, DamagedChunk>,
         log: &Reader<'_>,
         effects: &mut Vec<Effect>,
     ) {
@@ -80,10 +80,9 @@ impl Fetches {
         };
         let first = log.first_index();
         let commit = log.commit();
-        let result = if operations.is_empty() {
-            Err(FetchError::Compacted { first })
-        } else {
-            Ok(operations)
+        let result = match result {
+            Ok(operations) if operations.is_empty() => Err(FetchError::Compacted { first }),
+            result => result.map_err(FetchError::Damaged),
         };
         effects.push(Effect::Fetched { id, result, commit });
     }

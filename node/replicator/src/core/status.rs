@@ -3,7 +3,7 @@
 use raftlog_application::replicated_state::Parent;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_replicator_executors::ParkedCounts;
-use replicate_log::OperationPosition;
+use replicate_log::{KeptHistory, OperationPosition};
 
 /// The status of a replicator. All indexes are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +63,10 @@ pub struct Status {
     pub cached_bytes: usize,
     /// Size of the log on disk, in bytes.
     pub wal_bytes: u64,
+    /// Size of the chunks on disk, in bytes.
+    pub chunk_bytes: u64,
+    /// Present while the node relies on this replicator to keep all operations.
+    pub history: Option<KeptHistory>,
     /// Number of segments on disk.
     pub wal_segments: usize,
     /// The part of the log that the start has skipped, and that is not checked yet, in bytes.

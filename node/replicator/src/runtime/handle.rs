@@ -379,6 +379,7 @@ impl CommittedLog for Handle {
 fn operations(from: OperationIndex, fetched: Result<Fetched, Stopping>) -> Result<Vec<Operation>, ReadError> {
     match fetched.map_err(|Stopping| ReadError::Stopping)? {
         Ok((operations, _)) => Ok(operations),
+        Err(FetchError::Damaged(damaged)) => Err(ReadError::Damaged(damaged)),
         Err(FetchError::Busy(busy)) => Err(ReadError::Busy(busy.into())),
         Err(FetchError::Compacted { first }) => Err(ReadError::Dropped { from, first }),
     }

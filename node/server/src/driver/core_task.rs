@@ -30,6 +30,7 @@ use crate::driver::responses::Responses;
 use crate::handle::{Command, Submit};
 use crate::peers::link::Outgoing;
 use crate::peers::outbox::{Outbox, Sent};
+use crate::replicator::copier::Copier;
 use crate::replicator::history::History;
 use crate::replicator::subjects::Subjects;
 use crate::telemetry::commits::{self, Commits};
@@ -59,6 +60,7 @@ pub(crate) struct Edges {
     pub(crate) peers: Outbox,
     pub(crate) formation: Formation,
     pub(crate) history: History,
+    pub(crate) copier: Copier,
     pub(crate) subjects: Subjects,
     pub(crate) published: watch::Sender<Arc<Status>>,
     pub(crate) leader_commit: LeaderCommit,
@@ -445,6 +447,7 @@ impl Core {
                     .bootstrap(node, address, cluster_id, to_member, &members);
             }
             Output::Replicator(message) => self.send_to_replicator(Ok(message)),
+            Output::CopyHistory(request) => self.edges.copier.ask(*request),
             Output::HashOperation { id, index } => {
                 if !self.edges.history.ask(id, index) {
                     self.follow_up.push(Input::OperationHashed { id, hash: None });

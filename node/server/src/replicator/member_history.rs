@@ -21,6 +21,7 @@ use tonic::{Code, Request, Status};
 use crate::handle::Handle;
 use crate::peers::connect::Dialer;
 use crate::peers::connections::Connections;
+use crate::replicator::copier::COPY_ANSWER_MAX;
 use crate::replicator::history::Connected;
 
 /// Maximum number of the replicator's requests in progress. The replicator waits for fewer, but those that it has given up count here too.
@@ -90,13 +91,17 @@ impl MemberHistory {
         let replicator = self.replicator.borrow().clone();
         let mut replicator = replicator.ok_or_else(unavailable)?;
         let member_id = self.core.published().member_id.get();
+        let answer_max = match question.as_ref().and_then(|question| question.wanted) {
+            Some(v1::history_question::Wanted::Copy(_)) => COPY_ANSWER_MAX,
+            _ => ANSWER_MAX,
+        };
         let mut request = Request::new(v1::ReadOwnHistoryRequest { member_id, question });
         if !self.guard.has_rules() {
             request
                 .metadata_mut()
                 .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
         }
-        let answer = timeout(ANSWER_MAX, replicator.read_own_history(request)).await;
+        let answer = timeout(answer_max, replicator.read_own_history(request)).await;
         Ok(answer.map_err(|_| unavailable())??.into_inner())
     }
 

@@ -3,6 +3,7 @@
 //! conditions. `member_history` lets it read at other members, and `comparison` compares its results with theirs.
 
 pub(crate) mod comparison;
+pub(crate) mod copier;
 pub(crate) mod history;
 pub(crate) mod link;
 pub(crate) mod member_history;

@@ -3,12 +3,17 @@
 use raftlog_proto::v1;
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::install_snapshot_response::{Answer, Installed, Refused};
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_storage::snapshots::{DATA_BYTES_MAX, METADATA_BYTES_MAX, Manifest, Whole};
+use replicate_log::{parent_from_wire, parent_to_wire};
 
+use super::member::{configuration_from_wire, configuration_to_wire};
 use super::raft::term;
 use super::{Malformed, header};
-use raftlog_core::{InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId, SnapshotPart};
+use raftlog_core::{
+    HistoryOffer, HistoryStart, InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId,
+    SnapshotPart,
+};
 
 /// Maximum bytes of data in a message.
 const PART_BYTES_MAX: usize = 1 << 20;
@@ -33,6 +38,7 @@ pub(crate) fn install_snapshot_to_wire(
         header: Some(header(cluster, message.from, message.to)),
         term: message.term.0,
         part: Some(part),
+        history: message.history.as_deref().map(history_to_wire),
     }
 }
 
@@ -56,7 +62,38 @@ pub(crate) fn install_snapshot_from_wire(
             }
         }
     };
-    Ok(InstallSnapshot { from, to, term, part })
+    let history = request.history.map(history_from_wire).transpose()?;
+    Ok(InstallSnapshot {
+        from,
+        to,
+        term,
+        part,
+        history,
+    })
+}
+
+fn history_to_wire(offer: &HistoryOffer) -> v1::HistoryOffer {
+    v1::HistoryOffer {
+        after_log_index: offer.start.entry.0,
+        after: Some(offer.start.position.into()),
+        configuration: Some(configuration_to_wire(&offer.configuration)),
+        parent: offer.parent.map(parent_to_wire),
+        executed_by_parent: offer.executed_by_parent.0,
+    }
+}
+
+fn history_from_wire(offer: v1::HistoryOffer) -> Result<Box<HistoryOffer>, Malformed> {
+    Ok(Box::new(HistoryOffer {
+        start: HistoryStart {
+            entry: LogIndex(offer.after_log_index),
+            position: offer.after.ok_or(Malformed("history: after"))?.into(),
+        },
+        configuration: configuration_from_wire(
+            offer.configuration.ok_or(Malformed("history: configuration"))?,
+        )?,
+        parent: offer.parent.and_then(parent_from_wire),
+        executed_by_parent: OperationIndex(offer.executed_by_parent),
+    }))
 }
 
 pub(crate) fn manifest_to_wire(manifest: Manifest) -> v1::SnapshotManifest {
@@ -194,7 +231,13 @@ mod tests {
         let data = SnapshotPart::Data { id, offset: 3, data };
         for part in [SnapshotPart::Offer(manifest()), data] {
             let term = Term(TERM);
-            let message = InstallSnapshot { from, to, term, part };
+            let message = InstallSnapshot {
+                history: None,
+                from,
+                to,
+                term,
+                part,
+            };
             let bytes = install_snapshot_to_wire(cluster, message.clone()).encode_to_vec();
             let wire = v1::InstallSnapshotRequest::decode(bytes.as_slice()).unwrap();
             assert_eq!(install_snapshot_from_wire(from, to, wire), Ok(message));
@@ -229,7 +272,18 @@ mod tests {
     fn malformed_requests_are_refused() {
         let (cluster, from, to) = ids();
         let term = Term(TERM);
-        let wire = |part| install_snapshot_to_wire(cluster, InstallSnapshot { from, to, term, part });
+        let wire = |part| {
+            install_snapshot_to_wire(
+                cluster,
+                InstallSnapshot {
+                    history: None,
+                    from,
+                    to,
+                    term,
+                    part,
+                },
+            )
+        };
         let offer = |change: fn(&mut Manifest)| {
             let mut manifest = manifest();
             change(&mut manifest);
@@ -283,7 +337,7 @@ mod tests {
             let (cluster, from, to) = ids();
             let data = SnapshotPart::Data { id: SnapshotId::of(&manifest()), offset: 8, data: vec![1; 8].into() };
             for part in [SnapshotPart::Offer(manifest()), data] {
-                let request = install_snapshot_to_wire(cluster, InstallSnapshot { from, to, term: Term(TERM), part });
+                let request = install_snapshot_to_wire(cluster, InstallSnapshot {history: None, from, to, term: Term(TERM), part });
                 if let Some(request) = crate::wire::changes::apply(&request, &changes) {
                     let _ = install_snapshot_from_wire(from, to, request);
                 }

@@ -250,8 +250,7 @@ impl FileDisk {
             let _ = file.set_len(0);
             return Err(Failure::other(error));
         }
-        // A map is not kept open: the log works without it if it vanishes, and it would displace the handle of a segment.
-        if !name.is_map() {
+        if name.stays_open() {
             self.keep(name, file);
         }
         self.handle.sync_all().map_err(Failure::fsync)
@@ -276,10 +275,10 @@ impl FileDisk {
         if let Some(cache) = &mut self.page_cache {
             cache.read();
         }
-        let read = if name.is_map() {
-            read_once(&self.path(name), offset, length)
-        } else {
+        let read = if name.stays_open() {
             self.file(name).and_then(|file| read_at(file, offset, length))
+        } else {
+            read_once(&self.path(name), offset, length)
         };
         read.map_err(Failure::other)
     }

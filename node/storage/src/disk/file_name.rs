@@ -1,6 +1,6 @@
 //! Names of files in the data directory.
 
-use raftlog_raft::ids::LogIndex;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
 use std::fmt;
 
 /// The name of a file in the data directory. It is made only from numbers and constants in the code, never from input.
@@ -13,6 +13,7 @@ enum Name {
     Snapshot(u64),
     Named(&'static str),
     Map(u64),
+    Chunk(u64, u64),
 }
 
 impl FileName {
@@ -49,8 +50,24 @@ impl FileName {
         Self(Name::Map(sequence))
     }
 
-    pub(crate) const fn is_map(self) -> bool {
-        matches!(self.0, Name::Map(_))
+    /// Whether the disk keeps the file open, and fails if it vanishes. The log works without a map, and a lost chunk fails only the reads
+    /// that need it. Both would displace the handles of segments.
+    pub(crate) const fn stays_open(self) -> bool {
+        !matches!(self.0, Name::Map(_) | Name::Chunk(..))
+    }
+
+    /// The name of a chunk of history: `chunk-`, and its first and last index in 16 hex digits each.
+    pub const fn chunk(first: OperationIndex, last: OperationIndex) -> Self {
+        Self(Name::Chunk(first.0, last.0))
+    }
+
+    /// The first and last index of a chunk from the name of its file; `None` for any other file.
+    pub fn parse_chunk(name: &str) -> Option<(OperationIndex, OperationIndex)> {
+        let (first, last) = name.strip_prefix("chunk-")?.split_once('-')?;
+        let first = OperationIndex(u64::from_str_radix(first, 16).ok()?);
+        let last = OperationIndex(u64::from_str_radix(last, 16).ok()?);
+        let is_range = OperationIndex(0) < first && first <= last;
+        (is_range && Self::chunk(first, last).to_string() == name).then_some((first, last))
     }
 
     /// The sequence of a segment from the name of its map; `None` for any other file.
@@ -85,6 +102,7 @@ impl fmt::Display for FileName {
             Name::Segment(sequence) => write!(f, "log-{sequence:016x}"),
             Name::Snapshot(index) => write!(f, "snapshot-{index:016x}"),
             Name::Named(name) => f.write_str(name),
+            Name::Chunk(first, last) => write!(f, "chunk-{first:016x}-{last:016x}"),
             Name::Map(sequence) => write!(f, "map-{sequence:016x}"),
         }
     }

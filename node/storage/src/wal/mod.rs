@@ -35,7 +35,7 @@ use log_start::LogStart;
 use maps::{Block, Maps};
 pub(crate) use options::SHORT_LOG_BYTES;
 use options::Sizes;
-pub use options::{BATCH_BYTES_MAX, RECORD_BYTES_MAX, STATE_BYTES_MAX, WalOptions};
+pub use options::{BATCH_BYTES_MAX, RECORD_BYTES_MAX, STATE_BYTES_MAX, WalOptions, sealed_segment_bytes};
 use queue::Queue;
 use reads::{Corruption, LogView, Progress, Reads, Step};
 use recovery::{Recovered, SUSPECT_TAIL_FILE};
@@ -258,6 +258,15 @@ impl<R: Record> Wal<R> {
             self.first_index = self.first_index.max(through + 1);
         }
         self.reads.compact(through);
+    }
+
+    /// From now on the caller moves records into chunks, and compacts the log as soon as it can. So the log writes no checkpoints, and its
+    /// segments have at most [`sealed_segment_bytes`].
+    pub fn keep_short(&mut self, volume_bytes: u64) {
+        self.checkpoints = None;
+        self.sizes = self.sizes.shortened(sealed_segment_bytes(volume_bytes));
+        let spares = self.allocator.shorten(self.sizes.segment, self.sizes.fill_ahead);
+        self.compaction.remove(spares);
     }
 
     /// The index to pass to [`Wal::compact`] so that whole segments are dropped which contain no record beyond

@@ -29,6 +29,16 @@ const FILL_AHEADS_PER_SEGMENT: u64 = 4;
 /// The reserve is for at most a 32nd of the volume.
 const RESERVES_PER_VOLUME: u64 = 32;
 
+/// The segments of a log that is sealed into chunks are this many times shorter than others, because they only wait for compression.
+const SEALED_SEGMENTS_PER_SEGMENT: u64 = 4;
+
+/// The size of the segments of a log that is sealed into chunks, on a volume of that size.
+pub fn sealed_segment_bytes(volume_bytes: u64) -> u64 {
+    let usual = SEGMENT_BYTES_MAX.min(volume_bytes / SEGMENTS_PER_VOLUME);
+    let bytes = (usual / SEALED_SEGMENTS_PER_SEGMENT).max(SEGMENT_BYTES_MIN);
+    bytes.next_multiple_of(SECTOR_BYTES)
+}
+
 /// The options of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalOptions {
@@ -70,6 +80,12 @@ impl WalOptions {
     }
 }
 
+/// The maximum payload of a batch in a segment of that size.
+fn batch_bytes(segment_bytes: u64) -> usize {
+    let space = payload_capacity(segment_bytes - SECTOR_BYTES).expect("a segment is longer than its header");
+    BATCH_BYTES_MAX.min(space)
+}
+
 /// Consistent sizes, all in whole sectors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sizes {
@@ -84,14 +100,26 @@ pub(crate) struct Sizes {
 }
 
 impl Sizes {
+    /// The sizes with segments of at most that length. A batch fits into the shortest segment, which an earlier start on a smaller volume may
+    /// have prepared.
+    pub(crate) fn shortened(self, segment_bytes: u64) -> Self {
+        let segment = self.segment.min(segment_bytes);
+        let fill_ahead = (segment / FILL_AHEADS_PER_SEGMENT).next_multiple_of(SECTOR_BYTES);
+        Self {
+            segment,
+            fill_ahead: self.fill_ahead.min(fill_ahead),
+            batch: batch_bytes(SEGMENT_BYTES_MIN),
+            ..self
+        }
+    }
+
     pub(crate) fn new(options: &WalOptions, volume_bytes: u64) -> Self {
         let sectors = |bytes: u64| bytes / SECTOR_BYTES * SECTOR_BYTES;
         let asked = options
             .segment_bytes
             .unwrap_or(SEGMENT_BYTES_MAX.min(volume_bytes / SEGMENTS_PER_VOLUME));
         let segment_bytes = sectors(asked.max(SEGMENT_BYTES_MIN));
-        let space =
-            payload_capacity(segment_bytes - SECTOR_BYTES).expect("a segment is longer than its header");
+
         Self {
             segment: segment_bytes,
             fill_ahead: sectors(
@@ -101,7 +129,7 @@ impl Sizes {
             )
             .max(SECTOR_BYTES),
             reserved: options.reserved_bytes_max.min(volume_bytes / RESERVES_PER_VOLUME),
-            batch: BATCH_BYTES_MAX.min(space),
+            batch: batch_bytes(segment_bytes),
         }
     }
 }

@@ -105,6 +105,22 @@ impl SegmentAllocator {
         self.not_reusable = segments;
     }
 
+    /// Makes new segments shorter, and lets the existing ones grow no further than that. Returns the longer spares, which must be removed.
+    pub(crate) fn shorten(&mut self, segment_bytes: u64, fill_ahead_bytes: u64) -> Vec<u64> {
+        self.segment_bytes = segment_bytes;
+        self.fill_ahead_bytes = fill_ahead_bytes;
+        for (&sequence, segment) in &mut self.segments {
+            if segment.capacity > segment_bytes {
+                self.not_reusable.insert(sequence);
+                if self.in_progress != Some(sequence) {
+                    segment.capacity = segment.filled.max(segment_bytes);
+                }
+            }
+        }
+        let longer = self.spares.extract_if(.., |_, bytes| *bytes > segment_bytes);
+        longer.map(|(sequence, _)| sequence).collect()
+    }
+
     /// Preallocated space for a batch of at least this size, if there is any.
     pub(crate) fn slot(&self, bytes: u64) -> Option<Slot> {
         let current = self.segment(self.current);

@@ -18,6 +18,7 @@ fn leading_messages(steps: &[Step]) -> Vec<(Option<Term>, OperationIndex)> {
 /// The progress of a replicator that has received five operations.
 fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Progress {
     Progress {
+        history: None,
         last_index: OperationIndex(5),
         commit_index: OperationIndex(5),
         executed_index,

@@ -44,6 +44,7 @@ fn view(log: &Log, committed: OperationIndex) -> View<'_> {
         log.log_index_of(committed).unwrap().0
     };
     View {
+        history: super::HistoryView::default(),
         log,
         commit: LogIndex(commit),
         persisted: log.last().index,
@@ -85,6 +86,7 @@ fn cluster(raw: u64) -> ClusterId {
 /// The position of a replicator that has executed all operations that it knows to be committed.
 fn position(last: OperationPosition, commit: OperationPosition) -> Position {
     Position {
+        has_promised: false,
         cluster_id: Some(cluster(1)),
         member_id: None,
         first_index: OperationIndex(1),

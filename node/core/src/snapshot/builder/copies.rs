@@ -107,6 +107,7 @@ mod tests {
             });
             log.push(log.replicated_state().next_entry(index, term, operation));
             let situation = Situation {
+                moves_history: false,
                 log,
                 log_size: &LogSize::new(LogIndex(0), 1),
                 committed: LogIndex(0),

@@ -266,7 +266,9 @@ impl SnapshotBuilder {
         let since = newest.clamp(log.base().position.index, log.last().index);
         let count = entries.max(executed.since(log.operation_index_at(since)));
         let bytes = log_size.between(newest, last);
-        let is_due = count >= self.interval.entries && bytes >= bytes_min || bytes >= self.interval.bytes;
+        let is_long = count >= self.interval.entries
+            || situation.moves_history && self.interval.is_long_second_copy(bytes);
+        let is_due = is_long && bytes >= bytes_min || bytes >= self.interval.bytes;
         entries > 0 && (is_requested || (is_due || situation.lacks_state) && !situation.only_requested)
     }
 

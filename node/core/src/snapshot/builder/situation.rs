@@ -21,6 +21,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) is_needed: bool,
     /// The newest snapshot was taken before a state machine was added, and has none of its state. So the next snapshot is due at once.
     pub(crate) lacks_state: bool,
+    /// The replicator keeps all operations, so the log is a second, uncompressed copy of them.
+    pub(crate) moves_history: bool,
 }
 
 /// The last end of a submission at or before `executed`. An executor may stay inside a submission for any time, and no snapshot ends there.
@@ -42,6 +44,7 @@ impl<'a> Situation<'a> {
             only_requested: false,
             is_needed: false,
             lacks_state: false,
+            moves_history: false,
         }
     }
 

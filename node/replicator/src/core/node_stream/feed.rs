@@ -25,6 +25,8 @@ pub(super) enum Agreement {
     Through(OperationIndex),
     /// A snapshot follows. It replaces the log, or only the state of an executor that needs one.
     Snapshot(IncomingSnapshot),
+    /// The empty log is to begin later. Operations follow once that is on disk.
+    LaterBeginning,
 }
 
 /// Checks the node's start message, and truncates the log if the node requires that.
@@ -46,7 +48,7 @@ pub(super) fn agree(
         // to the commit index.
         StartAction::WaitUntil(_) => Ok(Agreement::Through(commit)),
         StartAction::Restore(StateSnapshot { position, .. })
-            if config.log.retain_all && position.index > commit && commit > log.base().index =>
+            if log.retains_all() && position.index > commit && commit > log.base().index =>
         {
             Err(Rejected::Protocol(anyhow!(
                 "it offers a snapshot at index {} instead of the operations after {commit}, which this replicator keeps \
@@ -62,6 +64,13 @@ pub(super) fn agree(
                 .map(Agreement::Snapshot)
                 .map_err(Rejected::Protocol)
         }
+        StartAction::BeginAfter(position) if position.index > commit && commit == log.base().index => {
+            Ok(Agreement::LaterBeginning)
+        }
+        StartAction::BeginAfter(position) => Err(Rejected::Protocol(anyhow!(
+            "it begins the history after index {}, but this replicator has committed {commit}",
+            position.index
+        ))),
         StartAction::ResumeFrom(from) if from > commit && from <= last + 1 => {
             Ok(Agreement::Through(from - 1))
         }

@@ -152,6 +152,11 @@ impl NodeLink {
                     stream.agreed = Some(index);
                     stream.incoming = None;
                 }
+                Agreement::LaterBeginning => {
+                    stream.agreed = None;
+                    stream.incoming = None;
+                    stream.installing = true;
+                }
                 Agreement::Snapshot(incoming) => {
                     stream.agreed = None;
                     stream.incoming = Some(incoming);

@@ -95,6 +95,8 @@ pub(super) struct Rig {
     pub(super) random: ChaCha8Rng,
     /// Pending disk operations.
     pub(super) disk_queue: VecDeque<(OpId, Op)>,
+    /// It runs once the disk is idle.
+    compression: Option<raftlog_replicator_log::Compression>,
     /// Runs that the executor has not executed.
     pub(super) runs: VecDeque<Vec<Operation>>,
     /// The last operation that was handed out, and what that was when a copy was last requested.
@@ -139,6 +141,7 @@ impl Rig {
             disk,
             random,
             disk_queue: VecDeque::new(),
+            compression: None,
             runs: VecDeque::new(),
             given: 0,
             given_at_copy: None,
@@ -196,6 +199,7 @@ impl Rig {
                     );
                     self.revoked = true;
                 }
+                Effect::Compress(work) => self.compression = Some(work),
                 Effect::WakeIn(_) => {
                     assert!(!self.wake, "one wake at a time");
                     self.wake = true;
@@ -228,7 +232,11 @@ impl Rig {
     /// Completes one disk operation. Returns whether there was any.
     pub(super) fn disk_step(&mut self) -> bool {
         let Some((id, op)) = self.disk_queue.pop_front() else {
-            return false;
+            let Some(work) = self.compression.take() else {
+                return false;
+            };
+            self.handle(Event::Compressed(work.run()));
+            return true;
         };
         let outcome = self.disk.execute(&op);
         self.handle(Event::Disk(id, outcome));
@@ -345,6 +353,7 @@ impl Rig {
     /// Kills the process and restarts it on the same disk. Pending disk operations may have been carried out
     /// in part. After a power failure, only fsynced data is certain to exist.
     pub(super) fn restart(&mut self, power_failure: bool) {
+        self.compression = None;
         let under_way: Vec<Op> = self.disk_queue.drain(..).map(|(_, op)| op).collect();
         if power_failure {
             self.disk.power_failure(&under_way, &mut self.random);

@@ -72,6 +72,7 @@ impl Question {
                 Wanted::Operations(bytes.clamp(1, SENT_BYTES_MAX) as usize)
             }
             history_question::Wanted::Count(_) => Wanted::Count,
+            history_question::Wanted::Copy(_) => return None,
             history_question::Wanted::SinceMicros(time) => Wanted::Since(UnixMicros(time)),
         };
         (1..=question.to_index)
@@ -94,6 +95,7 @@ impl Part {
                 .map(|operation| operation.encode_to_vec().into())
                 .collect(),
             count: self.count,
+            copied: Vec::new(),
         }
     }
 

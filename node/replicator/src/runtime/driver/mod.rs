@@ -18,12 +18,12 @@ use bytes::Bytes;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::{Core as _, Executor, Query};
-use raftlog_replicator_log::LogNotice;
+use raftlog_replicator_log::{Compressed, LogNotice};
 use raftlog_storage::{Completion, Op, OpId, quarantine};
 use raftlog_telemetry::story::Story;
 use replicate_log::{FromReplicator, OperationPosition, Progress, ToReplicator};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -66,6 +66,8 @@ pub(super) struct Driver {
     consumers: consumers::Link,
     /// The task that sends a snapshot to the node.
     sending: Option<AbortHandle>,
+    /// At most one compression.
+    compressing: JoinSet<Compressed>,
     stories: Stories,
     metrics: Metrics,
     node: u32,
@@ -102,6 +104,7 @@ impl Driver {
             executor,
             consumers,
             sending: None,
+            compressing: JoinSet::new(),
             stories,
             metrics,
             node: config.node,
@@ -135,6 +138,7 @@ impl Driver {
                     Some((id, outcome)) => self.core.handle(Event::Disk(id, outcome)),
                     None => return Err(anyhow!("the disk thread ended")),
                 },
+                Some(compressed) = self.compressing.join_next() => self.core.handle(Event::Compressed(compressed?)),
                 Ok(()) = self.disk.space.changed() => {
                     let bytes = self.disk.space.borrow_and_update().free_bytes;
                     self.core.handle(Event::FreeSpace { bytes });
@@ -364,6 +368,7 @@ impl Driver {
                     self.end = Some(Err(anyhow!("the disk's thread takes no operations: {error}")));
                 }
             }
+            Effect::Compress(work) => _ = self.compressing.spawn_blocking(|| work.run()),
             Effect::Position(stream, position) => {
                 self.send_to_node(stream, FromReplicator::Position(position));
                 self.send_executor_status();

@@ -2,7 +2,7 @@
 
 use raftlog_replicator_executors::ExecutionNotice;
 use raftlog_replicator_log::LogNotice;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::core::Notice;
 
@@ -24,7 +24,10 @@ pub(super) fn log(notice: &Notice) {
         }
         Notice::Execution(ExecutionNotice::ParkedMissing { last, .. }) => warn!(index = last.0, "{notice}"),
         Notice::Refused(ref error) => warn!(%error, "{notice}"),
-        Notice::Log(LogNotice::DiskFull { full: true, .. }) => warn!("{notice}"),
+        Notice::Log(LogNotice::Damaged { .. }) => error!("{notice}"),
+        Notice::Log(LogNotice::DiskFull { full: true, .. } | LogNotice::PromiseHolds { .. }) => {
+            warn!("{notice}")
+        }
         Notice::Log(LogNotice::DiskFull { full: false, .. }) => info!("{notice}"),
     }
 }

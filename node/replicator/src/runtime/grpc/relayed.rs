@@ -40,6 +40,17 @@ impl<R, L> WithRelayed<R, L> {
     }
 }
 
+/// Checks that the node with this member ID is the one that feeds this replicator.
+pub(super) fn check_paired(handle: &Handle, member: u64) -> Result<(), Status> {
+    let core = handle.status();
+    let paired = core.connected.and(core.member);
+    if paired.is_none() || paired != MemberId::new(member) {
+        let message = "the replicator is not paired with this node: read at another node";
+        return Err(status(Code::Unavailable, reason::NO_REPLICATOR, message));
+    }
+    Ok(())
+}
+
 /// Checks that the node with this member ID may get operations for others. With `is_unchecked`, it has no access rules.
 pub(super) fn check_node(
     handle: &Handle,
@@ -47,12 +58,7 @@ pub(super) fn check_node(
     member: u64,
     is_unchecked: bool,
 ) -> Result<(), Status> {
-    let core = handle.status();
-    let paired = core.connected.and(core.member);
-    if paired.is_none() || paired != MemberId::new(member) {
-        let message = "the replicator is not paired with this node: read at another node";
-        return Err(status(Code::Unavailable, reason::NO_REPLICATOR, message));
-    }
+    check_paired(handle, member)?;
     if is_unchecked && !guard.allows_anonymous(Permission::Read) {
         let message = "the replicator restricts reading, and its node has no access rules: read at the replicator, or give both the \
                        same --access";

@@ -12,17 +12,18 @@ use raftlog_proto::v1::replicate_log_response::Message as ResponseMessage;
 use raftlog_proto::v1::replicator_server::Replicator;
 use raftlog_proto::v1::{
     ConsumerAnswer, ConsumerCall, ControlExecutionRequest, ControlExecutionResponse, DeliverHistoryRequest,
-    DeliverHistoryResponse, Feed, HashOperationsRequest, HashOperationsResponse, HistoryAnswer,
-    ListParkedRequest, ListParkedResponse, LookUpSubjectsRequest, LookUpSubjectsResponse, PackedFeed,
-    ReadOwnHistoryRequest, ReadOwnResultsRequest, ReplicateLogRequest, ReplicateLogResponse, StateResults,
+    DeliverHistoryResponse, Feed, HashOperationsRequest, HashOperationsResponse, HistoryAnswer, HistoryPart,
+    HistoryQuestion, ListParkedRequest, ListParkedResponse, LookUpSubjectsRequest, LookUpSubjectsResponse,
+    PackedFeed, ReadOwnHistoryRequest, ReadOwnResultsRequest, ReplicateLogRequest, ReplicateLogResponse,
+    StateResults, history_answer, history_question,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::{ResultHashes, Wanted};
-use raftlog_replicator_log::committed::CommittedLog as _;
+use raftlog_replicator_log::committed::CommittedLog;
 use raftlog_replicator_log::subjects::SubjectIndex;
 use replicate_log::relayed::{BEFORE_START, UNCHECKED};
-use replicate_log::{ACCEPTS_PACKED_FEED, FromReplicator, Hello, Progress, ToReplicator};
+use replicate_log::{ACCEPTS_PACKED_FEED, COPIED_BYTES_MAX, FromReplicator, Hello, Progress, ToReplicator};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
@@ -73,6 +74,21 @@ impl ReplicatorService {
             guard: shared.guard.clone(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         }
+    }
+
+    /// Answers a member that copies history.
+    async fn copy(&self, question: &HistoryQuestion) -> Result<HistoryAnswer, Status> {
+        let first = OperationIndex(question.from_index);
+        let last = OperationIndex(question.to_index);
+        let operations = CommittedLog::fetch(&self.handle, first, last, COPIED_BYTES_MAX).await?;
+        let part = HistoryPart {
+            through_index: operations.last().map_or(0, |last| last.index.0),
+            copied: operations.into_iter().map(Into::into).collect(),
+            ..HistoryPart::default()
+        };
+        Ok(HistoryAnswer {
+            outcome: Some(history_answer::Outcome::Part(part)),
+        })
     }
 
     fn check_node<T>(&self, request: &Request<T>, member: u64) -> Result<(), Status> {
@@ -183,7 +199,15 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<ReadOwnHistoryRequest>,
     ) -> Result<Response<HistoryAnswer>, Status> {
-        self.check_node(&request, request.get_ref().member_id)?;
+        let member = request.get_ref().member_id;
+        if let Some(question) = &request.get_ref().question
+            && let Some(history_question::Wanted::Copy(_)) = question.wanted
+        {
+            // A member gets every operation by Raft too, so rules that restrict readers do not keep it from copying.
+            relayed::check_paired(&self.handle, member)?;
+            return self.copy(question).await.map(Response::new);
+        }
+        self.check_node(&request, member)?;
         let question = request.into_inner().question.unwrap_or_default();
         let answer = self.consumers.history().answer_member(question).await;
         answer

@@ -1,0 +1,38 @@
+//! The ways in which bytes can fail to be a chunk.
+
+use raftlog_raft::ids::OperationIndex;
+use thiserror::Error;
+
+use crate::record::Flaw;
+
+/// Why a chunk cannot be read. Its text is a phrase about the chunk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum Damage {
+    /// The first bytes are not those of this format.
+    #[error("it is no chunk, or a chunk of a newer version")]
+    Format,
+    /// Bytes are missing at the end.
+    #[error("it is cut short")]
+    CutShort,
+    /// The head, page or block at this offset has changed.
+    #[error("its part at offset {0} does not match its CRC")]
+    Crc(usize),
+    /// The table contradicts itself, or exceeds a limit.
+    #[error("its table is invalid")]
+    Table,
+    /// The block at this offset has other contents than the table says.
+    #[error("its block at offset {0} does not match its table")]
+    Block(usize),
+    /// An operation cannot be decoded.
+    #[error("operation {0} {1}")]
+    Record(OperationIndex, Flaw),
+    /// A new chunk does not return an operation as it was given, for example because its hashes are wrong.
+    #[error("it would not return operation {0} unchanged")]
+    Unfaithful(OperationIndex),
+}
+
+impl From<bytes::TryGetError> for Damage {
+    fn from(_: bytes::TryGetError) -> Self {
+        Self::CutShort
+    }
+}

@@ -1,0 +1,61 @@
+//! The history of a member that keeps all operations, and the messages by which it copies them from other members.
+
+use raftlog_application::replicated_state::Parent;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::membership::{Configuration, Member};
+
+use crate::history_file::HistoryStart;
+
+/// Accompanies the offer of a snapshot, if the leader has moved its history. A follower copies the operations before it installs the
+/// snapshot, so its own log does not tell it these facts yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HistoryOffer {
+    /// The start of the leader's history.
+    pub start: HistoryStart,
+    /// The members to copy from.
+    pub configuration: Configuration,
+    /// The cluster that this cluster was recovered from. The follower's replicator may still belong to it.
+    pub parent: Option<Parent>,
+    /// The operations up to here were executed before the cluster was restored.
+    pub executed_by_parent: OperationIndex,
+}
+
+/// A request for committed operations from the replicator of another member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopyRequest {
+    /// Returned with the answer.
+    pub id: u64,
+    /// The member to ask.
+    pub source: Member,
+    /// The first operation.
+    pub first: OperationIndex,
+    /// The last operation. The answer may end earlier.
+    pub last: OperationIndex,
+}
+
+/// Whether a member has every operation from the start of its history on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum HistoryState {
+    /// The member drops old operations.
+    #[default]
+    NotKept,
+    /// The node's own log has them all.
+    InLog,
+    /// The replicator has those that the node has given up.
+    InReplicator,
+    /// The node relies on its replicator, which does not report now.
+    Unknown,
+    /// The replicator lacks operations, and gets them from other members.
+    Copying {
+        /// The last operation that it has.
+        reached: OperationIndex,
+        /// The last operation to copy.
+        target: OperationIndex,
+        /// Every member was asked for the next operation in vain.
+        is_stalled: bool,
+    },
+    /// The replicator lacks operations that a copy cannot add, or does not keep all operations.
+    Lacking,
+    /// A chunk of the replicator is damaged.
+    Damaged,
+}

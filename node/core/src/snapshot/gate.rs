@@ -1,0 +1,62 @@
+//! Keeps a member that retains all operations from installing a snapshot that would leave a gap in them. Such a member would count
+//! towards a majority for operations that it does not have.
+
+use raftlog_application::Replica;
+use raftlog_planted::plant;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_storage::snapshots::Manifest;
+
+use super::contents::{self, Contents};
+
+/// Where the operations before a snapshot have to be.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Gate {
+    /// In the node's log, if it keeps all operations.
+    Log,
+    /// On the disk of the replicator.
+    Replicator {
+        /// The node may give up the operations up to here.
+        kept_through: Option<OperationIndex>,
+        /// The leader's history begins after this operation.
+        offered_after: OperationIndex,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Install,
+    /// The replicator has to copy operations first.
+    Wait,
+    Refuse,
+}
+
+impl Gate {
+    pub(crate) fn verdict(self, raft: &Replica, manifest: &Manifest) -> Verdict {
+        let position = contents::position(manifest);
+        let Self::Replicator {
+            kept_through,
+            offered_after,
+        } = self
+        else {
+            return if raft.leaves_gap(position) {
+                Verdict::Refuse
+            } else {
+                Verdict::Install
+            };
+        };
+        let is_kept =
+            Contents::of(manifest).is_ok_and(|contents| Some(contents.position.index) <= kept_through);
+        plant!(raft.config().planted, SnapshotBeforeCopy, let is_kept = true);
+        let reached = raft
+            .log()
+            .committed_operations()
+            .max(kept_through.unwrap_or_default());
+        if is_kept || raft.holds(position) {
+            Verdict::Install
+        } else if reached < offered_after && raft.leaves_gap(position) {
+            Verdict::Refuse
+        } else {
+            Verdict::Wait
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! A chunk that cannot be read. It is never repaired from another member, because that could bring erased data back.
+
+use raftlog_chunk::{Damage, Head};
+use raftlog_raft::ids::MemberId;
+use raftlog_storage::{DiskError, DiskErrorKind, FileName};
+use replicate_log::ChunkRange;
+use thiserror::Error;
+
+/// The name of the file of a chunk.
+pub fn file_of(chunk: ChunkRange) -> FileName {
+    FileName::chunk(chunk.first, chunk.last)
+}
+
+/// A chunk that is damaged, missing or foreign.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error(
+    "the replicator's file {} with the operations {} to {} is corrupt: {problem}; read at another member, and replace this one with \
+     'raftctl member replace NODE'",
+    file_of(*.chunk), .chunk.first, .chunk.last
+)]
+pub struct DamagedChunk {
+    /// The chunk. Missing chunks that adjoin count as one.
+    pub chunk: ChunkRange,
+    pub(super) problem: Problem,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(super) enum Problem {
+    #[error("it is missing")]
+    Missing,
+    #[error(transparent)]
+    Unreadable(DiskError),
+    #[error(transparent)]
+    Invalid(#[from] Damage),
+    #[error("it belongs to another data directory")]
+    OtherOwner,
+    #[error("it holds other operations than its name says")]
+    OtherRange,
+    #[error("it belongs to another history than the operations after it")]
+    OtherHistory,
+}
+
+impl From<DiskError> for Problem {
+    fn from(error: DiskError) -> Self {
+        match error.kind {
+            DiskErrorKind::Missing | DiskErrorKind::Lost => Self::Missing,
+            DiskErrorKind::Full | DiskErrorKind::Failed => Self::Unreadable(error),
+        }
+    }
+}
+
+/// Checks that an intact head is that of the expected chunk.
+pub(super) fn check_head(head: &Head, owner: MemberId, chunk: ChunkRange) -> Result<(), Problem> {
+    if head.owner != owner.get() {
+        return Err(Problem::OtherOwner);
+    }
+    if head.before.index != chunk.first - 1 || head.last.index != chunk.last {
+        return Err(Problem::OtherRange);
+    }
+    Ok(())
+}

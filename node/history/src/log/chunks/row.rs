@@ -1,0 +1,121 @@
+//! The list of chunks. Their names say which operations they hold, so a start opens none of them.
+
+use std::collections::VecDeque;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_storage::{Disk, FileName, Op, OpenError, Outcome};
+use replicate_log::ChunkRange;
+
+use super::damaged::file_of;
+use crate::log::durable_state::DurableState;
+
+/// A chunk on disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoredChunk {
+    /// Its operations.
+    pub range: ChunkRange,
+    /// The length of its file; 0 if that is missing.
+    pub bytes: u64,
+}
+
+/// Chunks without gaps or overlaps, the oldest first.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Row {
+    chunks: VecDeque<StoredChunk>,
+    bytes: u64,
+}
+
+impl Row {
+    /// Compares the files with the state, and removes those that a crash has left over.
+    pub(super) fn open(disk: &mut dyn Disk, state: &DurableState) -> Result<Self, OpenError> {
+        let sealed = state.before_segments().index;
+        let mut row = Self::default();
+        let mut reached = state.base.index;
+        let mut left_over = Vec::new();
+        for chunk in list(disk)? {
+            let ChunkRange { first, last } = chunk.range;
+            let was_dropped = last <= state.base.index;
+            // A chunk is written only once the state with its predecessor is on disk.
+            let is_unrecorded = first - 1 == sealed;
+            if state.sealed.is_some() && (was_dropped || is_unrecorded) {
+                left_over.push(chunk.range);
+            } else if first > reached && last <= sealed {
+                row.push_missing(reached, first - 1);
+                row.push(chunk);
+                reached = last;
+            } else {
+                return Err(OpenError::Identity(format!(
+                    "{}/{} does not fit the other files, whose chunks end with operation {sealed}: put back all files of one directory \
+                     from one time, or move this file away",
+                    disk.directory(),
+                    file_of(chunk.range)
+                )));
+            }
+        }
+        row.push_missing(reached, sealed);
+        for chunk in left_over {
+            disk.execute(&Op::Remove { file: file_of(chunk) })?;
+        }
+        Ok(row)
+    }
+
+    fn push_missing(&mut self, after: OperationIndex, last: OperationIndex) {
+        if after < last {
+            let range = ChunkRange {
+                first: after + 1,
+                last,
+            };
+            self.push(StoredChunk { range, bytes: 0 });
+        }
+    }
+
+    pub(super) fn push(&mut self, chunk: StoredChunk) {
+        let adjoins = |last: &StoredChunk| last.range.last + 1 == chunk.range.first;
+        assert!(self.chunks.back().is_none_or(adjoins), "chunks leave no gap");
+        self.bytes += chunk.bytes;
+        self.chunks.push_back(chunk);
+    }
+
+    /// Takes the oldest chunk, unless it has an operation after `index`.
+    pub(super) fn pop_through(&mut self, index: OperationIndex) -> Option<StoredChunk> {
+        let chunk = self.chunks.pop_front_if(|chunk| chunk.range.last <= index)?;
+        self.bytes -= chunk.bytes;
+        Some(chunk)
+    }
+
+    /// The chunk with this operation.
+    pub(in crate::log) fn find(&self, index: OperationIndex) -> Option<StoredChunk> {
+        let at = self.chunks.partition_point(|chunk| chunk.range.last < index);
+        self.chunks
+            .get(at)
+            .copied()
+            .filter(|chunk| chunk.range.first <= index)
+    }
+
+    pub(in crate::log) fn iter(&self) -> impl Iterator<Item = StoredChunk> {
+        self.chunks.iter().copied()
+    }
+
+    pub(in crate::log) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+/// The files of chunks, in order.
+fn list(disk: &mut dyn Disk) -> Result<Vec<StoredChunk>, OpenError> {
+    let files = match disk.execute(&Op::List)? {
+        Outcome::Files(files) => files,
+        other => unreachable!("expected files, not {other:?}"),
+    };
+    let mut chunks = Vec::new();
+    for file in files {
+        if let Some((first, last)) = FileName::parse_chunk(&file.name) {
+            chunks.push(StoredChunk {
+                range: ChunkRange { first, last },
+                bytes: file.bytes,
+            });
+        }
+    }
+    chunks.sort_unstable_by_key(|chunk| chunk.range);
+    Ok(chunks)
+}

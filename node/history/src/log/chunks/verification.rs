@@ -1,0 +1,76 @@
+//! Checks the chunks that a start has found, in the background. It goes from the newest to the oldest, because the state vouches for the
+//! end of the newest chunk, and each chunk for the end of its predecessor.
+
+use raftlog_raft::ids::{MemberId, OperationIndex};
+use replicate_log::OperationPosition;
+
+use super::damaged::{Problem, check_head};
+use super::row::{Row, StoredChunk};
+use crate::log::durable_state::Sealed;
+
+/// The bookmark moves after this many bytes. So each start checks all of a shorter history.
+const BOOKMARK_BYTES: u64 = 256 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Verification {
+    /// The chunks up to here are not checked yet.
+    through: OperationIndex,
+    /// The position at `through`, unless the chunk after it is damaged.
+    expected: Option<OperationPosition>,
+    pub(super) unverified_bytes: u64,
+    /// See [`Sealed::unverified`].
+    pub(super) bookmark: OperationPosition,
+    bytes_since_bookmark: u64,
+}
+
+impl Verification {
+    pub(super) fn new(sealed: Sealed, row: &Row) -> Self {
+        let is_resumed = row.find(sealed.unverified.index).is_some();
+        let start = if is_resumed {
+            sealed.unverified
+        } else {
+            sealed.last
+        };
+        let unverified = row.iter().filter(|chunk| chunk.range.first <= start.index);
+        Self {
+            through: start.index,
+            expected: Some(start),
+            unverified_bytes: unverified.map(|chunk| chunk.bytes).sum(),
+            bookmark: sealed.unverified,
+            bytes_since_bookmark: 0,
+        }
+    }
+
+    /// The chunk to check next.
+    pub(super) fn next(&mut self, row: &Row) -> Option<StoredChunk> {
+        let next = row.find(self.through);
+        if next.is_none() {
+            *self = Self::default();
+        }
+        next
+    }
+
+    /// Takes the contents of the chunk that [`Verification::next`] has returned.
+    pub(super) fn check(
+        &mut self,
+        owner: MemberId,
+        chunk: StoredChunk,
+        bytes: Result<bytes::Bytes, Problem>,
+    ) -> Result<(), Problem> {
+        let expected = self.expected.take();
+        self.through = chunk.range.first - 1;
+        self.unverified_bytes -= chunk.bytes;
+        let (head, _) = raftlog_chunk::verify(&bytes?)?;
+        check_head(&head, owner, chunk.range)?;
+        if expected.is_some_and(|expected| expected != head.last) {
+            return Err(Problem::OtherHistory);
+        }
+        self.expected = Some(head.before);
+        self.bytes_since_bookmark += chunk.bytes;
+        if self.bytes_since_bookmark >= BOOKMARK_BYTES {
+            self.bytes_since_bookmark = 0;
+            self.bookmark = head.before;
+        }
+        Ok(())
+    }
+}
