@@ -203,6 +203,8 @@ bugs! {
     EmptiedReplicatorRestored "emptied-replicator-restored" "an emptied replicator starts from a snapshot instead of copying history",
     LogReportedAsHistory "log-reported-as-history" "a member reports where its log begins instead of where its history begins",
     NoSpaceLeftForSealing "no-space-left-for-sealing" "a node's log takes the space that its replicator needs to take over operations",
+    SilentSourceGivenUp "silent-source-given-up" "a member stops copying history once every other member has failed to answer",
+    SharedHistoryDiscarded "shared-history-discarded" "a replicator that is ahead of its recovered node gives up the operations that both share",
 }
 
 /// Plants a bug: the only form that a bug has in the code of the product.

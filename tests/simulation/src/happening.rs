@@ -7,12 +7,14 @@ use std::time::Duration;
 use raftlog_application::consensus::{Body, Message};
 use raftlog_consumers::Read;
 use raftlog_core::{
-    Committed, Condition, Found, Input, InstallSnapshot, InstallSnapshotResponse, LookupId, PeerReport,
-    Refusal, RequestId, SnapshotPart,
+    Committed, Condition, CopyRequest, Found, Input, InstallSnapshot, InstallSnapshotResponse, LookupId,
+    PeerReport, Refusal, RequestId, SnapshotPart,
 };
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
+use raftlog_replicator_log::Compression;
 use raftlog_time::Time;
+use replicate_log::Operation;
 
 use crate::client::ClientNumber;
 use crate::fault::Fault;
@@ -70,6 +72,12 @@ pub(crate) enum Happening {
     LookUp(Lookup),
     /// A node learns the result of a lookup.
     Found(LookupId, Option<Found>),
+    /// A node is asked for operations of its replicator.
+    CopyRequested(Box<CopyCall>),
+    /// A node gets the answer to the request with this ID, which is empty after a failure.
+    Copied(u64, Vec<Operation>),
+    /// A replicator's compression ends.
+    Compress(Compression),
     /// A client reads.
     Read(RequestId),
     /// A process starts.
@@ -118,6 +126,15 @@ pub(crate) enum Happening {
     EndLeaderPartition(Vec<(NodeNumber, NodeNumber)>),
     /// The phase with faults ends. The cluster must make progress from now on.
     EndFaults,
+}
+
+/// A request of a member that copies history.
+#[derive(Debug)]
+pub(crate) struct CopyCall {
+    pub(crate) by: NodeNumber,
+    /// The number of starts of that node.
+    pub(crate) life: u64,
+    pub(crate) request: CopyRequest,
 }
 
 /// A lookup of subjects.
@@ -260,6 +277,8 @@ impl Entry {
             Happening::Bootstrap(cluster, member, _) => (cluster, member).hash(trace),
             Happening::Removed(member, version) => (member, version).hash(trace),
             Happening::Executed(index) | Happening::ReadCompleted(index) => index.hash(trace),
+            Happening::CopyRequested(call) => (call.by, call.request.first).hash(trace),
+            Happening::Copied(id, operations) => (id, operations.len()).hash(trace),
             Happening::Append(ids) => ids.hash(trace),
             Happening::LookUp(Lookup { id, .. })
             | Happening::Found(id, _)
@@ -289,6 +308,7 @@ impl Entry {
             | Happening::Disk
             | Happening::Said
             | Happening::TakenBack
+            | Happening::Compress(_)
             | Happening::Wake
             | Happening::Connect
             | Happening::Start

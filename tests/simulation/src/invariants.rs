@@ -171,7 +171,7 @@ struct SeenExecutions {
     last: OperationIndex,
     /// Indexes of the snapshots that the replicator was offered. It may have restored any of them.
     offered: BTreeSet<OperationIndex>,
-    /// The highest operation index that its node has persisted.
+    /// The highest operation index that its node has persisted, or has copied from another member.
     persisted: OperationIndex,
 }
 
@@ -508,6 +508,18 @@ impl Invariants {
             format!(
                 "replicator {node} restores a snapshot up to index {index}, but only {committed} operations are committed"
             )
+        })
+    }
+
+    /// A node copies only committed operations. Its replicator may execute them, although they are not on the node's disk.
+    pub fn copied(&mut self, node: NodeNumber, index: OperationIndex, data: &[u8]) -> Verdict {
+        let seen = self.executions.entry(node).or_default();
+        seen.persisted = seen.persisted.max(index);
+        let is_committed = self
+            .operation(index)
+            .is_some_and(|operation| operation.data == data);
+        demand(is_committed, "only committed operations are copied", || {
+            format!("node {node} copies an operation at index {index} that is not committed there")
         })
     }
 

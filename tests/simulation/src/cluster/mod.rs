@@ -4,6 +4,7 @@ mod ambush;
 mod callers;
 mod clients;
 mod consumers;
+mod copies;
 mod forgery;
 mod lookups;
 mod machine;
@@ -41,6 +42,7 @@ use rand_chacha::ChaCha8Rng;
 use ambush::Ambush;
 use callers::Callers;
 use consumers::Consuming;
+use copies::Copies;
 pub use measuring::Commits;
 pub(crate) use parking::Turn;
 use writers::Writer;
@@ -96,6 +98,7 @@ pub struct Cluster {
     /// In runs with consumers.
     consuming: Option<Consuming>,
     calls: Calls,
+    copies: Copies,
     requests: BTreeMap<RequestId, Request>,
     last_request: RequestId,
     last_stream: u64,
@@ -176,6 +179,7 @@ impl Cluster {
             callers: Callers::new(),
             consuming: None,
             calls: Calls::default(),
+            copies: Copies::default(),
             requests: BTreeMap::new(),
             last_request: 0,
             last_stream: 0,
@@ -318,7 +322,7 @@ impl Cluster {
         }
         match target {
             Target::Node(..) => self.happen_to_node(number, happening),
-            Target::Replicator(..) => self.happen_to_replicator(number, &happening),
+            Target::Replicator(..) => self.happen_to_replicator(number, happening),
             _ => self.happen_to_pod(number, &happening),
         }
     }

@@ -13,7 +13,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::VoteAnswer;
 use raftlog_storage::Op;
 use raftlog_time::Time;
-use replicate_log::{ConsumersControl, StartAction, ToReplicator, unpack_feed};
+use replicate_log::{ConsumersControl, StartAction, StateSnapshot, ToReplicator, unpack_feed};
 
 use super::lookups::LOOKUP_WAIT;
 use super::processes::{Process, address};
@@ -109,6 +109,8 @@ impl Cluster {
                     process.node.handle(now, Input::Replicator(event));
                 }
             }
+            Happening::CopyRequested(call) => self.copy_requested(number, *call),
+            Happening::Copied(id, operations) => node.handle(now, Input::HistoryCopied { id, operations }),
             Happening::Connect => self.connect(number),
             Happening::Submit(id) => self.submit(number, id),
             Happening::Append(ids) => self.append(number, &ids),
@@ -288,6 +290,7 @@ impl Cluster {
                     },
                 );
             }
+            Output::CopyHistory(request) => self.request_copy(number, *request),
             Output::HashOperation { id, index } => self.hash_submission(number, id, index),
             Output::EndReplicatorStream(end) => self.end_replicator_stream(number, &end),
             Output::Notice(notice) => self.notice(number, &notice),
@@ -476,7 +479,7 @@ impl Cluster {
     /// Checks that a replicator of the earlier version gets no attributes, which it would drop.
     fn judge_version(&mut self, number: NodeNumber, message: &ToReplicator) {
         let has_attributes = match message {
-            ToReplicator::Feed { operations, .. } => {
+            ToReplicator::Feed { operations, .. } | ToReplicator::Copied(operations) => {
                 operations.last().is_some_and(|last| last.attributes.is_some())
             }
             ToReplicator::Start {
@@ -512,13 +515,13 @@ impl Cluster {
             Err(malformed) => return self.judge(malformed_message(number, malformed)),
         };
         if let ToReplicator::Start {
-            action: StartAction::Restore(of),
+            action: StartAction::Restore(StateSnapshot { position, .. }) | StartAction::BeginAfter(position),
             ..
         } = &message
         {
-            let verdict = self.invariants.restores(number, of.position.index);
+            let verdict = self.invariants.restores(number, position.index);
             self.judge(verdict);
-            self.judge_snapshot(of.position);
+            self.judge_snapshot(*position);
         }
         self.judge_version(number, &message);
         match &message {
@@ -527,7 +530,9 @@ impl Cluster {
                 StartAction::CutTo(_) => Seen::Cut,
                 StartAction::WaitUntil(_) => Seen::Waits,
                 StartAction::Restore(_) => Seen::Restored,
+                StartAction::BeginAfter(_) => Seen::CopyBeginsLater,
             }),
+            ToReplicator::Copied(operations) => self.judge_copied(number, operations),
             ToReplicator::TakeSnapshot { .. } => self.count(Seen::SnapshotOrdered),
             ToReplicator::Restore { .. } => self.report_taken(number, ReplicatorEvent::RestoreTaken),
             ToReplicator::Consumers(ConsumersControl::Load(_)) => {
@@ -539,6 +544,7 @@ impl Cluster {
                 }
             }
             ToReplicator::Feed { .. }
+            | ToReplicator::SealHistory { .. }
             | ToReplicator::Parking(_)
             | ToReplicator::Query { .. }
             | ToReplicator::ReadAnswer { .. }

@@ -8,10 +8,12 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, StreamId};
 use raftlog_replicator_executors::scheduler::Change;
 use raftlog_replicator_executors::{ExecutionNotice, ExecutorEvent, Order, Run};
+use raftlog_replicator_log::Compression;
 use rand::RngExt;
 use replicate_log::{FromReplicator, Leading, Operation, OperationPosition, Position, ToReplicator};
 
 use super::consumers::FIRST_FETCH;
+use super::copies::COPY_FETCHES_AFTER;
 use super::processes::Process;
 use super::{Cluster, violation};
 use crate::coverage::Seen;
@@ -22,7 +24,7 @@ use crate::options::History;
 use crate::verdict::malformed_message;
 
 impl Cluster {
-    pub(super) fn happen_to_replicator(&mut self, number: NodeNumber, happening: &Happening) {
+    pub(super) fn happen_to_replicator(&mut self, number: NodeNumber, happening: Happening) {
         if matches!(happening, Happening::Start) {
             return self.start_replicator(number);
         }
@@ -32,13 +34,14 @@ impl Cluster {
         match happening {
             Happening::Disk => self.replicator_disk_done(number),
             Happening::Said => self.node_said(number),
-            Happening::Executed(through) => self.execution_done(number, *through),
-            Happening::Machine(epoch, step) => self.happen_to_machine(number, *epoch, *step),
+            Happening::Executed(through) => self.execution_done(number, through),
+            Happening::Machine(epoch, step) => self.happen_to_machine(number, epoch, step),
             Happening::TakenBack => self.execution_taken_back(number),
-            Happening::AttendToParked(turn) => self.attend_to_parked(number, *turn),
-            Happening::ConsumersFound(result) => self.consumers_found(number, &result.0, result.1.clone()),
+            Happening::AttendToParked(turn) => self.attend_to_parked(number, turn),
+            Happening::ConsumersFound(result) => self.consumers_found(number, &result.0, result.1),
+            Happening::Compress(work) => replicator.handle(Event::Compressed(work.run())),
             Happening::Wake => replicator.handle(Event::Wake),
-            Happening::Read(id) => replicator.handle(Event::ReadIndex { id: ReadIndexId(*id) }),
+            Happening::Read(id) => replicator.handle(Event::ReadIndex { id: ReadIndexId(id) }),
             _ => {}
         }
         self.settle(number);
@@ -120,6 +123,7 @@ impl Cluster {
                 let target = Target::Replicator(number, Some(pod.replicator_life));
                 self.agenda.add(at, target, Happening::Disk);
             }
+            Effect::Compress(work) => self.compress_soon(number, work),
             Effect::Position(stream, position) => {
                 let pod = &self.pods[&number];
                 let feature_level = position.feature_level.min(pod.replicator_level);
@@ -162,10 +166,7 @@ impl Cluster {
                 self.agenda.add(self.now + span, target, Happening::Wake);
             }
             Effect::ReadIndexReady(id, result) => self.may_fetch(number, id, result.ok()),
-            Effect::Fetched { id, result, .. } if id.0 >= FIRST_FETCH => {
-                self.fetched_for_consumers(id, &result.unwrap_or_default());
-            }
-            Effect::Fetched { id, result, .. } => self.fetched(id, result.unwrap_or_default().first()),
+            Effect::Fetched { id, result, .. } => self.fetched(number, id, result.unwrap_or_default()),
             Effect::Close(stream, Refusal::NeedsState(_) | Refusal::NotRestored { .. }) => {
                 if self.pods[&number].stream.id == Some(stream) {
                     self.close_stream(number);
@@ -215,6 +216,12 @@ impl Cluster {
                 | Order::RestoreAbort(_),
             ) => self.tell_machine(number, effect),
         }
+    }
+
+    fn compress_soon(&mut self, number: NodeNumber, work: Compression) {
+        let at = self.soon(Duration::from_millis(20));
+        let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
+        self.agenda.add(at, target, Happening::Compress(work));
     }
 
     pub(super) fn judge_snapshot(&mut self, position: OperationPosition) {
@@ -392,8 +399,12 @@ impl Cluster {
         }
     }
 
-    fn fetched(&mut self, id: FetchId, first: Option<&Operation>) {
-        if let Some(operation) = first {
+    fn fetched(&mut self, number: NodeNumber, id: FetchId, operations: Vec<Operation>) {
+        if id.0 >= FIRST_FETCH {
+            self.fetched_for_consumers(id, &operations);
+        } else if id.0 > COPY_FETCHES_AFTER {
+            self.fetched_for_copy(number, id, operations);
+        } else if let Some(operation) = operations.first() {
             let verdict = self
                 .invariants
                 .acknowledged(&operation.data, OperationIndex(id.0));

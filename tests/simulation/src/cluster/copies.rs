@@ -1,0 +1,104 @@
+//! Carries the requests of a member that copies history to the replicator of another member, and the answers back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog_core::CopyRequest;
+use raftlog_raft::ids::NodeNumber;
+use raftlog_replicator::core::{Event, FetchId};
+use rand::RngExt;
+use replicate_log::{COPIED_BYTES_MAX, Operation};
+
+use super::Cluster;
+use crate::coverage::Seen;
+use crate::happening::{CopyCall, Happening, Target};
+
+/// The IDs of fetches for copies follow this number. They lie between those of clients and those of consumers.
+pub(super) const COPY_FETCHES_AFTER: u64 = 1 << 62;
+/// The runtime reports a failure after this time without an answer.
+const COPY_WAIT: Duration = Duration::from_secs(5);
+/// During the faults, one in this many answers is short, and likewise late or lost.
+const DISTURBED_OF: u32 = 8;
+
+/// The calls for which replicators read operations.
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    fetches: u64,
+    pending: BTreeMap<u64, CopyCall>,
+}
+
+impl Cluster {
+    pub(super) fn request_copy(&mut self, by: NodeNumber, request: CopyRequest) {
+        let life = self.pods[&by].node_life;
+        // The node ignores this failure if the answer comes first, and the answer otherwise.
+        let failure = Happening::Copied(request.id, Vec::new());
+        self.agenda
+            .add(self.now + COPY_WAIT, Target::Node(by, Some(life)), failure);
+        let source = request.source.node;
+        let call = CopyCall { by, life, request };
+        self.transmit(by, source, None, Happening::CopyRequested(Box::new(call)));
+    }
+
+    pub(super) fn copy_requested(&mut self, source: NodeNumber, call: CopyCall) {
+        let pod = &self.pods[&source];
+        let member = Some(call.request.source.id);
+        let paired = pod
+            .replicator
+            .as_ref()
+            .and_then(|replicator| replicator.position().member_id);
+        if pod.member != member || paired != member || pod.stream.id.is_none() {
+            return self.answer_copy(source, &call, Vec::new());
+        }
+        self.copies.fetches += 1;
+        let id = COPY_FETCHES_AFTER + self.copies.fetches;
+        let fetch = Event::Fetch {
+            id: FetchId(id),
+            from: call.request.first,
+            to: call.request.last,
+            bytes_max: COPIED_BYTES_MAX,
+        };
+        self.copies.pending.insert(id, call);
+        if let Some(replicator) = &mut self.pod(source).replicator {
+            replicator.handle(fetch);
+        }
+    }
+
+    pub(super) fn fetched_for_copy(&mut self, source: NodeNumber, id: FetchId, operations: Vec<Operation>) {
+        let call = self.copies.pending.remove(&id.0).expect("a fetch has one answer");
+        self.answer_copy(source, &call, operations);
+    }
+
+    fn answer_copy(&mut self, source: NodeNumber, call: &CopyCall, mut operations: Vec<Operation>) {
+        if operations.is_empty() {
+            self.count(Seen::CopyRefused);
+        } else if operations.len() > 1 && self.disturbs_copy() {
+            self.count(Seen::CopyShort);
+            operations.truncate(self.random.random_range(1..operations.len()));
+        }
+        let answer = Happening::Copied(call.request.id, operations);
+        if !self.disturbs_copy() {
+            self.transmit(source, call.by, Some(call.life), answer);
+        } else if self.one_in(4) {
+            self.count(Seen::CopyLost);
+        } else {
+            self.count(Seen::CopyLate);
+            let at = self.soon(COPY_WAIT * 2);
+            self.agenda
+                .add(at, Target::Node(call.by, Some(call.life)), answer);
+        }
+    }
+
+    fn disturbs_copy(&mut self) -> bool {
+        !self.has_healed() && !self.options.faults.is_empty() && self.one_in(DISTURBED_OF)
+    }
+
+    /// Checks the operations that a node passes on from other members.
+    pub(super) fn judge_copied(&mut self, number: NodeNumber, operations: &[Operation]) {
+        self.count(Seen::HistoryCopied);
+        for operation in operations {
+            let verdict = self.invariants.copied(number, operation.index, &operation.data);
+            self.judge(verdict);
+            self.judge_attributes(operation);
+        }
+    }
+}
