@@ -39,7 +39,7 @@ pub const ALREADY_FORMED: &str = "ALREADY_FORMED";
 pub const TRANSFER_FAILED: &str = "TRANSFER_FAILED";
 /// The configuration in force differs from the version that the call expects. Nothing was changed.
 pub const CONFIGURATION_CHANGED: &str = "CONFIGURATION_CHANGED";
-/// The membership change is invalid. Nothing was changed.
+/// The membership change is invalid, or may remove the last copy of the history. Nothing was changed.
 pub const INVALID_CHANGE: &str = "INVALID_CHANGE";
 /// The member to promote has not caught up with the log. Nothing was changed.
 pub const NOT_CAUGHT_UP: &str = "NOT_CAUGHT_UP";
@@ -58,7 +58,7 @@ pub const SNAPSHOT_GONE: &str = "SNAPSHOT_GONE";
 pub const INVALID_QUERY: &str = "INVALID_QUERY";
 /// The result of a query exceeds the maximum length.
 pub const RESULT_TOO_LONG: &str = "RESULT_TOO_LONG";
-/// The node's replicator is not connected: query another node.
+/// The node's replicator is not connected, or a read needs a chunk of its history that is damaged: ask another member.
 pub const NO_REPLICATOR: &str = "NO_REPLICATOR";
 /// The message contradicts itself or the protocol. Nothing was changed.
 pub const INVALID_REQUEST: &str = "INVALID_REQUEST";
@@ -83,7 +83,8 @@ pub const CONDITION_FAILED: &str = "CONDITION_FAILED";
 pub const CONDITION_TOO_OLD: &str = "CONDITION_TOO_OLD";
 /// The idempotency key was used for other operations, and `index` in the metadata is that of the first. Nothing was appended.
 pub const IDEMPOTENCY_KEY_REUSED: &str = "IDEMPOTENCY_KEY_REUSED";
-/// The command does not apply: the operation is not parked or does not fail, or execution has not stopped. Nothing was changed.
+/// The command does not apply: the operation is not parked or does not fail, execution has not stopped, or history is not known to be
+/// lost. Nothing was changed.
 pub const NOT_APPLICABLE: &str = "NOT_APPLICABLE";
 /// No consumer has this name. Nothing was changed.
 pub const NO_SUCH_CONSUMER: &str = "NO_SUCH_CONSUMER";

@@ -22,7 +22,8 @@ const FILES: [&str; 13] = [
     "raftlog/v1/consumers.proto",
 ];
 /// Methods that were added after the first release. Servers written before do not have them, so their traits answer for them.
-const LATER_METHODS: [&str; 20] = [
+const LATER_METHODS: [&str; 21] = [
+    "accept_history_loss",
     "announce_addresses",
     "append",
     "call_consumers",

@@ -78,11 +78,12 @@ impl Audit {
         self.refused(&format!("{what} of {identity}"), from, status);
     }
 
-    /// Takes a call while every client may do everything. Logs changes of the members, the leader, the feature level and execution.
+    /// Takes a call while every client may do everything. Logs changes of the members, the leader, the feature level, history and execution.
     pub(crate) fn unguarded<B>(request: &http::Request<B>) {
         let method = request.uri().path().strip_prefix("/raftlog.v1.Cluster/");
         if let Some(
-            method @ ("ChangeMembership" | "ControlExecution" | "RaiseFeatureLevel" | "TransferLeadership"),
+            method @ ("AcceptHistoryLoss" | "ChangeMembership" | "ControlExecution" | "RaiseFeatureLevel"
+            | "TransferLeadership"),
         ) = method
         {
             let from = Caller::of(request.extensions()).and_then(Caller::address);

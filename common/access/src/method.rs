@@ -119,6 +119,7 @@ mod tests {
             ("/raftlog.v1.Cluster/ChangeMembership", Needs::Permission(Admin)),
             ("/raftlog.v1.Cluster/TransferLeadership", Needs::Permission(Admin)),
             ("/raftlog.v1.Cluster/RaiseFeatureLevel", Needs::Permission(Admin)),
+            ("/raftlog.v1.Cluster/AcceptHistoryLoss", Needs::Permission(Admin)),
             ("/raftlog.v1.Cluster/ListParked", Needs::Permission(Read)),
             ("/raftlog.v1.Cluster/ControlExecution", Needs::Permission(Admin)),
             ("/raftlog.v1.Consumers/ListConsumers", Needs::Permission(Read)),

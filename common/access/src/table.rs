@@ -69,6 +69,7 @@ pub static TABLE: &[Row] = {
         row("Cluster/TransferLeadership", Nothing, &[]),
         row("Cluster/ChangeMembership", Nothing, &[]),
         row("Cluster/RaiseFeatureLevel", Nothing, &[]),
+        row("Cluster/AcceptHistoryLoss", Nothing, &[]),
         row("Cluster/ControlExecution", Nothing, &[]),
         // They are for members.
         row("Raft/RequestVote", Nothing, &[]),

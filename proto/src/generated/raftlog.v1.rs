@@ -41,7 +41,7 @@ pub enum ErrorReason {
     TransferFailed = 16,
     /// The configuration in force differs from the version that the call expects. Nothing was changed.
     ConfigurationChanged = 17,
-    /// The membership change is invalid. Nothing was changed.
+    /// The membership change is invalid, or may remove the last copy of the history. Nothing was changed.
     InvalidChange = 18,
     /// The member to promote has not caught up with the log. Nothing was changed.
     NotCaughtUp = 19,
@@ -60,7 +60,7 @@ pub enum ErrorReason {
     InvalidQuery = 25,
     /// The result of a query exceeds the maximum length.
     ResultTooLong = 26,
-    /// The node's replicator is not connected: query another node.
+    /// The node's replicator is not connected, or a read needs a chunk of its history that is damaged: ask another member.
     NoReplicator = 27,
     /// The message contradicts itself or the protocol. Nothing was changed.
     InvalidRequest = 28,
@@ -85,7 +85,8 @@ pub enum ErrorReason {
     ConditionTooOld = 36,
     /// The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended.
     IdempotencyKeyReused = 37,
-    /// The command does not apply: the operation is not parked or does not fail, or execution has not stopped. Nothing was changed.
+    /// The command does not apply: the operation is not parked or does not fail, execution has not stopped, or history is not known to be
+    /// lost. Nothing was changed.
     NotApplicable = 38,
     /// No consumer has this name. Nothing was changed.
     NoSuchConsumer = 39,
@@ -761,7 +762,8 @@ pub struct NodeStatus {
     pub peer_address: ::prost::alloc::string::String,
     #[prost(string, tag = "23")]
     pub client_address: ::prost::alloc::string::String,
-    /// First operation index in the log; earlier operations are in a snapshot.
+    /// First operation index in the log; earlier operations are in a snapshot. With retain_all, the member's history begins here, and the
+    /// field history says whether the member has all of it.
     #[prost(uint64, tag = "24")]
     pub first_index: u64,
     /// Last operation index in the newest snapshot; 0 without a snapshot.
@@ -836,7 +838,7 @@ pub struct NodeStatus {
     /// On a leader whose version supports a higher feature level than the cluster's: why it does not raise the level.
     #[prost(message, optional, tag = "49")]
     pub feature_level_wait: ::core::option::Option<FeatureLevelWait>,
-    /// The node keeps its whole log (--retain-all).
+    /// The member keeps all operations (--retain-all).
     #[prost(bool, tag = "50")]
     pub retain_all: bool,
     /// The first operation of feature level 3, which has a time and may have a subject; 0 below that level.
@@ -849,6 +851,53 @@ pub struct NodeStatus {
     /// log has not followed a jump of those clocks. Absent from old versions.
     #[prost(sint64, optional, tag = "53")]
     pub log_time_offset_micros: ::core::option::Option<i64>,
+    /// Absent if the member drops old operations, and from old versions, which have their history in the node's log.
+    #[prost(message, optional, tag = "54")]
+    pub history: ::core::option::Option<HistoryStatus>,
+}
+/// The history of a member that keeps all operations.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryStatus {
+    /// Later versions may add states.
+    #[prost(enumeration = "HistoryState", tag = "1")]
+    pub state: i32,
+    /// Absent below feature level 5, and while the replicator does not report.
+    #[prost(message, optional, tag = "2")]
+    pub kept: ::core::option::Option<KeptHistory>,
+    /// During a copy: the last operation that the member has, and the last operation to copy.
+    #[prost(uint64, tag = "3")]
+    pub copied_through: u64,
+    #[prost(uint64, tag = "4")]
+    pub copy_target: u64,
+    /// The first operation in the node's own log, and the size of that log on disk.
+    #[prost(uint64, tag = "5")]
+    pub node_first_index: u64,
+    #[prost(uint64, tag = "6")]
+    pub node_log_bytes: u64,
+}
+/// The history that a replicator has promised to keep.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptHistory {
+    /// The operations up to here are committed and fsynced, so the node may give them up.
+    #[prost(uint64, tag = "1")]
+    pub kept_through: u64,
+    /// The operations up to here are in chunks.
+    #[prost(uint64, tag = "2")]
+    pub sealed_through: u64,
+    /// The size of the chunks.
+    #[prost(uint64, tag = "3")]
+    pub chunk_bytes: u64,
+    /// The size of the log after the chunks, which is not compressed yet.
+    #[prost(uint64, tag = "4")]
+    pub log_bytes: u64,
+    /// The first and the last operation of the oldest chunk that is known to be damaged or missing; 0 if there is none.
+    #[prost(uint64, tag = "5")]
+    pub damaged_first: u64,
+    #[prost(uint64, tag = "6")]
+    pub damaged_last: u64,
+    /// The size of the chunks and segments that the replicator has yet to check.
+    #[prost(uint64, tag = "7")]
+    pub unverified_bytes: u64,
 }
 /// A condition for readiness that a node does not meet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -938,7 +987,7 @@ pub struct MemberProgress {
     /// The highest feature level that the member's replicator supports; 0 while it is not connected, and for nodes of old versions.
     #[prost(uint32, tag = "11")]
     pub replicator_feature_level: u32,
-    /// The member keeps its whole log (--retain-all).
+    /// The member keeps all operations (--retain-all).
     #[prost(bool, tag = "12")]
     pub retain_all: bool,
 }
@@ -1032,6 +1081,58 @@ impl Role {
         }
     }
 }
+/// Whether a member has every operation from NodeStatus.first_index on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum HistoryState {
+    Unspecified = 0,
+    /// The node's own log has them all.
+    InLog = 1,
+    /// The replicator has those that the node has given up.
+    InReplicator = 2,
+    /// The node relies on its replicator, which does not report now.
+    Unknown = 3,
+    /// The replicator lacks operations, and gets them from other members.
+    Copying = 4,
+    /// The replicator lacks operations, and no other member sends the next one.
+    CopyStalled = 5,
+    /// The replicator lacks operations that a copy cannot add, or does not keep all operations.
+    Lacking = 6,
+    /// A chunk of the replicator is damaged or missing.
+    Damaged = 7,
+}
+impl HistoryState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "HISTORY_STATE_UNSPECIFIED",
+            Self::InLog => "HISTORY_STATE_IN_LOG",
+            Self::InReplicator => "HISTORY_STATE_IN_REPLICATOR",
+            Self::Unknown => "HISTORY_STATE_UNKNOWN",
+            Self::Copying => "HISTORY_STATE_COPYING",
+            Self::CopyStalled => "HISTORY_STATE_COPY_STALLED",
+            Self::Lacking => "HISTORY_STATE_LACKING",
+            Self::Damaged => "HISTORY_STATE_DAMAGED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HISTORY_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "HISTORY_STATE_IN_LOG" => Some(Self::InLog),
+            "HISTORY_STATE_IN_REPLICATOR" => Some(Self::InReplicator),
+            "HISTORY_STATE_UNKNOWN" => Some(Self::Unknown),
+            "HISTORY_STATE_COPYING" => Some(Self::Copying),
+            "HISTORY_STATE_COPY_STALLED" => Some(Self::CopyStalled),
+            "HISTORY_STATE_LACKING" => Some(Self::Lacking),
+            "HISTORY_STATE_DAMAGED" => Some(Self::Damaged),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum NotReadyKind {
@@ -1041,7 +1142,8 @@ pub enum NotReadyKind {
     Unformed = 2,
     /// The node was removed from its cluster.
     Removed = 3,
-    /// The node waits for entries or a snapshot from the leader, for example because the end of its log was corrupt.
+    /// The node waits for entries or a snapshot from the leader, for example because the end of its log was corrupt. Or the member
+    /// copies or lacks history.
     Recovering = 4,
     /// The configuration that the node has applied does not list it.
     NotInConfiguration = 5,
@@ -5694,30 +5796,6 @@ pub struct SealHistory {
     #[prost(bool, tag = "1")]
     pub retain_all: bool,
 }
-/// The history that a replicator has promised to keep.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct KeptHistory {
-    /// The operations up to here are committed and fsynced, so the node may give them up.
-    #[prost(uint64, tag = "1")]
-    pub kept_through: u64,
-    /// The operations up to here are in chunks.
-    #[prost(uint64, tag = "2")]
-    pub sealed_through: u64,
-    /// The size of the chunks.
-    #[prost(uint64, tag = "3")]
-    pub chunk_bytes: u64,
-    /// The size of the log after the chunks, which is not compressed yet.
-    #[prost(uint64, tag = "4")]
-    pub log_bytes: u64,
-    /// The first and the last operation of the oldest chunk that is known to be damaged or missing; 0 if there is none.
-    #[prost(uint64, tag = "5")]
-    pub damaged_first: u64,
-    #[prost(uint64, tag = "6")]
-    pub damaged_last: u64,
-    /// The size of the chunks and segments that the replicator has yet to check.
-    #[prost(uint64, tag = "7")]
-    pub unverified_bytes: u64,
-}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {
     #[prost(uint64, tag = "1")]
@@ -8036,6 +8114,26 @@ pub mod raft_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptHistoryLossRequest {
+    /// The member that lacks history.
+    #[prost(fixed64, tag = "1")]
+    pub member_id: u64,
+    /// Members whose data the caller knows to be lost. They need not answer.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub lost_members: ::prost::alloc::vec::Vec<u64>,
+    /// Only check the request.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptHistoryLossResponse {
+    /// The first operation of the member's history, before and after the call.
+    #[prost(uint64, tag = "1")]
+    pub previous_first_index: u64,
+    #[prost(uint64, tag = "2")]
+    pub first_index: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportConsumersRequest {
     /// If the table has this revision or an earlier one, the answer has no consumers.
     #[prost(uint64, optional, tag = "1")]
@@ -8341,7 +8439,7 @@ pub mod cluster_client {
         }
         /// Changes the membership of the cluster. Served by any node, which forwards the call to the leader, one hop. Answers once the final
         /// configuration of the change is committed. Idempotent: if the change is already in effect, the call succeeds whatever the expected
-        /// version.
+        /// version. Once history has moved to the replicators, a removal that may lose it is refused with INVALID_CHANGE, also with force.
         pub async fn change_membership(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeMembershipRequest>,
@@ -8547,6 +8645,33 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("raftlog.v1.Cluster", "ExportConsumers"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
+        /// forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
+        /// history or may have it. Answers once the change is on the member's disk.
+        pub async fn accept_history_loss(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AcceptHistoryLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptHistoryLossResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Cluster/AcceptHistoryLoss",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Cluster", "AcceptHistoryLoss"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -8582,7 +8707,7 @@ pub mod cluster_server {
         >;
         /// Changes the membership of the cluster. Served by any node, which forwards the call to the leader, one hop. Answers once the final
         /// configuration of the change is committed. Idempotent: if the change is already in effect, the call succeeds whatever the expected
-        /// version.
+        /// version. Once history has moved to the replicators, a removal that may lose it is refused with INVALID_CHANGE, also with force.
         async fn change_membership(
             &self,
             request: tonic::Request<super::ChangeMembershipRequest>,
@@ -8674,6 +8799,19 @@ pub mod cluster_server {
             request: tonic::Request<super::ExportConsumersRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ExportConsumersResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
+        /// forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
+        /// history or may have it. Answers once the change is on the member's disk.
+        async fn accept_history_loss(
+            &self,
+            request: tonic::Request<super::AcceptHistoryLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptHistoryLossResponse>,
             tonic::Status,
         > {
             drop(request);
@@ -9193,6 +9331,51 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExportConsumersSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Cluster/AcceptHistoryLoss" => {
+                    #[allow(non_camel_case_types)]
+                    struct AcceptHistoryLossSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::AcceptHistoryLossRequest>
+                    for AcceptHistoryLossSvc<T> {
+                        type Response = super::AcceptHistoryLossResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AcceptHistoryLossRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::accept_history_loss(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AcceptHistoryLossSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

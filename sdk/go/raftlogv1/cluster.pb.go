@@ -20,6 +20,122 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type AcceptHistoryLossRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The member that lacks history.
+	MemberId uint64 `protobuf:"fixed64,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	// Members whose data the caller knows to be lost. They need not answer.
+	LostMembers []uint64 `protobuf:"fixed64,2,rep,packed,name=lost_members,json=lostMembers,proto3" json:"lost_members,omitempty"`
+	// Only check the request.
+	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptHistoryLossRequest) Reset() {
+	*x = AcceptHistoryLossRequest{}
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptHistoryLossRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptHistoryLossRequest) ProtoMessage() {}
+
+func (x *AcceptHistoryLossRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptHistoryLossRequest.ProtoReflect.Descriptor instead.
+func (*AcceptHistoryLossRequest) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *AcceptHistoryLossRequest) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *AcceptHistoryLossRequest) GetLostMembers() []uint64 {
+	if x != nil {
+		return x.LostMembers
+	}
+	return nil
+}
+
+func (x *AcceptHistoryLossRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type AcceptHistoryLossResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first operation of the member's history, before and after the call.
+	PreviousFirstIndex uint64 `protobuf:"varint,1,opt,name=previous_first_index,json=previousFirstIndex,proto3" json:"previous_first_index,omitempty"`
+	FirstIndex         uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *AcceptHistoryLossResponse) Reset() {
+	*x = AcceptHistoryLossResponse{}
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptHistoryLossResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptHistoryLossResponse) ProtoMessage() {}
+
+func (x *AcceptHistoryLossResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptHistoryLossResponse.ProtoReflect.Descriptor instead.
+func (*AcceptHistoryLossResponse) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *AcceptHistoryLossResponse) GetPreviousFirstIndex() uint64 {
+	if x != nil {
+		return x.PreviousFirstIndex
+	}
+	return 0
+}
+
+func (x *AcceptHistoryLossResponse) GetFirstIndex() uint64 {
+	if x != nil {
+		return x.FirstIndex
+	}
+	return 0
+}
+
 type ExportConsumersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// If the table has this revision or an earlier one, the answer has no consumers.
@@ -32,7 +148,7 @@ type ExportConsumersRequest struct {
 
 func (x *ExportConsumersRequest) Reset() {
 	*x = ExportConsumersRequest{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[0]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -44,7 +160,7 @@ func (x *ExportConsumersRequest) String() string {
 func (*ExportConsumersRequest) ProtoMessage() {}
 
 func (x *ExportConsumersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[0]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -57,7 +173,7 @@ func (x *ExportConsumersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportConsumersRequest.ProtoReflect.Descriptor instead.
 func (*ExportConsumersRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{0}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ExportConsumersRequest) GetKnownRevision() uint64 {
@@ -91,7 +207,7 @@ type ExportConsumersResponse struct {
 
 func (x *ExportConsumersResponse) Reset() {
 	*x = ExportConsumersResponse{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[1]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -103,7 +219,7 @@ func (x *ExportConsumersResponse) String() string {
 func (*ExportConsumersResponse) ProtoMessage() {}
 
 func (x *ExportConsumersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[1]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -116,7 +232,7 @@ func (x *ExportConsumersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportConsumersResponse.ProtoReflect.Descriptor instead.
 func (*ExportConsumersResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ExportConsumersResponse) GetClusterId() uint64 {
@@ -166,7 +282,7 @@ type BootstrapRequest struct {
 
 func (x *BootstrapRequest) Reset() {
 	*x = BootstrapRequest{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[2]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -178,7 +294,7 @@ func (x *BootstrapRequest) String() string {
 func (*BootstrapRequest) ProtoMessage() {}
 
 func (x *BootstrapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[2]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -191,7 +307,7 @@ func (x *BootstrapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapRequest.ProtoReflect.Descriptor instead.
 func (*BootstrapRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *BootstrapRequest) GetClusterId() uint64 {
@@ -223,7 +339,7 @@ type BootstrapResponse struct {
 
 func (x *BootstrapResponse) Reset() {
 	*x = BootstrapResponse{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[3]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -235,7 +351,7 @@ func (x *BootstrapResponse) String() string {
 func (*BootstrapResponse) ProtoMessage() {}
 
 func (x *BootstrapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[3]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -248,7 +364,7 @@ func (x *BootstrapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapResponse.ProtoReflect.Descriptor instead.
 func (*BootstrapResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 type TransferLeadershipRequest struct {
@@ -261,7 +377,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[4]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -273,7 +389,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[4]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -286,7 +402,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TransferLeadershipRequest) GetNode() uint32 {
@@ -306,7 +422,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[5]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -318,7 +434,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[5]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -331,7 +447,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() *Leader {
@@ -366,7 +482,7 @@ type ChangeMembershipRequest struct {
 
 func (x *ChangeMembershipRequest) Reset() {
 	*x = ChangeMembershipRequest{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[6]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -378,7 +494,7 @@ func (x *ChangeMembershipRequest) String() string {
 func (*ChangeMembershipRequest) ProtoMessage() {}
 
 func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[6]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -391,7 +507,7 @@ func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ChangeMembershipRequest) GetExpectedVersion() uint64 {
@@ -437,7 +553,7 @@ type MembershipChange struct {
 
 func (x *MembershipChange) Reset() {
 	*x = MembershipChange{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[7]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +565,7 @@ func (x *MembershipChange) String() string {
 func (*MembershipChange) ProtoMessage() {}
 
 func (x *MembershipChange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[7]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +578,7 @@ func (x *MembershipChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembershipChange.ProtoReflect.Descriptor instead.
 func (*MembershipChange) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MembershipChange) GetChange() isMembershipChange_Change {
@@ -550,7 +666,7 @@ type ChangeMembershipResponse struct {
 
 func (x *ChangeMembershipResponse) Reset() {
 	*x = ChangeMembershipResponse{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[8]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +678,7 @@ func (x *ChangeMembershipResponse) String() string {
 func (*ChangeMembershipResponse) ProtoMessage() {}
 
 func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[8]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -575,7 +691,7 @@ func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipResponse.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ChangeMembershipResponse) GetConfiguration() *Configuration {
@@ -593,7 +709,7 @@ type TakeSnapshotRequest struct {
 
 func (x *TakeSnapshotRequest) Reset() {
 	*x = TakeSnapshotRequest{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[9]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -605,7 +721,7 @@ func (x *TakeSnapshotRequest) String() string {
 func (*TakeSnapshotRequest) ProtoMessage() {}
 
 func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[9]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -618,7 +734,7 @@ func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 type TakeSnapshotResponse struct {
@@ -639,7 +755,7 @@ type TakeSnapshotResponse struct {
 
 func (x *TakeSnapshotResponse) Reset() {
 	*x = TakeSnapshotResponse{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[10]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -651,7 +767,7 @@ func (x *TakeSnapshotResponse) String() string {
 func (*TakeSnapshotResponse) ProtoMessage() {}
 
 func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[10]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -664,7 +780,7 @@ func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TakeSnapshotResponse) GetSnapshot() *SnapshotManifest {
@@ -722,7 +838,7 @@ type DownloadSnapshotRequest struct {
 
 func (x *DownloadSnapshotRequest) Reset() {
 	*x = DownloadSnapshotRequest{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[11]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -734,7 +850,7 @@ func (x *DownloadSnapshotRequest) String() string {
 func (*DownloadSnapshotRequest) ProtoMessage() {}
 
 func (x *DownloadSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[11]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -747,7 +863,7 @@ func (x *DownloadSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DownloadSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DownloadSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DownloadSnapshotRequest) GetLastLogIndex() uint64 {
@@ -784,7 +900,7 @@ type DownloadSnapshotResponse struct {
 
 func (x *DownloadSnapshotResponse) Reset() {
 	*x = DownloadSnapshotResponse{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[12]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -796,7 +912,7 @@ func (x *DownloadSnapshotResponse) String() string {
 func (*DownloadSnapshotResponse) ProtoMessage() {}
 
 func (x *DownloadSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[12]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -809,7 +925,7 @@ func (x *DownloadSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DownloadSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*DownloadSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DownloadSnapshotResponse) GetOffset() uint64 {
@@ -836,7 +952,7 @@ type WatchStatusRequest struct {
 
 func (x *WatchStatusRequest) Reset() {
 	*x = WatchStatusRequest{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[13]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -848,7 +964,7 @@ func (x *WatchStatusRequest) String() string {
 func (*WatchStatusRequest) ProtoMessage() {}
 
 func (x *WatchStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[13]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -861,7 +977,7 @@ func (x *WatchStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchStatusRequest.ProtoReflect.Descriptor instead.
 func (*WatchStatusRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WatchStatusRequest) GetMinimumIntervalMilliseconds() uint64 {
@@ -880,7 +996,7 @@ type WatchStatusResponse struct {
 
 func (x *WatchStatusResponse) Reset() {
 	*x = WatchStatusResponse{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[14]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +1008,7 @@ func (x *WatchStatusResponse) String() string {
 func (*WatchStatusResponse) ProtoMessage() {}
 
 func (x *WatchStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[14]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1021,7 @@ func (x *WatchStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchStatusResponse.ProtoReflect.Descriptor instead.
 func (*WatchStatusResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WatchStatusResponse) GetStatus() *NodeStatus {
@@ -923,7 +1039,7 @@ type RaiseFeatureLevelRequest struct {
 
 func (x *RaiseFeatureLevelRequest) Reset() {
 	*x = RaiseFeatureLevelRequest{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[15]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1051,7 @@ func (x *RaiseFeatureLevelRequest) String() string {
 func (*RaiseFeatureLevelRequest) ProtoMessage() {}
 
 func (x *RaiseFeatureLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[15]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1064,7 @@ func (x *RaiseFeatureLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFeatureLevelRequest.ProtoReflect.Descriptor instead.
 func (*RaiseFeatureLevelRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 type RaiseFeatureLevelResponse struct {
@@ -962,7 +1078,7 @@ type RaiseFeatureLevelResponse struct {
 
 func (x *RaiseFeatureLevelResponse) Reset() {
 	*x = RaiseFeatureLevelResponse{}
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[16]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1090,7 @@ func (x *RaiseFeatureLevelResponse) String() string {
 func (*RaiseFeatureLevelResponse) ProtoMessage() {}
 
 func (x *RaiseFeatureLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_cluster_proto_msgTypes[16]
+	mi := &file_raftlog_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1103,7 @@ func (x *RaiseFeatureLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseFeatureLevelResponse.ProtoReflect.Descriptor instead.
 func (*RaiseFeatureLevelResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RaiseFeatureLevelResponse) GetPreviousLevel() uint32 {
@@ -1009,7 +1125,15 @@ var File_raftlog_v1_cluster_proto protoreflect.FileDescriptor
 const file_raftlog_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x18raftlog/v1/cluster.proto\x12\n" +
-	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\x1a\x15raftlog/v1/raft.proto\x1a\x17raftlog/v1/status.proto\"m\n" +
+	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\x1a\x15raftlog/v1/raft.proto\x1a\x17raftlog/v1/status.proto\"s\n" +
+	"\x18AcceptHistoryLossRequest\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x12!\n" +
+	"\flost_members\x18\x02 \x03(\x06R\vlostMembers\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"n\n" +
+	"\x19AcceptHistoryLossResponse\x120\n" +
+	"\x14previous_first_index\x18\x01 \x01(\x04R\x12previousFirstIndex\x12\x1f\n" +
+	"\vfirst_index\x18\x02 \x01(\x04R\n" +
+	"firstIndex\"m\n" +
 	"\x16ExportConsumersRequest\x12*\n" +
 	"\x0eknown_revision\x18\x01 \x01(\x04H\x00R\rknownRevision\x88\x01\x01\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05afterB\x11\n" +
@@ -1068,7 +1192,7 @@ const file_raftlog_v1_cluster_proto_rawDesc = "" +
 	"\x18RaiseFeatureLevelRequest\"X\n" +
 	"\x19RaiseFeatureLevelResponse\x12%\n" +
 	"\x0eprevious_level\x18\x01 \x01(\rR\rpreviousLevel\x12\x14\n" +
-	"\x05level\x18\x02 \x01(\rR\x05level2\x87\a\n" +
+	"\x05level\x18\x02 \x01(\rR\x05level2\xe9\a\n" +
 	"\aCluster\x12H\n" +
 	"\tBootstrap\x12\x1c.raftlog.v1.BootstrapRequest\x1a\x1d.raftlog.v1.BootstrapResponse\x12c\n" +
 	"\x12TransferLeadership\x12%.raftlog.v1.TransferLeadershipRequest\x1a&.raftlog.v1.TransferLeadershipResponse\x12]\n" +
@@ -1080,7 +1204,8 @@ const file_raftlog_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"ListParked\x12\x1d.raftlog.v1.ListParkedRequest\x1a\x1e.raftlog.v1.ListParkedResponse\x12]\n" +
 	"\x10ControlExecution\x12#.raftlog.v1.ControlExecutionRequest\x1a$.raftlog.v1.ControlExecutionResponse\x12Z\n" +
-	"\x0fExportConsumers\x12\".raftlog.v1.ExportConsumersRequest\x1a#.raftlog.v1.ExportConsumersResponseB8\n" +
+	"\x0fExportConsumers\x12\".raftlog.v1.ExportConsumersRequest\x1a#.raftlog.v1.ExportConsumersResponse\x12`\n" +
+	"\x11AcceptHistoryLoss\x12$.raftlog.v1.AcceptHistoryLossRequest\x1a%.raftlog.v1.AcceptHistoryLossResponseB8\n" +
 	"\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3"
 
 var (
@@ -1095,65 +1220,69 @@ func file_raftlog_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_cluster_proto_rawDescData
 }
 
-var file_raftlog_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_raftlog_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_raftlog_v1_cluster_proto_goTypes = []any{
-	(*ExportConsumersRequest)(nil),     // 0: raftlog.v1.ExportConsumersRequest
-	(*ExportConsumersResponse)(nil),    // 1: raftlog.v1.ExportConsumersResponse
-	(*BootstrapRequest)(nil),           // 2: raftlog.v1.BootstrapRequest
-	(*BootstrapResponse)(nil),          // 3: raftlog.v1.BootstrapResponse
-	(*TransferLeadershipRequest)(nil),  // 4: raftlog.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 5: raftlog.v1.TransferLeadershipResponse
-	(*ChangeMembershipRequest)(nil),    // 6: raftlog.v1.ChangeMembershipRequest
-	(*MembershipChange)(nil),           // 7: raftlog.v1.MembershipChange
-	(*ChangeMembershipResponse)(nil),   // 8: raftlog.v1.ChangeMembershipResponse
-	(*TakeSnapshotRequest)(nil),        // 9: raftlog.v1.TakeSnapshotRequest
-	(*TakeSnapshotResponse)(nil),       // 10: raftlog.v1.TakeSnapshotResponse
-	(*DownloadSnapshotRequest)(nil),    // 11: raftlog.v1.DownloadSnapshotRequest
-	(*DownloadSnapshotResponse)(nil),   // 12: raftlog.v1.DownloadSnapshotResponse
-	(*WatchStatusRequest)(nil),         // 13: raftlog.v1.WatchStatusRequest
-	(*WatchStatusResponse)(nil),        // 14: raftlog.v1.WatchStatusResponse
-	(*RaiseFeatureLevelRequest)(nil),   // 15: raftlog.v1.RaiseFeatureLevelRequest
-	(*RaiseFeatureLevelResponse)(nil),  // 16: raftlog.v1.RaiseFeatureLevelResponse
-	(*Member)(nil),                     // 17: raftlog.v1.Member
-	(*Leader)(nil),                     // 18: raftlog.v1.Leader
-	(*Configuration)(nil),              // 19: raftlog.v1.Configuration
-	(*SnapshotManifest)(nil),           // 20: raftlog.v1.SnapshotManifest
-	(*NodeStatus)(nil),                 // 21: raftlog.v1.NodeStatus
-	(*ListParkedRequest)(nil),          // 22: raftlog.v1.ListParkedRequest
-	(*ControlExecutionRequest)(nil),    // 23: raftlog.v1.ControlExecutionRequest
-	(*ListParkedResponse)(nil),         // 24: raftlog.v1.ListParkedResponse
-	(*ControlExecutionResponse)(nil),   // 25: raftlog.v1.ControlExecutionResponse
+	(*AcceptHistoryLossRequest)(nil),   // 0: raftlog.v1.AcceptHistoryLossRequest
+	(*AcceptHistoryLossResponse)(nil),  // 1: raftlog.v1.AcceptHistoryLossResponse
+	(*ExportConsumersRequest)(nil),     // 2: raftlog.v1.ExportConsumersRequest
+	(*ExportConsumersResponse)(nil),    // 3: raftlog.v1.ExportConsumersResponse
+	(*BootstrapRequest)(nil),           // 4: raftlog.v1.BootstrapRequest
+	(*BootstrapResponse)(nil),          // 5: raftlog.v1.BootstrapResponse
+	(*TransferLeadershipRequest)(nil),  // 6: raftlog.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 7: raftlog.v1.TransferLeadershipResponse
+	(*ChangeMembershipRequest)(nil),    // 8: raftlog.v1.ChangeMembershipRequest
+	(*MembershipChange)(nil),           // 9: raftlog.v1.MembershipChange
+	(*ChangeMembershipResponse)(nil),   // 10: raftlog.v1.ChangeMembershipResponse
+	(*TakeSnapshotRequest)(nil),        // 11: raftlog.v1.TakeSnapshotRequest
+	(*TakeSnapshotResponse)(nil),       // 12: raftlog.v1.TakeSnapshotResponse
+	(*DownloadSnapshotRequest)(nil),    // 13: raftlog.v1.DownloadSnapshotRequest
+	(*DownloadSnapshotResponse)(nil),   // 14: raftlog.v1.DownloadSnapshotResponse
+	(*WatchStatusRequest)(nil),         // 15: raftlog.v1.WatchStatusRequest
+	(*WatchStatusResponse)(nil),        // 16: raftlog.v1.WatchStatusResponse
+	(*RaiseFeatureLevelRequest)(nil),   // 17: raftlog.v1.RaiseFeatureLevelRequest
+	(*RaiseFeatureLevelResponse)(nil),  // 18: raftlog.v1.RaiseFeatureLevelResponse
+	(*Member)(nil),                     // 19: raftlog.v1.Member
+	(*Leader)(nil),                     // 20: raftlog.v1.Leader
+	(*Configuration)(nil),              // 21: raftlog.v1.Configuration
+	(*SnapshotManifest)(nil),           // 22: raftlog.v1.SnapshotManifest
+	(*NodeStatus)(nil),                 // 23: raftlog.v1.NodeStatus
+	(*ListParkedRequest)(nil),          // 24: raftlog.v1.ListParkedRequest
+	(*ControlExecutionRequest)(nil),    // 25: raftlog.v1.ControlExecutionRequest
+	(*ListParkedResponse)(nil),         // 26: raftlog.v1.ListParkedResponse
+	(*ControlExecutionResponse)(nil),   // 27: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_cluster_proto_depIdxs = []int32{
-	17, // 0: raftlog.v1.BootstrapRequest.members:type_name -> raftlog.v1.Member
-	18, // 1: raftlog.v1.TransferLeadershipResponse.leader:type_name -> raftlog.v1.Leader
-	7,  // 2: raftlog.v1.ChangeMembershipRequest.changes:type_name -> raftlog.v1.MembershipChange
-	17, // 3: raftlog.v1.MembershipChange.add_learner:type_name -> raftlog.v1.Member
-	19, // 4: raftlog.v1.ChangeMembershipResponse.configuration:type_name -> raftlog.v1.Configuration
-	20, // 5: raftlog.v1.TakeSnapshotResponse.snapshot:type_name -> raftlog.v1.SnapshotManifest
-	21, // 6: raftlog.v1.WatchStatusResponse.status:type_name -> raftlog.v1.NodeStatus
-	2,  // 7: raftlog.v1.Cluster.Bootstrap:input_type -> raftlog.v1.BootstrapRequest
-	4,  // 8: raftlog.v1.Cluster.TransferLeadership:input_type -> raftlog.v1.TransferLeadershipRequest
-	6,  // 9: raftlog.v1.Cluster.ChangeMembership:input_type -> raftlog.v1.ChangeMembershipRequest
-	9,  // 10: raftlog.v1.Cluster.TakeSnapshot:input_type -> raftlog.v1.TakeSnapshotRequest
-	11, // 11: raftlog.v1.Cluster.DownloadSnapshot:input_type -> raftlog.v1.DownloadSnapshotRequest
-	13, // 12: raftlog.v1.Cluster.WatchStatus:input_type -> raftlog.v1.WatchStatusRequest
-	15, // 13: raftlog.v1.Cluster.RaiseFeatureLevel:input_type -> raftlog.v1.RaiseFeatureLevelRequest
-	22, // 14: raftlog.v1.Cluster.ListParked:input_type -> raftlog.v1.ListParkedRequest
-	23, // 15: raftlog.v1.Cluster.ControlExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	0,  // 16: raftlog.v1.Cluster.ExportConsumers:input_type -> raftlog.v1.ExportConsumersRequest
-	3,  // 17: raftlog.v1.Cluster.Bootstrap:output_type -> raftlog.v1.BootstrapResponse
-	5,  // 18: raftlog.v1.Cluster.TransferLeadership:output_type -> raftlog.v1.TransferLeadershipResponse
-	8,  // 19: raftlog.v1.Cluster.ChangeMembership:output_type -> raftlog.v1.ChangeMembershipResponse
-	10, // 20: raftlog.v1.Cluster.TakeSnapshot:output_type -> raftlog.v1.TakeSnapshotResponse
-	12, // 21: raftlog.v1.Cluster.DownloadSnapshot:output_type -> raftlog.v1.DownloadSnapshotResponse
-	14, // 22: raftlog.v1.Cluster.WatchStatus:output_type -> raftlog.v1.WatchStatusResponse
-	16, // 23: raftlog.v1.Cluster.RaiseFeatureLevel:output_type -> raftlog.v1.RaiseFeatureLevelResponse
-	24, // 24: raftlog.v1.Cluster.ListParked:output_type -> raftlog.v1.ListParkedResponse
-	25, // 25: raftlog.v1.Cluster.ControlExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	1,  // 26: raftlog.v1.Cluster.ExportConsumers:output_type -> raftlog.v1.ExportConsumersResponse
-	17, // [17:27] is the sub-list for method output_type
-	7,  // [7:17] is the sub-list for method input_type
+	19, // 0: raftlog.v1.BootstrapRequest.members:type_name -> raftlog.v1.Member
+	20, // 1: raftlog.v1.TransferLeadershipResponse.leader:type_name -> raftlog.v1.Leader
+	9,  // 2: raftlog.v1.ChangeMembershipRequest.changes:type_name -> raftlog.v1.MembershipChange
+	19, // 3: raftlog.v1.MembershipChange.add_learner:type_name -> raftlog.v1.Member
+	21, // 4: raftlog.v1.ChangeMembershipResponse.configuration:type_name -> raftlog.v1.Configuration
+	22, // 5: raftlog.v1.TakeSnapshotResponse.snapshot:type_name -> raftlog.v1.SnapshotManifest
+	23, // 6: raftlog.v1.WatchStatusResponse.status:type_name -> raftlog.v1.NodeStatus
+	4,  // 7: raftlog.v1.Cluster.Bootstrap:input_type -> raftlog.v1.BootstrapRequest
+	6,  // 8: raftlog.v1.Cluster.TransferLeadership:input_type -> raftlog.v1.TransferLeadershipRequest
+	8,  // 9: raftlog.v1.Cluster.ChangeMembership:input_type -> raftlog.v1.ChangeMembershipRequest
+	11, // 10: raftlog.v1.Cluster.TakeSnapshot:input_type -> raftlog.v1.TakeSnapshotRequest
+	13, // 11: raftlog.v1.Cluster.DownloadSnapshot:input_type -> raftlog.v1.DownloadSnapshotRequest
+	15, // 12: raftlog.v1.Cluster.WatchStatus:input_type -> raftlog.v1.WatchStatusRequest
+	17, // 13: raftlog.v1.Cluster.RaiseFeatureLevel:input_type -> raftlog.v1.RaiseFeatureLevelRequest
+	24, // 14: raftlog.v1.Cluster.ListParked:input_type -> raftlog.v1.ListParkedRequest
+	25, // 15: raftlog.v1.Cluster.ControlExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	2,  // 16: raftlog.v1.Cluster.ExportConsumers:input_type -> raftlog.v1.ExportConsumersRequest
+	0,  // 17: raftlog.v1.Cluster.AcceptHistoryLoss:input_type -> raftlog.v1.AcceptHistoryLossRequest
+	5,  // 18: raftlog.v1.Cluster.Bootstrap:output_type -> raftlog.v1.BootstrapResponse
+	7,  // 19: raftlog.v1.Cluster.TransferLeadership:output_type -> raftlog.v1.TransferLeadershipResponse
+	10, // 20: raftlog.v1.Cluster.ChangeMembership:output_type -> raftlog.v1.ChangeMembershipResponse
+	12, // 21: raftlog.v1.Cluster.TakeSnapshot:output_type -> raftlog.v1.TakeSnapshotResponse
+	14, // 22: raftlog.v1.Cluster.DownloadSnapshot:output_type -> raftlog.v1.DownloadSnapshotResponse
+	16, // 23: raftlog.v1.Cluster.WatchStatus:output_type -> raftlog.v1.WatchStatusResponse
+	18, // 24: raftlog.v1.Cluster.RaiseFeatureLevel:output_type -> raftlog.v1.RaiseFeatureLevelResponse
+	26, // 25: raftlog.v1.Cluster.ListParked:output_type -> raftlog.v1.ListParkedResponse
+	27, // 26: raftlog.v1.Cluster.ControlExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	3,  // 27: raftlog.v1.Cluster.ExportConsumers:output_type -> raftlog.v1.ExportConsumersResponse
+	1,  // 28: raftlog.v1.Cluster.AcceptHistoryLoss:output_type -> raftlog.v1.AcceptHistoryLossResponse
+	18, // [18:29] is the sub-list for method output_type
+	7,  // [7:18] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -1168,8 +1297,8 @@ func file_raftlog_v1_cluster_proto_init() {
 	file_raftlog_v1_member_proto_init()
 	file_raftlog_v1_raft_proto_init()
 	file_raftlog_v1_status_proto_init()
-	file_raftlog_v1_cluster_proto_msgTypes[0].OneofWrappers = []any{}
-	file_raftlog_v1_cluster_proto_msgTypes[7].OneofWrappers = []any{
+	file_raftlog_v1_cluster_proto_msgTypes[2].OneofWrappers = []any{}
+	file_raftlog_v1_cluster_proto_msgTypes[9].OneofWrappers = []any{
 		(*MembershipChange_AddLearner)(nil),
 		(*MembershipChange_Promote)(nil),
 		(*MembershipChange_Demote)(nil),
@@ -1181,7 +1310,7 @@ func file_raftlog_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_cluster_proto_rawDesc), len(file_raftlog_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -28,6 +28,7 @@ const (
 	Cluster_ListParked_FullMethodName         = "/raftlog.v1.Cluster/ListParked"
 	Cluster_ControlExecution_FullMethodName   = "/raftlog.v1.Cluster/ControlExecution"
 	Cluster_ExportConsumers_FullMethodName    = "/raftlog.v1.Cluster/ExportConsumers"
+	Cluster_AcceptHistoryLoss_FullMethodName  = "/raftlog.v1.Cluster/AcceptHistoryLoss"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -43,7 +44,7 @@ type ClusterClient interface {
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
 	// Changes the membership of the cluster. Served by any node, which forwards the call to the leader, one hop. Answers once the final
 	// configuration of the change is committed. Idempotent: if the change is already in effect, the call succeeds whatever the expected
-	// version.
+	// version. Once history has moved to the replicators, a removal that may lose it is refused with INVALID_CHANGE, also with force.
 	ChangeMembership(ctx context.Context, in *ChangeMembershipRequest, opts ...grpc.CallOption) (*ChangeMembershipResponse, error)
 	// Takes a snapshot on this node. Answers once a snapshot is on disk that holds everything that the node's replicator had executed when
 	// the call arrived; the newest existing snapshot if it does.
@@ -65,6 +66,10 @@ type ClusterClient interface {
 	ControlExecution(ctx context.Context, in *ControlExecutionRequest, opts ...grpc.CallOption) (*ControlExecutionResponse, error)
 	// Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty.
 	ExportConsumers(ctx context.Context, in *ExportConsumersRequest, opts ...grpc.CallOption) (*ExportConsumersResponse, error)
+	// Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
+	// forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
+	// history or may have it. Answers once the change is on the member's disk.
+	AcceptHistoryLoss(ctx context.Context, in *AcceptHistoryLossRequest, opts ...grpc.CallOption) (*AcceptHistoryLossResponse, error)
 }
 
 type clusterClient struct {
@@ -193,6 +198,16 @@ func (c *clusterClient) ExportConsumers(ctx context.Context, in *ExportConsumers
 	return out, nil
 }
 
+func (c *clusterClient) AcceptHistoryLoss(ctx context.Context, in *AcceptHistoryLossRequest, opts ...grpc.CallOption) (*AcceptHistoryLossResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AcceptHistoryLossResponse)
+	err := c.cc.Invoke(ctx, Cluster_AcceptHistoryLoss_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -206,7 +221,7 @@ type ClusterServer interface {
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)
 	// Changes the membership of the cluster. Served by any node, which forwards the call to the leader, one hop. Answers once the final
 	// configuration of the change is committed. Idempotent: if the change is already in effect, the call succeeds whatever the expected
-	// version.
+	// version. Once history has moved to the replicators, a removal that may lose it is refused with INVALID_CHANGE, also with force.
 	ChangeMembership(context.Context, *ChangeMembershipRequest) (*ChangeMembershipResponse, error)
 	// Takes a snapshot on this node. Answers once a snapshot is on disk that holds everything that the node's replicator had executed when
 	// the call arrived; the newest existing snapshot if it does.
@@ -228,6 +243,10 @@ type ClusterServer interface {
 	ControlExecution(context.Context, *ControlExecutionRequest) (*ControlExecutionResponse, error)
 	// Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty.
 	ExportConsumers(context.Context, *ExportConsumersRequest) (*ExportConsumersResponse, error)
+	// Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
+	// forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
+	// history or may have it. Answers once the change is on the member's disk.
+	AcceptHistoryLoss(context.Context, *AcceptHistoryLossRequest) (*AcceptHistoryLossResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -267,6 +286,9 @@ func (UnimplementedClusterServer) ControlExecution(context.Context, *ControlExec
 }
 func (UnimplementedClusterServer) ExportConsumers(context.Context, *ExportConsumersRequest) (*ExportConsumersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ExportConsumers not implemented")
+}
+func (UnimplementedClusterServer) AcceptHistoryLoss(context.Context, *AcceptHistoryLossRequest) (*AcceptHistoryLossResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AcceptHistoryLoss not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -455,6 +477,24 @@ func _Cluster_ExportConsumers_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_AcceptHistoryLoss_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AcceptHistoryLossRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).AcceptHistoryLoss(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_AcceptHistoryLoss_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).AcceptHistoryLoss(ctx, req.(*AcceptHistoryLossRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -493,6 +533,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ExportConsumers",
 			Handler:    _Cluster_ExportConsumers_Handler,
+		},
+		{
+			MethodName: "AcceptHistoryLoss",
+			Handler:    _Cluster_AcceptHistoryLoss_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -62,7 +62,7 @@ const (
 	ErrorReason_TRANSFER_FAILED ErrorReason = 16
 	// The configuration in force differs from the version that the call expects. Nothing was changed.
 	ErrorReason_CONFIGURATION_CHANGED ErrorReason = 17
-	// The membership change is invalid. Nothing was changed.
+	// The membership change is invalid, or may remove the last copy of the history. Nothing was changed.
 	ErrorReason_INVALID_CHANGE ErrorReason = 18
 	// The member to promote has not caught up with the log. Nothing was changed.
 	ErrorReason_NOT_CAUGHT_UP ErrorReason = 19
@@ -81,7 +81,7 @@ const (
 	ErrorReason_INVALID_QUERY ErrorReason = 25
 	// The result of a query exceeds the maximum length.
 	ErrorReason_RESULT_TOO_LONG ErrorReason = 26
-	// The node's replicator is not connected: query another node.
+	// The node's replicator is not connected, or a read needs a chunk of its history that is damaged: ask another member.
 	ErrorReason_NO_REPLICATOR ErrorReason = 27
 	// The message contradicts itself or the protocol. Nothing was changed.
 	ErrorReason_INVALID_REQUEST ErrorReason = 28
@@ -106,7 +106,8 @@ const (
 	ErrorReason_CONDITION_TOO_OLD ErrorReason = 36
 	// The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended.
 	ErrorReason_IDEMPOTENCY_KEY_REUSED ErrorReason = 37
-	// The command does not apply: the operation is not parked or does not fail, or execution has not stopped. Nothing was changed.
+	// The command does not apply: the operation is not parked or does not fail, execution has not stopped, or history is not known to be
+	// lost. Nothing was changed.
 	ErrorReason_NOT_APPLICABLE ErrorReason = 38
 	// No consumer has this name. Nothing was changed.
 	ErrorReason_NO_SUCH_CONSUMER ErrorReason = 39

@@ -1252,7 +1252,9 @@ type InstallSnapshotRequest struct {
 	//
 	//	*InstallSnapshotRequest_Offer
 	//	*InstallSnapshotRequest_Data
-	Part          isInstallSnapshotRequest_Part `protobuf_oneof:"part"`
+	Part isInstallSnapshotRequest_Part `protobuf_oneof:"part"`
+	// Accompanies the offer of a leader whose history has moved to its replicator.
+	History       *HistoryOffer `protobuf:"bytes,5,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1326,6 +1328,13 @@ func (x *InstallSnapshotRequest) GetData() *SnapshotPart {
 	return nil
 }
 
+func (x *InstallSnapshotRequest) GetHistory() *HistoryOffer {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
 type isInstallSnapshotRequest_Part interface {
 	isInstallSnapshotRequest_Part()
 }
@@ -1342,6 +1351,87 @@ type InstallSnapshotRequest_Data struct {
 func (*InstallSnapshotRequest_Offer) isInstallSnapshotRequest_Part() {}
 
 func (*InstallSnapshotRequest_Data) isInstallSnapshotRequest_Part() {}
+
+// A member with --retain-all copies the operations that a snapshot covers before it installs the snapshot. Its own log does not tell it
+// these facts yet.
+type HistoryOffer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The leader's history begins after this entry, and after this operation.
+	AfterLogIndex uint64 `protobuf:"varint,1,opt,name=after_log_index,json=afterLogIndex,proto3" json:"after_log_index,omitempty"`
+	After         *Place `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	// The members to copy from.
+	Configuration *Configuration `protobuf:"bytes,3,opt,name=configuration,proto3" json:"configuration,omitempty"`
+	// The cluster that this cluster was recovered from, and the last operation that needs no further execution.
+	Parent           *Parent `protobuf:"bytes,4,opt,name=parent,proto3" json:"parent,omitempty"`
+	ExecutedByParent uint64  `protobuf:"varint,5,opt,name=executed_by_parent,json=executedByParent,proto3" json:"executed_by_parent,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *HistoryOffer) Reset() {
+	*x = HistoryOffer{}
+	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryOffer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryOffer) ProtoMessage() {}
+
+func (x *HistoryOffer) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryOffer.ProtoReflect.Descriptor instead.
+func (*HistoryOffer) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *HistoryOffer) GetAfterLogIndex() uint64 {
+	if x != nil {
+		return x.AfterLogIndex
+	}
+	return 0
+}
+
+func (x *HistoryOffer) GetAfter() *Place {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *HistoryOffer) GetConfiguration() *Configuration {
+	if x != nil {
+		return x.Configuration
+	}
+	return nil
+}
+
+func (x *HistoryOffer) GetParent() *Parent {
+	if x != nil {
+		return x.Parent
+	}
+	return nil
+}
+
+func (x *HistoryOffer) GetExecutedByParent() uint64 {
+	if x != nil {
+		return x.ExecutedByParent
+	}
+	return 0
+}
 
 // Identifies a snapshot. Snapshots with equal manifests are equal, so that a receiver can continue with the data that it already has.
 type SnapshotManifest struct {
@@ -1360,7 +1450,7 @@ type SnapshotManifest struct {
 
 func (x *SnapshotManifest) Reset() {
 	*x = SnapshotManifest{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1372,7 +1462,7 @@ func (x *SnapshotManifest) String() string {
 func (*SnapshotManifest) ProtoMessage() {}
 
 func (x *SnapshotManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[17]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1385,7 +1475,7 @@ func (x *SnapshotManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotManifest.ProtoReflect.Descriptor instead.
 func (*SnapshotManifest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SnapshotManifest) GetLastLogIndex() uint64 {
@@ -1439,7 +1529,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1451,7 +1541,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[18]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1464,7 +1554,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SnapshotPart) GetLastLogIndex() uint64 {
@@ -1516,7 +1606,7 @@ type InstallSnapshotResponse struct {
 
 func (x *InstallSnapshotResponse) Reset() {
 	*x = InstallSnapshotResponse{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1618,7 @@ func (x *InstallSnapshotResponse) String() string {
 func (*InstallSnapshotResponse) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[19]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1631,7 @@ func (x *InstallSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *InstallSnapshotResponse) GetHeader() *Header {
@@ -1655,7 +1745,7 @@ type InstallSnapshotResponse_Installed struct {
 
 func (x *InstallSnapshotResponse_Installed) Reset() {
 	*x = InstallSnapshotResponse_Installed{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1667,7 +1757,7 @@ func (x *InstallSnapshotResponse_Installed) String() string {
 func (*InstallSnapshotResponse_Installed) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse_Installed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[20]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1680,7 +1770,7 @@ func (x *InstallSnapshotResponse_Installed) ProtoReflect() protoreflect.Message 
 
 // Deprecated: Use InstallSnapshotResponse_Installed.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse_Installed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19, 0}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type InstallSnapshotResponse_Refused struct {
@@ -1693,7 +1783,7 @@ type InstallSnapshotResponse_Refused struct {
 
 func (x *InstallSnapshotResponse_Refused) Reset() {
 	*x = InstallSnapshotResponse_Refused{}
-	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +1795,7 @@ func (x *InstallSnapshotResponse_Refused) String() string {
 func (*InstallSnapshotResponse_Refused) ProtoMessage() {}
 
 func (x *InstallSnapshotResponse_Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_raft_proto_msgTypes[21]
+	mi := &file_raftlog_v1_raft_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +1808,7 @@ func (x *InstallSnapshotResponse_Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallSnapshotResponse_Refused.ProtoReflect.Descriptor instead.
 func (*InstallSnapshotResponse_Refused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{19, 1}
+	return file_raftlog_v1_raft_proto_rawDescGZIP(), []int{20, 1}
 }
 
 func (x *InstallSnapshotResponse_Refused) GetWhy() string {
@@ -1831,13 +1921,20 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12!\n" +
 	"\fpeer_address\x18\x02 \x01(\tR\vpeerAddress\x12%\n" +
 	"\x0eclient_address\x18\x03 \x01(\tR\rclientAddress\"\x1b\n" +
-	"\x19AnnounceAddressesResponse\"\xc6\x01\n" +
+	"\x19AnnounceAddressesResponse\"\xfa\x01\n" +
 	"\x16InstallSnapshotRequest\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x124\n" +
 	"\x05offer\x18\x03 \x01(\v2\x1c.raftlog.v1.SnapshotManifestH\x00R\x05offer\x12.\n" +
-	"\x04data\x18\x04 \x01(\v2\x18.raftlog.v1.SnapshotPartH\x00R\x04dataB\x06\n" +
-	"\x04part\"\xa0\x01\n" +
+	"\x04data\x18\x04 \x01(\v2\x18.raftlog.v1.SnapshotPartH\x00R\x04data\x122\n" +
+	"\ahistory\x18\x05 \x01(\v2\x18.raftlog.v1.HistoryOfferR\ahistoryB\x06\n" +
+	"\x04part\"\xfa\x01\n" +
+	"\fHistoryOffer\x12&\n" +
+	"\x0fafter_log_index\x18\x01 \x01(\x04R\rafterLogIndex\x12'\n" +
+	"\x05after\x18\x02 \x01(\v2\x11.raftlog.v1.PlaceR\x05after\x12?\n" +
+	"\rconfiguration\x18\x03 \x01(\v2\x19.raftlog.v1.ConfigurationR\rconfiguration\x12*\n" +
+	"\x06parent\x18\x04 \x01(\v2\x12.raftlog.v1.ParentR\x06parent\x12,\n" +
+	"\x12executed_by_parent\x18\x05 \x01(\x04R\x10executedByParent\"\xa0\x01\n" +
 	"\x10SnapshotManifest\x12$\n" +
 	"\x0elast_log_index\x18\x01 \x01(\x04R\flastLogIndex\x12\"\n" +
 	"\rlast_log_term\x18\x02 \x01(\x04R\vlastLogTerm\x12\x1a\n" +
@@ -1887,7 +1984,7 @@ func file_raftlog_v1_raft_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_raft_proto_rawDescData
 }
 
-var file_raftlog_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_raftlog_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_raftlog_v1_raft_proto_goTypes = []any{
 	(*ReadResultsRequest)(nil),                // 0: raftlog.v1.ReadResultsRequest
 	(*ReadResultsResponse)(nil),               // 1: raftlog.v1.ReadResultsResponse
@@ -1906,70 +2003,78 @@ var file_raftlog_v1_raft_proto_goTypes = []any{
 	(*AnnounceAddressesRequest)(nil),          // 14: raftlog.v1.AnnounceAddressesRequest
 	(*AnnounceAddressesResponse)(nil),         // 15: raftlog.v1.AnnounceAddressesResponse
 	(*InstallSnapshotRequest)(nil),            // 16: raftlog.v1.InstallSnapshotRequest
-	(*SnapshotManifest)(nil),                  // 17: raftlog.v1.SnapshotManifest
-	(*SnapshotPart)(nil),                      // 18: raftlog.v1.SnapshotPart
-	(*InstallSnapshotResponse)(nil),           // 19: raftlog.v1.InstallSnapshotResponse
-	(*InstallSnapshotResponse_Installed)(nil), // 20: raftlog.v1.InstallSnapshotResponse.Installed
-	(*InstallSnapshotResponse_Refused)(nil),   // 21: raftlog.v1.InstallSnapshotResponse.Refused
-	(*Header)(nil),                            // 22: raftlog.v1.Header
-	(*StateResults)(nil),                      // 23: raftlog.v1.StateResults
-	(*QueryRequest)(nil),                      // 24: raftlog.v1.QueryRequest
-	(*HistoryQuestion)(nil),                   // 25: raftlog.v1.HistoryQuestion
-	(*Entry)(nil),                             // 26: raftlog.v1.Entry
-	(*Member)(nil),                            // 27: raftlog.v1.Member
-	(*OperationTrace)(nil),                    // 28: raftlog.v1.OperationTrace
-	(*HistoryAnswer)(nil),                     // 29: raftlog.v1.HistoryAnswer
-	(*QueryResponse)(nil),                     // 30: raftlog.v1.QueryResponse
+	(*HistoryOffer)(nil),                      // 17: raftlog.v1.HistoryOffer
+	(*SnapshotManifest)(nil),                  // 18: raftlog.v1.SnapshotManifest
+	(*SnapshotPart)(nil),                      // 19: raftlog.v1.SnapshotPart
+	(*InstallSnapshotResponse)(nil),           // 20: raftlog.v1.InstallSnapshotResponse
+	(*InstallSnapshotResponse_Installed)(nil), // 21: raftlog.v1.InstallSnapshotResponse.Installed
+	(*InstallSnapshotResponse_Refused)(nil),   // 22: raftlog.v1.InstallSnapshotResponse.Refused
+	(*Header)(nil),                            // 23: raftlog.v1.Header
+	(*StateResults)(nil),                      // 24: raftlog.v1.StateResults
+	(*QueryRequest)(nil),                      // 25: raftlog.v1.QueryRequest
+	(*HistoryQuestion)(nil),                   // 26: raftlog.v1.HistoryQuestion
+	(*Entry)(nil),                             // 27: raftlog.v1.Entry
+	(*Member)(nil),                            // 28: raftlog.v1.Member
+	(*OperationTrace)(nil),                    // 29: raftlog.v1.OperationTrace
+	(*Place)(nil),                             // 30: raftlog.v1.Place
+	(*Configuration)(nil),                     // 31: raftlog.v1.Configuration
+	(*Parent)(nil),                            // 32: raftlog.v1.Parent
+	(*HistoryAnswer)(nil),                     // 33: raftlog.v1.HistoryAnswer
+	(*QueryResponse)(nil),                     // 34: raftlog.v1.QueryResponse
 }
 var file_raftlog_v1_raft_proto_depIdxs = []int32{
-	22, // 0: raftlog.v1.ReadResultsRequest.header:type_name -> raftlog.v1.Header
-	23, // 1: raftlog.v1.ReadResultsResponse.state:type_name -> raftlog.v1.StateResults
-	22, // 2: raftlog.v1.ForwardQueryRequest.header:type_name -> raftlog.v1.Header
-	24, // 3: raftlog.v1.ForwardQueryRequest.query:type_name -> raftlog.v1.QueryRequest
-	22, // 4: raftlog.v1.ReadHistoryRequest.header:type_name -> raftlog.v1.Header
-	25, // 5: raftlog.v1.ReadHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	22, // 6: raftlog.v1.RequestVoteRequest.header:type_name -> raftlog.v1.Header
-	22, // 7: raftlog.v1.RequestVoteResponse.header:type_name -> raftlog.v1.Header
-	22, // 8: raftlog.v1.AppendEntriesRequest.header:type_name -> raftlog.v1.Header
-	26, // 9: raftlog.v1.AppendEntriesRequest.entries:type_name -> raftlog.v1.Entry
+	23, // 0: raftlog.v1.ReadResultsRequest.header:type_name -> raftlog.v1.Header
+	24, // 1: raftlog.v1.ReadResultsResponse.state:type_name -> raftlog.v1.StateResults
+	23, // 2: raftlog.v1.ForwardQueryRequest.header:type_name -> raftlog.v1.Header
+	25, // 3: raftlog.v1.ForwardQueryRequest.query:type_name -> raftlog.v1.QueryRequest
+	23, // 4: raftlog.v1.ReadHistoryRequest.header:type_name -> raftlog.v1.Header
+	26, // 5: raftlog.v1.ReadHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	23, // 6: raftlog.v1.RequestVoteRequest.header:type_name -> raftlog.v1.Header
+	23, // 7: raftlog.v1.RequestVoteResponse.header:type_name -> raftlog.v1.Header
+	23, // 8: raftlog.v1.AppendEntriesRequest.header:type_name -> raftlog.v1.Header
+	27, // 9: raftlog.v1.AppendEntriesRequest.entries:type_name -> raftlog.v1.Entry
 	7,  // 10: raftlog.v1.AppendEntriesRequest.read_answers:type_name -> raftlog.v1.ReadAnswer
-	27, // 11: raftlog.v1.AppendEntriesRequest.bootstrap:type_name -> raftlog.v1.Member
-	28, // 12: raftlog.v1.AppendEntriesRequest.traces:type_name -> raftlog.v1.OperationTrace
-	22, // 13: raftlog.v1.AppendEntriesResponse.header:type_name -> raftlog.v1.Header
+	28, // 11: raftlog.v1.AppendEntriesRequest.bootstrap:type_name -> raftlog.v1.Member
+	29, // 12: raftlog.v1.AppendEntriesRequest.traces:type_name -> raftlog.v1.OperationTrace
+	23, // 13: raftlog.v1.AppendEntriesResponse.header:type_name -> raftlog.v1.Header
 	9,  // 14: raftlog.v1.AppendEntriesResponse.conflict:type_name -> raftlog.v1.Conflict
-	22, // 15: raftlog.v1.TimeoutNowRequest.header:type_name -> raftlog.v1.Header
-	22, // 16: raftlog.v1.CompareHashRequest.header:type_name -> raftlog.v1.Header
-	22, // 17: raftlog.v1.CompareHashResponse.header:type_name -> raftlog.v1.Header
-	22, // 18: raftlog.v1.AnnounceAddressesRequest.header:type_name -> raftlog.v1.Header
-	22, // 19: raftlog.v1.InstallSnapshotRequest.header:type_name -> raftlog.v1.Header
-	17, // 20: raftlog.v1.InstallSnapshotRequest.offer:type_name -> raftlog.v1.SnapshotManifest
-	18, // 21: raftlog.v1.InstallSnapshotRequest.data:type_name -> raftlog.v1.SnapshotPart
-	22, // 22: raftlog.v1.InstallSnapshotResponse.header:type_name -> raftlog.v1.Header
-	20, // 23: raftlog.v1.InstallSnapshotResponse.installed:type_name -> raftlog.v1.InstallSnapshotResponse.Installed
-	21, // 24: raftlog.v1.InstallSnapshotResponse.refused:type_name -> raftlog.v1.InstallSnapshotResponse.Refused
-	4,  // 25: raftlog.v1.Raft.RequestVote:input_type -> raftlog.v1.RequestVoteRequest
-	6,  // 26: raftlog.v1.Raft.AppendEntries:input_type -> raftlog.v1.AppendEntriesRequest
-	16, // 27: raftlog.v1.Raft.InstallSnapshot:input_type -> raftlog.v1.InstallSnapshotRequest
-	10, // 28: raftlog.v1.Raft.TimeoutNow:input_type -> raftlog.v1.TimeoutNowRequest
-	12, // 29: raftlog.v1.Raft.CompareHash:input_type -> raftlog.v1.CompareHashRequest
-	14, // 30: raftlog.v1.Raft.AnnounceAddresses:input_type -> raftlog.v1.AnnounceAddressesRequest
-	3,  // 31: raftlog.v1.Raft.ReadHistory:input_type -> raftlog.v1.ReadHistoryRequest
-	0,  // 32: raftlog.v1.Raft.ReadResults:input_type -> raftlog.v1.ReadResultsRequest
-	2,  // 33: raftlog.v1.Raft.ForwardQuery:input_type -> raftlog.v1.ForwardQueryRequest
-	5,  // 34: raftlog.v1.Raft.RequestVote:output_type -> raftlog.v1.RequestVoteResponse
-	8,  // 35: raftlog.v1.Raft.AppendEntries:output_type -> raftlog.v1.AppendEntriesResponse
-	19, // 36: raftlog.v1.Raft.InstallSnapshot:output_type -> raftlog.v1.InstallSnapshotResponse
-	11, // 37: raftlog.v1.Raft.TimeoutNow:output_type -> raftlog.v1.TimeoutNowResponse
-	13, // 38: raftlog.v1.Raft.CompareHash:output_type -> raftlog.v1.CompareHashResponse
-	15, // 39: raftlog.v1.Raft.AnnounceAddresses:output_type -> raftlog.v1.AnnounceAddressesResponse
-	29, // 40: raftlog.v1.Raft.ReadHistory:output_type -> raftlog.v1.HistoryAnswer
-	1,  // 41: raftlog.v1.Raft.ReadResults:output_type -> raftlog.v1.ReadResultsResponse
-	30, // 42: raftlog.v1.Raft.ForwardQuery:output_type -> raftlog.v1.QueryResponse
-	34, // [34:43] is the sub-list for method output_type
-	25, // [25:34] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	23, // 15: raftlog.v1.TimeoutNowRequest.header:type_name -> raftlog.v1.Header
+	23, // 16: raftlog.v1.CompareHashRequest.header:type_name -> raftlog.v1.Header
+	23, // 17: raftlog.v1.CompareHashResponse.header:type_name -> raftlog.v1.Header
+	23, // 18: raftlog.v1.AnnounceAddressesRequest.header:type_name -> raftlog.v1.Header
+	23, // 19: raftlog.v1.InstallSnapshotRequest.header:type_name -> raftlog.v1.Header
+	18, // 20: raftlog.v1.InstallSnapshotRequest.offer:type_name -> raftlog.v1.SnapshotManifest
+	19, // 21: raftlog.v1.InstallSnapshotRequest.data:type_name -> raftlog.v1.SnapshotPart
+	17, // 22: raftlog.v1.InstallSnapshotRequest.history:type_name -> raftlog.v1.HistoryOffer
+	30, // 23: raftlog.v1.HistoryOffer.after:type_name -> raftlog.v1.Place
+	31, // 24: raftlog.v1.HistoryOffer.configuration:type_name -> raftlog.v1.Configuration
+	32, // 25: raftlog.v1.HistoryOffer.parent:type_name -> raftlog.v1.Parent
+	23, // 26: raftlog.v1.InstallSnapshotResponse.header:type_name -> raftlog.v1.Header
+	21, // 27: raftlog.v1.InstallSnapshotResponse.installed:type_name -> raftlog.v1.InstallSnapshotResponse.Installed
+	22, // 28: raftlog.v1.InstallSnapshotResponse.refused:type_name -> raftlog.v1.InstallSnapshotResponse.Refused
+	4,  // 29: raftlog.v1.Raft.RequestVote:input_type -> raftlog.v1.RequestVoteRequest
+	6,  // 30: raftlog.v1.Raft.AppendEntries:input_type -> raftlog.v1.AppendEntriesRequest
+	16, // 31: raftlog.v1.Raft.InstallSnapshot:input_type -> raftlog.v1.InstallSnapshotRequest
+	10, // 32: raftlog.v1.Raft.TimeoutNow:input_type -> raftlog.v1.TimeoutNowRequest
+	12, // 33: raftlog.v1.Raft.CompareHash:input_type -> raftlog.v1.CompareHashRequest
+	14, // 34: raftlog.v1.Raft.AnnounceAddresses:input_type -> raftlog.v1.AnnounceAddressesRequest
+	3,  // 35: raftlog.v1.Raft.ReadHistory:input_type -> raftlog.v1.ReadHistoryRequest
+	0,  // 36: raftlog.v1.Raft.ReadResults:input_type -> raftlog.v1.ReadResultsRequest
+	2,  // 37: raftlog.v1.Raft.ForwardQuery:input_type -> raftlog.v1.ForwardQueryRequest
+	5,  // 38: raftlog.v1.Raft.RequestVote:output_type -> raftlog.v1.RequestVoteResponse
+	8,  // 39: raftlog.v1.Raft.AppendEntries:output_type -> raftlog.v1.AppendEntriesResponse
+	20, // 40: raftlog.v1.Raft.InstallSnapshot:output_type -> raftlog.v1.InstallSnapshotResponse
+	11, // 41: raftlog.v1.Raft.TimeoutNow:output_type -> raftlog.v1.TimeoutNowResponse
+	13, // 42: raftlog.v1.Raft.CompareHash:output_type -> raftlog.v1.CompareHashResponse
+	15, // 43: raftlog.v1.Raft.AnnounceAddresses:output_type -> raftlog.v1.AnnounceAddressesResponse
+	33, // 44: raftlog.v1.Raft.ReadHistory:output_type -> raftlog.v1.HistoryAnswer
+	1,  // 45: raftlog.v1.Raft.ReadResults:output_type -> raftlog.v1.ReadResultsResponse
+	34, // 46: raftlog.v1.Raft.ForwardQuery:output_type -> raftlog.v1.QueryResponse
+	38, // [38:47] is the sub-list for method output_type
+	29, // [29:38] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_raft_proto_init() }
@@ -1988,7 +2093,7 @@ func file_raftlog_v1_raft_proto_init() {
 		(*InstallSnapshotRequest_Offer)(nil),
 		(*InstallSnapshotRequest_Data)(nil),
 	}
-	file_raftlog_v1_raft_proto_msgTypes[19].OneofWrappers = []any{
+	file_raftlog_v1_raft_proto_msgTypes[20].OneofWrappers = []any{
 		(*InstallSnapshotResponse_GoOnAt)(nil),
 		(*InstallSnapshotResponse_Received)(nil),
 		(*InstallSnapshotResponse_Installed_)(nil),
@@ -2000,7 +2105,7 @@ func file_raftlog_v1_raft_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_raft_proto_rawDesc), len(file_raftlog_v1_raft_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

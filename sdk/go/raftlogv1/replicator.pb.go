@@ -278,6 +278,7 @@ type HistoryQuestion struct {
 	//	*HistoryQuestion_OperationsBytes
 	//	*HistoryQuestion_Count
 	//	*HistoryQuestion_SinceMicros
+	//	*HistoryQuestion_Copy
 	Wanted        isHistoryQuestion_Wanted `protobuf_oneof:"wanted"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -386,6 +387,15 @@ func (x *HistoryQuestion) GetSinceMicros() uint64 {
 	return 0
 }
 
+func (x *HistoryQuestion) GetCopy() bool {
+	if x != nil {
+		if x, ok := x.Wanted.(*HistoryQuestion_Copy); ok {
+			return x.Copy
+		}
+	}
+	return false
+}
+
 type isHistoryQuestion_Selection interface {
 	isHistoryQuestion_Selection()
 }
@@ -422,11 +432,18 @@ type HistoryQuestion_SinceMicros struct {
 	SinceMicros uint64 `protobuf:"varint,7,opt,name=since_micros,json=sinceMicros,proto3,oneof"`
 }
 
+type HistoryQuestion_Copy struct {
+	// All operations, also those with reserved subjects, as HistoryPart.copied: about 1 MiB at most. The selection does not matter.
+	Copy bool `protobuf:"varint,8,opt,name=copy,proto3,oneof"`
+}
+
 func (*HistoryQuestion_OperationsBytes) isHistoryQuestion_Wanted() {}
 
 func (*HistoryQuestion_Count) isHistoryQuestion_Wanted() {}
 
 func (*HistoryQuestion_SinceMicros) isHistoryQuestion_Wanted() {}
+
+func (*HistoryQuestion_Copy) isHistoryQuestion_Wanted() {}
 
 type HistoryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -518,8 +535,10 @@ type HistoryPart struct {
 	// The answer covers the range up to here.
 	ThroughIndex uint64 `protobuf:"varint,1,opt,name=through_index,json=throughIndex,proto3" json:"through_index,omitempty"`
 	// Each is a LoggedOperation, which nodes need not decode.
-	Operations    [][]byte `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
-	Count         uint64   `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	Operations [][]byte `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
+	Count      uint64   `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// The answer to HistoryQuestion.copy: consecutive operations from from_index on.
+	Copied        []*ReplicatedOperation `protobuf:"bytes,4,rep,name=copied,proto3" json:"copied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -573,6 +592,13 @@ func (x *HistoryPart) GetCount() uint64 {
 		return x.Count
 	}
 	return 0
+}
+
+func (x *HistoryPart) GetCopied() []*ReplicatedOperation {
+	if x != nil {
+		return x.Copied
+	}
+	return nil
 }
 
 type ReadOwnHistoryRequest struct {
@@ -1514,6 +1540,7 @@ type ReplicateLogRequest struct {
 	//	*ReplicateLogRequest_PackedFeed
 	//	*ReplicateLogRequest_Consumers
 	//	*ReplicateLogRequest_OutputsWanted
+	//	*ReplicateLogRequest_SealHistory
 	Message       isReplicateLogRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1682,6 +1709,15 @@ func (x *ReplicateLogRequest) GetOutputsWanted() *OutputsWanted {
 	return nil
 }
 
+func (x *ReplicateLogRequest) GetSealHistory() *SealHistory {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogRequest_SealHistory); ok {
+			return x.SealHistory
+		}
+	}
+	return nil
+}
+
 type isReplicateLogRequest_Message interface {
 	isReplicateLogRequest_Message()
 }
@@ -1742,6 +1778,10 @@ type ReplicateLogRequest_OutputsWanted struct {
 	OutputsWanted *OutputsWanted `protobuf:"bytes,22,opt,name=outputs_wanted,json=outputsWanted,proto3,oneof"`
 }
 
+type ReplicateLogRequest_SealHistory struct {
+	SealHistory *SealHistory `protobuf:"bytes,23,opt,name=seal_history,json=sealHistory,proto3,oneof"`
+}
+
 func (*ReplicateLogRequest_Hello) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_Start) isReplicateLogRequest_Message() {}
@@ -1769,6 +1809,8 @@ func (*ReplicateLogRequest_PackedFeed) isReplicateLogRequest_Message() {}
 func (*ReplicateLogRequest_Consumers) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_OutputsWanted) isReplicateLogRequest_Message() {}
+
+func (*ReplicateLogRequest_SealHistory) isReplicateLogRequest_Message() {}
 
 // The first message of the stream.
 type NodeHello struct {
@@ -1920,6 +1962,7 @@ type Start struct {
 	//	*Start_CutTo
 	//	*Start_WaitUntil
 	//	*Start_Restore
+	//	*Start_BeginAfter
 	Action isStart_Action `protobuf_oneof:"action"`
 	// The lower of the node's commit index and the last operation on its disk, at this moment.
 	CommitIndex uint64 `protobuf:"varint,4,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
@@ -2005,6 +2048,15 @@ func (x *Start) GetRestore() *Snapshot {
 	return nil
 }
 
+func (x *Start) GetBeginAfter() *Place {
+	if x != nil {
+		if x, ok := x.Action.(*Start_BeginAfter); ok {
+			return x.BeginAfter
+		}
+	}
+	return nil
+}
+
 func (x *Start) GetCommitIndex() uint64 {
 	if x != nil {
 		return x.CommitIndex
@@ -2051,6 +2103,11 @@ type Start_Restore struct {
 	Restore *Snapshot `protobuf:"bytes,5,opt,name=restore,proto3,oneof"`
 }
 
+type Start_BeginAfter struct {
+	// The replicator has no operation, and the history of its member begins after this position. Only sent after SealHistory.
+	BeginAfter *Place `protobuf:"bytes,8,opt,name=begin_after,json=beginAfter,proto3,oneof"`
+}
+
 func (*Start_ResumeFrom) isStart_Action() {}
 
 func (*Start_CutTo) isStart_Action() {}
@@ -2058,6 +2115,8 @@ func (*Start_CutTo) isStart_Action() {}
 func (*Start_WaitUntil) isStart_Action() {}
 
 func (*Start_Restore) isStart_Action() {}
+
+func (*Start_BeginAfter) isStart_Action() {}
 
 type Feed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3681,8 +3740,10 @@ type Position struct {
 	ExecutesAll bool `protobuf:"varint,12,opt,name=executes_all,json=executesAll,proto3" json:"executes_all,omitempty"`
 	// The replicator keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it.
 	AwaitsSnapshot bool `protobuf:"varint,13,opt,name=awaits_snapshot,json=awaitsSnapshot,proto3" json:"awaits_snapshot,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// It has promised to keep all operations. The promise holds without retain_all, until SealHistory says that the node has none either.
+	HasPromised   bool `protobuf:"varint,14,opt,name=has_promised,json=hasPromised,proto3" json:"has_promised,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Position) Reset() {
@@ -3806,6 +3867,13 @@ func (x *Position) GetAwaitsSnapshot() bool {
 	return false
 }
 
+func (x *Position) GetHasPromised() bool {
+	if x != nil {
+		return x.HasPromised
+	}
+	return false
+}
+
 type Progress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LastIndex     uint64                 `protobuf:"varint,1,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
@@ -3827,7 +3895,9 @@ type Progress struct {
 	// Clients watch this replicator. Unless the load is high, the node reports commits without delay.
 	Watched bool `protobuf:"varint,10,opt,name=watched,proto3" json:"watched,omitempty"`
 	// The number of the state machine's newest output; 0 if it has none, or is not connected.
-	LastOutput    uint64 `protobuf:"varint,11,opt,name=last_output,json=lastOutput,proto3" json:"last_output,omitempty"`
+	LastOutput uint64 `protobuf:"varint,11,opt,name=last_output,json=lastOutput,proto3" json:"last_output,omitempty"`
+	// Present once the replicator's promise to keep all operations is on its disk.
+	History       *KeptHistory `protobuf:"bytes,12,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3939,6 +4009,59 @@ func (x *Progress) GetLastOutput() uint64 {
 	return 0
 }
 
+func (x *Progress) GetHistory() *KeptHistory {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+// Feature level 5 is committed, so a replicator with --retain-all stores its history in chunks. Sent once on each stream.
+type SealHistory struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node has --retain-all.
+	RetainAll     bool `protobuf:"varint,1,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SealHistory) Reset() {
+	*x = SealHistory{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SealHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SealHistory) ProtoMessage() {}
+
+func (x *SealHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SealHistory.ProtoReflect.Descriptor instead.
+func (*SealHistory) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *SealHistory) GetRetainAll() bool {
+	if x != nil {
+		return x.RetainAll
+	}
+	return false
+}
+
 type ReadIndexRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3948,7 +4071,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3960,7 +4083,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3973,7 +4096,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReadIndexRequest) GetId() uint64 {
@@ -4001,7 +4124,7 @@ type QueryAnswer struct {
 
 func (x *QueryAnswer) Reset() {
 	*x = QueryAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4013,7 +4136,7 @@ func (x *QueryAnswer) String() string {
 func (*QueryAnswer) ProtoMessage() {}
 
 func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4026,7 +4149,7 @@ func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryAnswer.ProtoReflect.Descriptor instead.
 func (*QueryAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *QueryAnswer) GetId() uint64 {
@@ -4075,7 +4198,7 @@ type QueryRefused struct {
 
 func (x *QueryRefused) Reset() {
 	*x = QueryRefused{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4087,7 +4210,7 @@ func (x *QueryRefused) String() string {
 func (*QueryRefused) ProtoMessage() {}
 
 func (x *QueryRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4100,7 +4223,7 @@ func (x *QueryRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRefused.ProtoReflect.Descriptor instead.
 func (*QueryRefused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *QueryRefused) GetWhy() QueryRefusal {
@@ -4122,7 +4245,7 @@ var File_raftlog_v1_replicator_proto protoreflect.FileDescriptor
 const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\n" +
 	"\x1braftlog/v1/replicator.proto\x12\n" +
-	"raftlog.v1\x1a\x1araftlog/v1/consumers.proto\x1a\x19raftlog/v1/executor.proto\x1a\x1eraftlog/v1/operation_log.proto\x1a\x1braftlog/v1/operations.proto\x1a\x16raftlog/v1/trace.proto\"n\n" +
+	"raftlog.v1\x1a\x1araftlog/v1/consumers.proto\x1a\x19raftlog/v1/executor.proto\x1a\x1eraftlog/v1/operation_log.proto\x1a\x1braftlog/v1/operations.proto\x1a\x17raftlog/v1/status.proto\x1a\x16raftlog/v1/trace.proto\"n\n" +
 	"\x15ReadOwnResultsRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x12\x1d\n" +
 	"\n" +
@@ -4135,7 +4258,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\aresults\x18\x04 \x03(\v2\x18.raftlog.v1.ResultHashesR\aresults\"Y\n" +
 	"\x0eHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x127\n" +
-	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\x9e\x02\n" +
+	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xb4\x02\n" +
 	"\x0fHistoryQuestion\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
@@ -4144,20 +4267,22 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\asubject\x18\x04 \x01(\tH\x00R\asubject\x12+\n" +
 	"\x10operations_bytes\x18\x05 \x01(\rH\x01R\x0foperationsBytes\x12\x16\n" +
 	"\x05count\x18\x06 \x01(\bH\x01R\x05count\x12#\n" +
-	"\fsince_micros\x18\a \x01(\x04H\x01R\vsinceMicrosB\v\n" +
+	"\fsince_micros\x18\a \x01(\x04H\x01R\vsinceMicros\x12\x14\n" +
+	"\x04copy\x18\b \x01(\bH\x01R\x04copyB\v\n" +
 	"\tselectionB\b\n" +
 	"\x06wanted\"l\n" +
 	"\rHistoryAnswer\x12-\n" +
 	"\x04part\x18\x01 \x01(\v2\x17.raftlog.v1.HistoryPartH\x00R\x04part\x12!\n" +
 	"\vfirst_index\x18\x02 \x01(\x04H\x00R\n" +
 	"firstIndexB\t\n" +
-	"\aoutcome\"h\n" +
+	"\aoutcome\"\xa1\x01\n" +
 	"\vHistoryPart\x12#\n" +
 	"\rthrough_index\x18\x01 \x01(\x04R\fthroughIndex\x12\x1e\n" +
 	"\n" +
 	"operations\x18\x02 \x03(\fR\n" +
 	"operations\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x04R\x05count\"m\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\x127\n" +
+	"\x06copied\x18\x04 \x03(\v2\x1f.raftlog.v1.ReplicatedOperationR\x06copied\"m\n" +
 	"\x15ReadOwnHistoryRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x127\n" +
 	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"Z\n" +
@@ -4224,7 +4349,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\flast_indexes\x18\x01 \x03(\x04R\vlastIndexes\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12)\n" +
-	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\"\xb0\x06\n" +
+	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\"\xee\x06\n" +
 	"\x13ReplicateLogRequest\x12-\n" +
 	"\x05hello\x18\x01 \x01(\v2\x15.raftlog.v1.NodeHelloH\x00R\x05hello\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.raftlog.v1.StartH\x00R\x05start\x12&\n" +
@@ -4242,7 +4367,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\vpacked_feed\x18\f \x01(\v2\x16.raftlog.v1.PackedFeedH\x00R\n" +
 	"packedFeed\x12<\n" +
 	"\tconsumers\x18\x14 \x01(\v2\x1c.raftlog.v1.ConsumersControlH\x00R\tconsumers\x12B\n" +
-	"\x0eoutputs_wanted\x18\x16 \x01(\v2\x19.raftlog.v1.OutputsWantedH\x00R\routputsWantedB\t\n" +
+	"\x0eoutputs_wanted\x18\x16 \x01(\v2\x19.raftlog.v1.OutputsWantedH\x00R\routputsWanted\x12<\n" +
+	"\fseal_history\x18\x17 \x01(\v2\x17.raftlog.v1.SealHistoryH\x00R\vsealHistoryB\t\n" +
 	"\amessage\"\xb2\x01\n" +
 	"\tNodeHello\x12\x1d\n" +
 	"\n" +
@@ -4255,14 +4381,16 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12!\n" +
-	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\"\x97\x02\n" +
+	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\"\xcd\x02\n" +
 	"\x05Start\x12!\n" +
 	"\vresume_from\x18\x01 \x01(\x04H\x00R\n" +
 	"resumeFrom\x12\x17\n" +
 	"\x06cut_to\x18\x02 \x01(\x04H\x00R\x05cutTo\x12\x1f\n" +
 	"\n" +
 	"wait_until\x18\x03 \x01(\x04H\x00R\twaitUntil\x120\n" +
-	"\arestore\x18\x05 \x01(\v2\x14.raftlog.v1.SnapshotH\x00R\arestore\x12!\n" +
+	"\arestore\x18\x05 \x01(\v2\x14.raftlog.v1.SnapshotH\x00R\arestore\x124\n" +
+	"\vbegin_after\x18\b \x01(\v2\x11.raftlog.v1.PlaceH\x00R\n" +
+	"beginAfter\x12!\n" +
 	"\fcommit_index\x18\x04 \x01(\x04R\vcommitIndex\x12'\n" +
 	"\x0fattributes_from\x18\x06 \x01(\x04R\x0eattributesFrom\x12)\n" +
 	"\x10snapshot_follows\x18\a \x01(\bR\x0fsnapshotFollowsB\b\n" +
@@ -4377,7 +4505,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12!\n" +
 	"\frunning_hash\x18\x03 \x01(\x06R\vrunningHash\x12'\n" +
-	"\x0fattributes_hash\x18\x04 \x01(\x06R\x0eattributesHash\"\xde\x03\n" +
+	"\x0fattributes_hash\x18\x04 \x01(\x06R\x0eattributesHash\"\x81\x04\n" +
 	"\bPosition\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
@@ -4397,7 +4525,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\n" +
 	"retain_all\x18\v \x01(\bR\tretainAll\x12!\n" +
 	"\fexecutes_all\x18\f \x01(\bR\vexecutesAll\x12'\n" +
-	"\x0fawaits_snapshot\x18\r \x01(\bR\x0eawaitsSnapshot\"\x94\x03\n" +
+	"\x0fawaits_snapshot\x18\r \x01(\bR\x0eawaitsSnapshot\x12!\n" +
+	"\fhas_promised\x18\x0e \x01(\bR\vhasPromised\"\xc7\x03\n" +
 	"\bProgress\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12!\n" +
@@ -4413,7 +4542,11 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\awatched\x18\n" +
 	" \x01(\bR\awatched\x12\x1f\n" +
 	"\vlast_output\x18\v \x01(\x04R\n" +
-	"lastOutput\"\"\n" +
+	"lastOutput\x121\n" +
+	"\ahistory\x18\f \x01(\v2\x17.raftlog.v1.KeptHistoryR\ahistory\",\n" +
+	"\vSealHistory\x12\x1d\n" +
+	"\n" +
+	"retain_all\x18\x01 \x01(\bR\tretainAll\"\"\n" +
 	"\x10ReadIndexRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x93\x01\n" +
 	"\vQueryAnswer\x12\x0e\n" +
@@ -4456,7 +4589,7 @@ func file_raftlog_v1_replicator_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(QueryRefusal)(0),                // 0: raftlog.v1.QueryRefusal
 	(*ReadOwnResultsRequest)(nil),    // 1: raftlog.v1.ReadOwnResultsRequest
@@ -4502,133 +4635,139 @@ var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(*Place)(nil),                    // 41: raftlog.v1.Place
 	(*Position)(nil),                 // 42: raftlog.v1.Position
 	(*Progress)(nil),                 // 43: raftlog.v1.Progress
-	(*ReadIndexRequest)(nil),         // 44: raftlog.v1.ReadIndexRequest
-	(*QueryAnswer)(nil),              // 45: raftlog.v1.QueryAnswer
-	(*QueryRefused)(nil),             // 46: raftlog.v1.QueryRefused
-	nil,                              // 47: raftlog.v1.HashOperationsResponse.HashesEntry
-	(*ResultHashes)(nil),             // 48: raftlog.v1.ResultHashes
-	(*ConsumerFilter)(nil),           // 49: raftlog.v1.ConsumerFilter
-	(*DeclareConsumerRequest)(nil),   // 50: raftlog.v1.DeclareConsumerRequest
-	(*GetConsumerRequest)(nil),       // 51: raftlog.v1.GetConsumerRequest
-	(*ListConsumersRequest)(nil),     // 52: raftlog.v1.ListConsumersRequest
-	(*DeleteConsumerRequest)(nil),    // 53: raftlog.v1.DeleteConsumerRequest
-	(*PullRequest)(nil),              // 54: raftlog.v1.PullRequest
-	(*AcknowledgeRequest)(nil),       // 55: raftlog.v1.AcknowledgeRequest
-	(*ListQueuesRequest)(nil),        // 56: raftlog.v1.ListQueuesRequest
-	(*RetryQueuesRequest)(nil),       // 57: raftlog.v1.RetryQueuesRequest
-	(*DropOperationsRequest)(nil),    // 58: raftlog.v1.DropOperationsRequest
-	(*ResetConsumerRequest)(nil),     // 59: raftlog.v1.ResetConsumerRequest
-	(*DeclareConsumerResponse)(nil),  // 60: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerResponse)(nil),      // 61: raftlog.v1.GetConsumerResponse
-	(*ListConsumersResponse)(nil),    // 62: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerResponse)(nil),   // 63: raftlog.v1.DeleteConsumerResponse
-	(*PullResponse)(nil),             // 64: raftlog.v1.PullResponse
-	(*AcknowledgeResponse)(nil),      // 65: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesResponse)(nil),       // 66: raftlog.v1.ListQueuesResponse
-	(*RetryQueuesResponse)(nil),      // 67: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsResponse)(nil),   // 68: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerResponse)(nil),    // 69: raftlog.v1.ResetConsumerResponse
-	(*Condition)(nil),                // 70: raftlog.v1.Condition
-	(*OperationTrace)(nil),           // 71: raftlog.v1.OperationTrace
-	(*ExecutorStatus)(nil),           // 72: raftlog.v1.ExecutorStatus
-	(ExecutionOutcome)(0),            // 73: raftlog.v1.ExecutionOutcome
-	(*ListParkedRequest)(nil),        // 74: raftlog.v1.ListParkedRequest
-	(*ControlExecutionRequest)(nil),  // 75: raftlog.v1.ControlExecutionRequest
-	(*ListParkedResponse)(nil),       // 76: raftlog.v1.ListParkedResponse
-	(*ControlExecutionResponse)(nil), // 77: raftlog.v1.ControlExecutionResponse
+	(*SealHistory)(nil),              // 44: raftlog.v1.SealHistory
+	(*ReadIndexRequest)(nil),         // 45: raftlog.v1.ReadIndexRequest
+	(*QueryAnswer)(nil),              // 46: raftlog.v1.QueryAnswer
+	(*QueryRefused)(nil),             // 47: raftlog.v1.QueryRefused
+	nil,                              // 48: raftlog.v1.HashOperationsResponse.HashesEntry
+	(*ResultHashes)(nil),             // 49: raftlog.v1.ResultHashes
+	(*ConsumerFilter)(nil),           // 50: raftlog.v1.ConsumerFilter
+	(*DeclareConsumerRequest)(nil),   // 51: raftlog.v1.DeclareConsumerRequest
+	(*GetConsumerRequest)(nil),       // 52: raftlog.v1.GetConsumerRequest
+	(*ListConsumersRequest)(nil),     // 53: raftlog.v1.ListConsumersRequest
+	(*DeleteConsumerRequest)(nil),    // 54: raftlog.v1.DeleteConsumerRequest
+	(*PullRequest)(nil),              // 55: raftlog.v1.PullRequest
+	(*AcknowledgeRequest)(nil),       // 56: raftlog.v1.AcknowledgeRequest
+	(*ListQueuesRequest)(nil),        // 57: raftlog.v1.ListQueuesRequest
+	(*RetryQueuesRequest)(nil),       // 58: raftlog.v1.RetryQueuesRequest
+	(*DropOperationsRequest)(nil),    // 59: raftlog.v1.DropOperationsRequest
+	(*ResetConsumerRequest)(nil),     // 60: raftlog.v1.ResetConsumerRequest
+	(*DeclareConsumerResponse)(nil),  // 61: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerResponse)(nil),      // 62: raftlog.v1.GetConsumerResponse
+	(*ListConsumersResponse)(nil),    // 63: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerResponse)(nil),   // 64: raftlog.v1.DeleteConsumerResponse
+	(*PullResponse)(nil),             // 65: raftlog.v1.PullResponse
+	(*AcknowledgeResponse)(nil),      // 66: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesResponse)(nil),       // 67: raftlog.v1.ListQueuesResponse
+	(*RetryQueuesResponse)(nil),      // 68: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsResponse)(nil),   // 69: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerResponse)(nil),    // 70: raftlog.v1.ResetConsumerResponse
+	(*Condition)(nil),                // 71: raftlog.v1.Condition
+	(*OperationTrace)(nil),           // 72: raftlog.v1.OperationTrace
+	(*ExecutorStatus)(nil),           // 73: raftlog.v1.ExecutorStatus
+	(ExecutionOutcome)(0),            // 74: raftlog.v1.ExecutionOutcome
+	(*KeptHistory)(nil),              // 75: raftlog.v1.KeptHistory
+	(*ListParkedRequest)(nil),        // 76: raftlog.v1.ListParkedRequest
+	(*ControlExecutionRequest)(nil),  // 77: raftlog.v1.ControlExecutionRequest
+	(*ListParkedResponse)(nil),       // 78: raftlog.v1.ListParkedResponse
+	(*ControlExecutionResponse)(nil), // 79: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_replicator_proto_depIdxs = []int32{
-	48, // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
+	49, // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
 	4,  // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	49, // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
+	50, // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
 	6,  // 3: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
-	4,  // 4: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	5,  // 5: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
-	11, // 6: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
-	50, // 7: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
-	51, // 8: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
-	52, // 9: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
-	53, // 10: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
-	54, // 11: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
-	55, // 12: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
-	56, // 13: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
-	57, // 14: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
-	58, // 15: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
-	59, // 16: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
-	60, // 17: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
-	61, // 18: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
-	62, // 19: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
-	63, // 20: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
-	64, // 21: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
-	65, // 22: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
-	66, // 23: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
-	67, // 24: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
-	68, // 25: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
-	69, // 26: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
-	47, // 27: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
-	70, // 28: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
-	18, // 29: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
-	20, // 30: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
-	21, // 31: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
-	28, // 32: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
-	24, // 33: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
-	26, // 34: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
-	27, // 35: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
-	29, // 36: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
-	30, // 37: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
-	31, // 38: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
-	32, // 39: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
-	22, // 40: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
-	34, // 41: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
-	36, // 42: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
-	19, // 43: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	25, // 44: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	23, // 45: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
-	71, // 46: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
-	71, // 47: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	41, // 48: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	25, // 49: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	42, // 50: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	43, // 51: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	44, // 52: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	26, // 53: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	45, // 54: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	39, // 55: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	72, // 56: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	33, // 57: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
-	35, // 58: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
-	3,  // 59: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	37, // 60: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
-	40, // 61: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	73, // 62: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	41, // 63: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
-	41, // 64: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	41, // 65: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	46, // 66: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	0,  // 67: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	17, // 68: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	13, // 69: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	15, // 70: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	74, // 71: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	75, // 72: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	10, // 73: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	7,  // 74: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	8,  // 75: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	1,  // 76: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
-	38, // 77: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	14, // 78: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	16, // 79: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	76, // 80: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	77, // 81: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	12, // 82: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	5,  // 83: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	9,  // 84: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	2,  // 85: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
-	77, // [77:86] is the sub-list for method output_type
-	68, // [68:77] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	23, // 4: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.ReplicatedOperation
+	4,  // 5: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	5,  // 6: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
+	11, // 7: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
+	51, // 8: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
+	52, // 9: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
+	53, // 10: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
+	54, // 11: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
+	55, // 12: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
+	56, // 13: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
+	57, // 14: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
+	58, // 15: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
+	59, // 16: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
+	60, // 17: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
+	61, // 18: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
+	62, // 19: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
+	63, // 20: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
+	64, // 21: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
+	65, // 22: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
+	66, // 23: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
+	67, // 24: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
+	68, // 25: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
+	69, // 26: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
+	70, // 27: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
+	48, // 28: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
+	71, // 29: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
+	18, // 30: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
+	20, // 31: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
+	21, // 32: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
+	28, // 33: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
+	24, // 34: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
+	26, // 35: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
+	27, // 36: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
+	29, // 37: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
+	30, // 38: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
+	31, // 39: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
+	32, // 40: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
+	22, // 41: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
+	34, // 42: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
+	36, // 43: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
+	44, // 44: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
+	19, // 45: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
+	25, // 46: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	41, // 47: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
+	23, // 48: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
+	72, // 49: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
+	72, // 50: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	41, // 51: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	25, // 52: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	42, // 53: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	43, // 54: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	45, // 55: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	26, // 56: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	46, // 57: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	39, // 58: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	73, // 59: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	33, // 60: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
+	35, // 61: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	3,  // 62: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
+	37, // 63: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
+	40, // 64: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	74, // 65: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	41, // 66: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
+	41, // 67: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	41, // 68: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	75, // 69: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
+	47, // 70: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	0,  // 71: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	17, // 72: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	13, // 73: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	15, // 74: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	76, // 75: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	77, // 76: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	10, // 77: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	7,  // 78: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	8,  // 79: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	1,  // 80: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	38, // 81: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	14, // 82: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	16, // 83: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	78, // 84: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	79, // 85: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	12, // 86: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	5,  // 87: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	9,  // 88: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	2,  // 89: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	81, // [81:90] is the sub-list for method output_type
+	72, // [72:81] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }
@@ -4640,6 +4779,7 @@ func file_raftlog_v1_replicator_proto_init() {
 	file_raftlog_v1_executor_proto_init()
 	file_raftlog_v1_operation_log_proto_init()
 	file_raftlog_v1_operations_proto_init()
+	file_raftlog_v1_status_proto_init()
 	file_raftlog_v1_trace_proto_init()
 	file_raftlog_v1_replicator_proto_msgTypes[3].OneofWrappers = []any{
 		(*HistoryQuestion_Filter)(nil),
@@ -4647,6 +4787,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*HistoryQuestion_OperationsBytes)(nil),
 		(*HistoryQuestion_Count)(nil),
 		(*HistoryQuestion_SinceMicros)(nil),
+		(*HistoryQuestion_Copy)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[4].OneofWrappers = []any{
 		(*HistoryAnswer_Part)(nil),
@@ -4691,12 +4832,14 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogRequest_PackedFeed)(nil),
 		(*ReplicateLogRequest_Consumers)(nil),
 		(*ReplicateLogRequest_OutputsWanted)(nil),
+		(*ReplicateLogRequest_SealHistory)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[19].OneofWrappers = []any{
 		(*Start_ResumeFrom)(nil),
 		(*Start_CutTo)(nil),
 		(*Start_WaitUntil)(nil),
 		(*Start_Restore)(nil),
+		(*Start_BeginAfter)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[31].OneofWrappers = []any{}
 	file_raftlog_v1_replicator_proto_msgTypes[33].OneofWrappers = []any{
@@ -4728,7 +4871,7 @@ func file_raftlog_v1_replicator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_replicator_proto_rawDesc), len(file_raftlog_v1_replicator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   47,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

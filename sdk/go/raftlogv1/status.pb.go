@@ -82,6 +82,78 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{0}
 }
 
+// Whether a member has every operation from NodeStatus.first_index on.
+type HistoryState int32
+
+const (
+	HistoryState_HISTORY_STATE_UNSPECIFIED HistoryState = 0
+	// The node's own log has them all.
+	HistoryState_HISTORY_STATE_IN_LOG HistoryState = 1
+	// The replicator has those that the node has given up.
+	HistoryState_HISTORY_STATE_IN_REPLICATOR HistoryState = 2
+	// The node relies on its replicator, which does not report now.
+	HistoryState_HISTORY_STATE_UNKNOWN HistoryState = 3
+	// The replicator lacks operations, and gets them from other members.
+	HistoryState_HISTORY_STATE_COPYING HistoryState = 4
+	// The replicator lacks operations, and no other member sends the next one.
+	HistoryState_HISTORY_STATE_COPY_STALLED HistoryState = 5
+	// The replicator lacks operations that a copy cannot add, or does not keep all operations.
+	HistoryState_HISTORY_STATE_LACKING HistoryState = 6
+	// A chunk of the replicator is damaged or missing.
+	HistoryState_HISTORY_STATE_DAMAGED HistoryState = 7
+)
+
+// Enum value maps for HistoryState.
+var (
+	HistoryState_name = map[int32]string{
+		0: "HISTORY_STATE_UNSPECIFIED",
+		1: "HISTORY_STATE_IN_LOG",
+		2: "HISTORY_STATE_IN_REPLICATOR",
+		3: "HISTORY_STATE_UNKNOWN",
+		4: "HISTORY_STATE_COPYING",
+		5: "HISTORY_STATE_COPY_STALLED",
+		6: "HISTORY_STATE_LACKING",
+		7: "HISTORY_STATE_DAMAGED",
+	}
+	HistoryState_value = map[string]int32{
+		"HISTORY_STATE_UNSPECIFIED":   0,
+		"HISTORY_STATE_IN_LOG":        1,
+		"HISTORY_STATE_IN_REPLICATOR": 2,
+		"HISTORY_STATE_UNKNOWN":       3,
+		"HISTORY_STATE_COPYING":       4,
+		"HISTORY_STATE_COPY_STALLED":  5,
+		"HISTORY_STATE_LACKING":       6,
+		"HISTORY_STATE_DAMAGED":       7,
+	}
+)
+
+func (x HistoryState) Enum() *HistoryState {
+	p := new(HistoryState)
+	*p = x
+	return p
+}
+
+func (x HistoryState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HistoryState) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftlog_v1_status_proto_enumTypes[1].Descriptor()
+}
+
+func (HistoryState) Type() protoreflect.EnumType {
+	return &file_raftlog_v1_status_proto_enumTypes[1]
+}
+
+func (x HistoryState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HistoryState.Descriptor instead.
+func (HistoryState) EnumDescriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+}
+
 type NotReadyKind int32
 
 const (
@@ -91,7 +163,8 @@ const (
 	NotReadyKind_NOT_READY_KIND_UNFORMED NotReadyKind = 2
 	// The node was removed from its cluster.
 	NotReadyKind_NOT_READY_KIND_REMOVED NotReadyKind = 3
-	// The node waits for entries or a snapshot from the leader, for example because the end of its log was corrupt.
+	// The node waits for entries or a snapshot from the leader, for example because the end of its log was corrupt. Or the member
+	// copies or lacks history.
 	NotReadyKind_NOT_READY_KIND_RECOVERING NotReadyKind = 4
 	// The configuration that the node has applied does not list it.
 	NotReadyKind_NOT_READY_KIND_NOT_IN_CONFIGURATION NotReadyKind = 5
@@ -135,11 +208,11 @@ func (x NotReadyKind) String() string {
 }
 
 func (NotReadyKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_status_proto_enumTypes[1].Descriptor()
+	return file_raftlog_v1_status_proto_enumTypes[2].Descriptor()
 }
 
 func (NotReadyKind) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_status_proto_enumTypes[1]
+	return &file_raftlog_v1_status_proto_enumTypes[2]
 }
 
 func (x NotReadyKind) Number() protoreflect.EnumNumber {
@@ -148,7 +221,7 @@ func (x NotReadyKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NotReadyKind.Descriptor instead.
 func (NotReadyKind) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
 }
 
 type FeatureLevelWaitKind int32
@@ -203,11 +276,11 @@ func (x FeatureLevelWaitKind) String() string {
 }
 
 func (FeatureLevelWaitKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_status_proto_enumTypes[2].Descriptor()
+	return file_raftlog_v1_status_proto_enumTypes[3].Descriptor()
 }
 
 func (FeatureLevelWaitKind) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_status_proto_enumTypes[2]
+	return &file_raftlog_v1_status_proto_enumTypes[3]
 }
 
 func (x FeatureLevelWaitKind) Number() protoreflect.EnumNumber {
@@ -216,7 +289,7 @@ func (x FeatureLevelWaitKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FeatureLevelWaitKind.Descriptor instead.
 func (FeatureLevelWaitKind) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
 }
 
 type ExecutionPace int32
@@ -257,11 +330,11 @@ func (x ExecutionPace) String() string {
 }
 
 func (ExecutionPace) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftlog_v1_status_proto_enumTypes[3].Descriptor()
+	return file_raftlog_v1_status_proto_enumTypes[4].Descriptor()
 }
 
 func (ExecutionPace) Type() protoreflect.EnumType {
-	return &file_raftlog_v1_status_proto_enumTypes[3]
+	return &file_raftlog_v1_status_proto_enumTypes[4]
 }
 
 func (x ExecutionPace) Number() protoreflect.EnumNumber {
@@ -270,7 +343,7 @@ func (x ExecutionPace) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ExecutionPace.Descriptor instead.
 func (ExecutionPace) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
 }
 
 // A node's view of itself and of its cluster. Indexes are operation indexes, unless their name contains log.
@@ -310,7 +383,8 @@ type NodeStatus struct {
 	// The addresses that this node advertises.
 	PeerAddress   string `protobuf:"bytes,22,opt,name=peer_address,json=peerAddress,proto3" json:"peer_address,omitempty"`
 	ClientAddress string `protobuf:"bytes,23,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
-	// First operation index in the log; earlier operations are in a snapshot.
+	// First operation index in the log; earlier operations are in a snapshot. With retain_all, the member's history begins here, and the
+	// field history says whether the member has all of it.
 	FirstIndex uint64 `protobuf:"varint,24,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
 	// Last operation index in the newest snapshot; 0 without a snapshot.
 	SnapshotIndex uint64 `protobuf:"varint,25,opt,name=snapshot_index,json=snapshotIndex,proto3" json:"snapshot_index,omitempty"`
@@ -359,7 +433,7 @@ type NodeStatus struct {
 	CommitMicroseconds uint64 `protobuf:"varint,48,opt,name=commit_microseconds,json=commitMicroseconds,proto3" json:"commit_microseconds,omitempty"`
 	// On a leader whose version supports a higher feature level than the cluster's: why it does not raise the level.
 	FeatureLevelWait *FeatureLevelWait `protobuf:"bytes,49,opt,name=feature_level_wait,json=featureLevelWait,proto3" json:"feature_level_wait,omitempty"`
-	// The node keeps its whole log (--retain-all).
+	// The member keeps all operations (--retain-all).
 	RetainAll bool `protobuf:"varint,50,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
 	// The first operation of feature level 3, which has a time and may have a subject; 0 below that level.
 	AttributesFrom uint64 `protobuf:"varint,51,opt,name=attributes_from,json=attributesFrom,proto3" json:"attributes_from,omitempty"`
@@ -368,8 +442,10 @@ type NodeStatus struct {
 	// On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
 	// log has not followed a jump of those clocks. Absent from old versions.
 	LogTimeOffsetMicros *int64 `protobuf:"zigzag64,53,opt,name=log_time_offset_micros,json=logTimeOffsetMicros,proto3,oneof" json:"log_time_offset_micros,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Absent if the member drops old operations, and from old versions, which have their history in the node's log.
+	History       *HistoryStatus `protobuf:"bytes,54,opt,name=history,proto3" json:"history,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
@@ -773,6 +849,201 @@ func (x *NodeStatus) GetLogTimeOffsetMicros() int64 {
 	return 0
 }
 
+func (x *NodeStatus) GetHistory() *HistoryStatus {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+// The history of a member that keeps all operations.
+type HistoryStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Later versions may add states.
+	State HistoryState `protobuf:"varint,1,opt,name=state,proto3,enum=raftlog.v1.HistoryState" json:"state,omitempty"`
+	// Absent below feature level 5, and while the replicator does not report.
+	Kept *KeptHistory `protobuf:"bytes,2,opt,name=kept,proto3" json:"kept,omitempty"`
+	// During a copy: the last operation that the member has, and the last operation to copy.
+	CopiedThrough uint64 `protobuf:"varint,3,opt,name=copied_through,json=copiedThrough,proto3" json:"copied_through,omitempty"`
+	CopyTarget    uint64 `protobuf:"varint,4,opt,name=copy_target,json=copyTarget,proto3" json:"copy_target,omitempty"`
+	// The first operation in the node's own log, and the size of that log on disk.
+	NodeFirstIndex uint64 `protobuf:"varint,5,opt,name=node_first_index,json=nodeFirstIndex,proto3" json:"node_first_index,omitempty"`
+	NodeLogBytes   uint64 `protobuf:"varint,6,opt,name=node_log_bytes,json=nodeLogBytes,proto3" json:"node_log_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *HistoryStatus) Reset() {
+	*x = HistoryStatus{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryStatus) ProtoMessage() {}
+
+func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
+func (*HistoryStatus) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *HistoryStatus) GetState() HistoryState {
+	if x != nil {
+		return x.State
+	}
+	return HistoryState_HISTORY_STATE_UNSPECIFIED
+}
+
+func (x *HistoryStatus) GetKept() *KeptHistory {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+func (x *HistoryStatus) GetCopiedThrough() uint64 {
+	if x != nil {
+		return x.CopiedThrough
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetCopyTarget() uint64 {
+	if x != nil {
+		return x.CopyTarget
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetNodeFirstIndex() uint64 {
+	if x != nil {
+		return x.NodeFirstIndex
+	}
+	return 0
+}
+
+func (x *HistoryStatus) GetNodeLogBytes() uint64 {
+	if x != nil {
+		return x.NodeLogBytes
+	}
+	return 0
+}
+
+// The history that a replicator has promised to keep.
+type KeptHistory struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The operations up to here are committed and fsynced, so the node may give them up.
+	KeptThrough uint64 `protobuf:"varint,1,opt,name=kept_through,json=keptThrough,proto3" json:"kept_through,omitempty"`
+	// The operations up to here are in chunks.
+	SealedThrough uint64 `protobuf:"varint,2,opt,name=sealed_through,json=sealedThrough,proto3" json:"sealed_through,omitempty"`
+	// The size of the chunks.
+	ChunkBytes uint64 `protobuf:"varint,3,opt,name=chunk_bytes,json=chunkBytes,proto3" json:"chunk_bytes,omitempty"`
+	// The size of the log after the chunks, which is not compressed yet.
+	LogBytes uint64 `protobuf:"varint,4,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`
+	// The first and the last operation of the oldest chunk that is known to be damaged or missing; 0 if there is none.
+	DamagedFirst uint64 `protobuf:"varint,5,opt,name=damaged_first,json=damagedFirst,proto3" json:"damaged_first,omitempty"`
+	DamagedLast  uint64 `protobuf:"varint,6,opt,name=damaged_last,json=damagedLast,proto3" json:"damaged_last,omitempty"`
+	// The size of the chunks and segments that the replicator has yet to check.
+	UnverifiedBytes uint64 `protobuf:"varint,7,opt,name=unverified_bytes,json=unverifiedBytes,proto3" json:"unverified_bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *KeptHistory) Reset() {
+	*x = KeptHistory{}
+	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptHistory) ProtoMessage() {}
+
+func (x *KeptHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptHistory.ProtoReflect.Descriptor instead.
+func (*KeptHistory) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *KeptHistory) GetKeptThrough() uint64 {
+	if x != nil {
+		return x.KeptThrough
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetSealedThrough() uint64 {
+	if x != nil {
+		return x.SealedThrough
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetChunkBytes() uint64 {
+	if x != nil {
+		return x.ChunkBytes
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetLogBytes() uint64 {
+	if x != nil {
+		return x.LogBytes
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetDamagedFirst() uint64 {
+	if x != nil {
+		return x.DamagedFirst
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetDamagedLast() uint64 {
+	if x != nil {
+		return x.DamagedLast
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetUnverifiedBytes() uint64 {
+	if x != nil {
+		return x.UnverifiedBytes
+	}
+	return 0
+}
+
 // A condition for readiness that a node does not meet.
 type NotReadyReason struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -786,7 +1057,7 @@ type NotReadyReason struct {
 
 func (x *NotReadyReason) Reset() {
 	*x = NotReadyReason{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	mi := &file_raftlog_v1_status_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +1069,7 @@ func (x *NotReadyReason) String() string {
 func (*NotReadyReason) ProtoMessage() {}
 
 func (x *NotReadyReason) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[1]
+	mi := &file_raftlog_v1_status_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +1082,7 @@ func (x *NotReadyReason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotReadyReason.ProtoReflect.Descriptor instead.
 func (*NotReadyReason) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *NotReadyReason) GetKind() NotReadyKind {
@@ -844,7 +1115,7 @@ type FeatureLevelWait struct {
 
 func (x *FeatureLevelWait) Reset() {
 	*x = FeatureLevelWait{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	mi := &file_raftlog_v1_status_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -856,7 +1127,7 @@ func (x *FeatureLevelWait) String() string {
 func (*FeatureLevelWait) ProtoMessage() {}
 
 func (x *FeatureLevelWait) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[2]
+	mi := &file_raftlog_v1_status_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -869,7 +1140,7 @@ func (x *FeatureLevelWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeatureLevelWait.ProtoReflect.Descriptor instead.
 func (*FeatureLevelWait) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *FeatureLevelWait) GetKind() FeatureLevelWaitKind {
@@ -912,7 +1183,7 @@ type SnapshotFailure struct {
 
 func (x *SnapshotFailure) Reset() {
 	*x = SnapshotFailure{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	mi := &file_raftlog_v1_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -924,7 +1195,7 @@ func (x *SnapshotFailure) String() string {
 func (*SnapshotFailure) ProtoMessage() {}
 
 func (x *SnapshotFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[3]
+	mi := &file_raftlog_v1_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -937,7 +1208,7 @@ func (x *SnapshotFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotFailure.ProtoReflect.Descriptor instead.
 func (*SnapshotFailure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SnapshotFailure) GetMessage() string {
@@ -968,7 +1239,7 @@ type UnreachableMember struct {
 
 func (x *UnreachableMember) Reset() {
 	*x = UnreachableMember{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	mi := &file_raftlog_v1_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -980,7 +1251,7 @@ func (x *UnreachableMember) String() string {
 func (*UnreachableMember) ProtoMessage() {}
 
 func (x *UnreachableMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[4]
+	mi := &file_raftlog_v1_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -993,7 +1264,7 @@ func (x *UnreachableMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreachableMember.ProtoReflect.Descriptor instead.
 func (*UnreachableMember) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UnreachableMember) GetMemberId() uint64 {
@@ -1036,7 +1307,7 @@ type Leader struct {
 
 func (x *Leader) Reset() {
 	*x = Leader{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[5]
+	mi := &file_raftlog_v1_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1048,7 +1319,7 @@ func (x *Leader) String() string {
 func (*Leader) ProtoMessage() {}
 
 func (x *Leader) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[5]
+	mi := &file_raftlog_v1_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1061,7 +1332,7 @@ func (x *Leader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leader.ProtoReflect.Descriptor instead.
 func (*Leader) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Leader) GetMemberId() uint64 {
@@ -1105,7 +1376,7 @@ type MemberProgress struct {
 	ClockOffsetMicros *int64 `protobuf:"zigzag64,10,opt,name=clock_offset_micros,json=clockOffsetMicros,proto3,oneof" json:"clock_offset_micros,omitempty"`
 	// The highest feature level that the member's replicator supports; 0 while it is not connected, and for nodes of old versions.
 	ReplicatorFeatureLevel uint32 `protobuf:"varint,11,opt,name=replicator_feature_level,json=replicatorFeatureLevel,proto3" json:"replicator_feature_level,omitempty"`
-	// The member keeps its whole log (--retain-all).
+	// The member keeps all operations (--retain-all).
 	RetainAll     bool `protobuf:"varint,12,opt,name=retain_all,json=retainAll,proto3" json:"retain_all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1113,7 +1384,7 @@ type MemberProgress struct {
 
 func (x *MemberProgress) Reset() {
 	*x = MemberProgress{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[6]
+	mi := &file_raftlog_v1_status_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1125,7 +1396,7 @@ func (x *MemberProgress) String() string {
 func (*MemberProgress) ProtoMessage() {}
 
 func (x *MemberProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[6]
+	mi := &file_raftlog_v1_status_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1138,7 +1409,7 @@ func (x *MemberProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberProgress.ProtoReflect.Descriptor instead.
 func (*MemberProgress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MemberProgress) GetMemberId() uint64 {
@@ -1251,7 +1522,7 @@ type ReplicatorStatus struct {
 
 func (x *ReplicatorStatus) Reset() {
 	*x = ReplicatorStatus{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[7]
+	mi := &file_raftlog_v1_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1534,7 @@ func (x *ReplicatorStatus) String() string {
 func (*ReplicatorStatus) ProtoMessage() {}
 
 func (x *ReplicatorStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[7]
+	mi := &file_raftlog_v1_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1547,7 @@ func (x *ReplicatorStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatorStatus.ProtoReflect.Descriptor instead.
 func (*ReplicatorStatus) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReplicatorStatus) GetConnected() bool {
@@ -1372,7 +1643,7 @@ type ExecutionBacklog struct {
 
 func (x *ExecutionBacklog) Reset() {
 	*x = ExecutionBacklog{}
-	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	mi := &file_raftlog_v1_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1655,7 @@ func (x *ExecutionBacklog) String() string {
 func (*ExecutionBacklog) ProtoMessage() {}
 
 func (x *ExecutionBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_status_proto_msgTypes[8]
+	mi := &file_raftlog_v1_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1668,7 @@ func (x *ExecutionBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecutionBacklog.ProtoReflect.Descriptor instead.
 func (*ExecutionBacklog) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_status_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExecutionBacklog) GetPace() ExecutionPace {
@@ -1433,7 +1704,7 @@ var File_raftlog_v1_status_proto protoreflect.FileDescriptor
 const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x17raftlog/v1/status.proto\x12\n" +
-	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\x93\x11\n" +
+	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\xc8\x11\n" +
 	"\n" +
 	"NodeStatus\x12\x1d\n" +
 	"\n" +
@@ -1502,9 +1773,27 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"retain_all\x182 \x01(\bR\tretainAll\x12'\n" +
 	"\x0fattributes_from\x183 \x01(\x04R\x0eattributesFrom\x12'\n" +
 	"\x0fattributes_hash\x184 \x01(\x06R\x0eattributesHash\x128\n" +
-	"\x16log_time_offset_micros\x185 \x01(\x12H\x01R\x13logTimeOffsetMicros\x88\x01\x01B\x0e\n" +
+	"\x16log_time_offset_micros\x185 \x01(\x12H\x01R\x13logTimeOffsetMicros\x88\x01\x01\x123\n" +
+	"\ahistory\x186 \x01(\v2\x19.raftlog.v1.HistoryStatusR\ahistoryB\x0e\n" +
 	"\f_commit_hashB\x19\n" +
-	"\x17_log_time_offset_micros\"X\n" +
+	"\x17_log_time_offset_micros\"\x84\x02\n" +
+	"\rHistoryStatus\x12.\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x18.raftlog.v1.HistoryStateR\x05state\x12+\n" +
+	"\x04kept\x18\x02 \x01(\v2\x17.raftlog.v1.KeptHistoryR\x04kept\x12%\n" +
+	"\x0ecopied_through\x18\x03 \x01(\x04R\rcopiedThrough\x12\x1f\n" +
+	"\vcopy_target\x18\x04 \x01(\x04R\n" +
+	"copyTarget\x12(\n" +
+	"\x10node_first_index\x18\x05 \x01(\x04R\x0enodeFirstIndex\x12$\n" +
+	"\x0enode_log_bytes\x18\x06 \x01(\x04R\fnodeLogBytes\"\x88\x02\n" +
+	"\vKeptHistory\x12!\n" +
+	"\fkept_through\x18\x01 \x01(\x04R\vkeptThrough\x12%\n" +
+	"\x0esealed_through\x18\x02 \x01(\x04R\rsealedThrough\x12\x1f\n" +
+	"\vchunk_bytes\x18\x03 \x01(\x04R\n" +
+	"chunkBytes\x12\x1b\n" +
+	"\tlog_bytes\x18\x04 \x01(\x04R\blogBytes\x12#\n" +
+	"\rdamaged_first\x18\x05 \x01(\x04R\fdamagedFirst\x12!\n" +
+	"\fdamaged_last\x18\x06 \x01(\x04R\vdamagedLast\x12)\n" +
+	"\x10unverified_bytes\x18\a \x01(\x04R\x0funverifiedBytes\"X\n" +
 	"\x0eNotReadyReason\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.raftlog.v1.NotReadyKindR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\xad\x01\n" +
@@ -1569,7 +1858,16 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x03\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x04\x12\x0f\n" +
 	"\vROLE_LEADER\x10\x05\x12\x10\n" +
-	"\fROLE_LEARNER\x10\x06*\x96\x02\n" +
+	"\fROLE_LEARNER\x10\x06*\xf4\x01\n" +
+	"\fHistoryState\x12\x1d\n" +
+	"\x19HISTORY_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14HISTORY_STATE_IN_LOG\x10\x01\x12\x1f\n" +
+	"\x1bHISTORY_STATE_IN_REPLICATOR\x10\x02\x12\x19\n" +
+	"\x15HISTORY_STATE_UNKNOWN\x10\x03\x12\x19\n" +
+	"\x15HISTORY_STATE_COPYING\x10\x04\x12\x1e\n" +
+	"\x1aHISTORY_STATE_COPY_STALLED\x10\x05\x12\x19\n" +
+	"\x15HISTORY_STATE_LACKING\x10\x06\x12\x19\n" +
+	"\x15HISTORY_STATE_DAMAGED\x10\a*\x96\x02\n" +
 	"\fNotReadyKind\x12\x1e\n" +
 	"\x1aNOT_READY_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17NOT_READY_KIND_STOPPING\x10\x01\x12\x1b\n" +
@@ -1607,46 +1905,52 @@ func file_raftlog_v1_status_proto_rawDescGZIP() []byte {
 	return file_raftlog_v1_status_proto_rawDescData
 }
 
-var file_raftlog_v1_status_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_raftlog_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_raftlog_v1_status_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_raftlog_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_raftlog_v1_status_proto_goTypes = []any{
 	(Role)(0),                 // 0: raftlog.v1.Role
-	(NotReadyKind)(0),         // 1: raftlog.v1.NotReadyKind
-	(FeatureLevelWaitKind)(0), // 2: raftlog.v1.FeatureLevelWaitKind
-	(ExecutionPace)(0),        // 3: raftlog.v1.ExecutionPace
-	(*NodeStatus)(nil),        // 4: raftlog.v1.NodeStatus
-	(*NotReadyReason)(nil),    // 5: raftlog.v1.NotReadyReason
-	(*FeatureLevelWait)(nil),  // 6: raftlog.v1.FeatureLevelWait
-	(*SnapshotFailure)(nil),   // 7: raftlog.v1.SnapshotFailure
-	(*UnreachableMember)(nil), // 8: raftlog.v1.UnreachableMember
-	(*Leader)(nil),            // 9: raftlog.v1.Leader
-	(*MemberProgress)(nil),    // 10: raftlog.v1.MemberProgress
-	(*ReplicatorStatus)(nil),  // 11: raftlog.v1.ReplicatorStatus
-	(*ExecutionBacklog)(nil),  // 12: raftlog.v1.ExecutionBacklog
-	(*Configuration)(nil),     // 13: raftlog.v1.Configuration
-	(*ExecutorStatus)(nil),    // 14: raftlog.v1.ExecutorStatus
+	(HistoryState)(0),         // 1: raftlog.v1.HistoryState
+	(NotReadyKind)(0),         // 2: raftlog.v1.NotReadyKind
+	(FeatureLevelWaitKind)(0), // 3: raftlog.v1.FeatureLevelWaitKind
+	(ExecutionPace)(0),        // 4: raftlog.v1.ExecutionPace
+	(*NodeStatus)(nil),        // 5: raftlog.v1.NodeStatus
+	(*HistoryStatus)(nil),     // 6: raftlog.v1.HistoryStatus
+	(*KeptHistory)(nil),       // 7: raftlog.v1.KeptHistory
+	(*NotReadyReason)(nil),    // 8: raftlog.v1.NotReadyReason
+	(*FeatureLevelWait)(nil),  // 9: raftlog.v1.FeatureLevelWait
+	(*SnapshotFailure)(nil),   // 10: raftlog.v1.SnapshotFailure
+	(*UnreachableMember)(nil), // 11: raftlog.v1.UnreachableMember
+	(*Leader)(nil),            // 12: raftlog.v1.Leader
+	(*MemberProgress)(nil),    // 13: raftlog.v1.MemberProgress
+	(*ReplicatorStatus)(nil),  // 14: raftlog.v1.ReplicatorStatus
+	(*ExecutionBacklog)(nil),  // 15: raftlog.v1.ExecutionBacklog
+	(*Configuration)(nil),     // 16: raftlog.v1.Configuration
+	(*ExecutorStatus)(nil),    // 17: raftlog.v1.ExecutorStatus
 }
 var file_raftlog_v1_status_proto_depIdxs = []int32{
 	0,  // 0: raftlog.v1.NodeStatus.role:type_name -> raftlog.v1.Role
-	9,  // 1: raftlog.v1.NodeStatus.leader:type_name -> raftlog.v1.Leader
-	13, // 2: raftlog.v1.NodeStatus.configuration:type_name -> raftlog.v1.Configuration
-	10, // 3: raftlog.v1.NodeStatus.progress:type_name -> raftlog.v1.MemberProgress
-	11, // 4: raftlog.v1.NodeStatus.replicator:type_name -> raftlog.v1.ReplicatorStatus
-	13, // 5: raftlog.v1.NodeStatus.bootstrap:type_name -> raftlog.v1.Configuration
-	7,  // 6: raftlog.v1.NodeStatus.snapshot_failure:type_name -> raftlog.v1.SnapshotFailure
-	8,  // 7: raftlog.v1.NodeStatus.unreachable:type_name -> raftlog.v1.UnreachableMember
-	5,  // 8: raftlog.v1.NodeStatus.not_ready_reasons:type_name -> raftlog.v1.NotReadyReason
-	6,  // 9: raftlog.v1.NodeStatus.feature_level_wait:type_name -> raftlog.v1.FeatureLevelWait
-	1,  // 10: raftlog.v1.NotReadyReason.kind:type_name -> raftlog.v1.NotReadyKind
-	2,  // 11: raftlog.v1.FeatureLevelWait.kind:type_name -> raftlog.v1.FeatureLevelWaitKind
-	14, // 12: raftlog.v1.ReplicatorStatus.executor:type_name -> raftlog.v1.ExecutorStatus
-	12, // 13: raftlog.v1.ReplicatorStatus.backlog:type_name -> raftlog.v1.ExecutionBacklog
-	3,  // 14: raftlog.v1.ExecutionBacklog.pace:type_name -> raftlog.v1.ExecutionPace
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	12, // 1: raftlog.v1.NodeStatus.leader:type_name -> raftlog.v1.Leader
+	16, // 2: raftlog.v1.NodeStatus.configuration:type_name -> raftlog.v1.Configuration
+	13, // 3: raftlog.v1.NodeStatus.progress:type_name -> raftlog.v1.MemberProgress
+	14, // 4: raftlog.v1.NodeStatus.replicator:type_name -> raftlog.v1.ReplicatorStatus
+	16, // 5: raftlog.v1.NodeStatus.bootstrap:type_name -> raftlog.v1.Configuration
+	10, // 6: raftlog.v1.NodeStatus.snapshot_failure:type_name -> raftlog.v1.SnapshotFailure
+	11, // 7: raftlog.v1.NodeStatus.unreachable:type_name -> raftlog.v1.UnreachableMember
+	8,  // 8: raftlog.v1.NodeStatus.not_ready_reasons:type_name -> raftlog.v1.NotReadyReason
+	9,  // 9: raftlog.v1.NodeStatus.feature_level_wait:type_name -> raftlog.v1.FeatureLevelWait
+	6,  // 10: raftlog.v1.NodeStatus.history:type_name -> raftlog.v1.HistoryStatus
+	1,  // 11: raftlog.v1.HistoryStatus.state:type_name -> raftlog.v1.HistoryState
+	7,  // 12: raftlog.v1.HistoryStatus.kept:type_name -> raftlog.v1.KeptHistory
+	2,  // 13: raftlog.v1.NotReadyReason.kind:type_name -> raftlog.v1.NotReadyKind
+	3,  // 14: raftlog.v1.FeatureLevelWait.kind:type_name -> raftlog.v1.FeatureLevelWaitKind
+	17, // 15: raftlog.v1.ReplicatorStatus.executor:type_name -> raftlog.v1.ExecutorStatus
+	15, // 16: raftlog.v1.ReplicatorStatus.backlog:type_name -> raftlog.v1.ExecutionBacklog
+	4,  // 17: raftlog.v1.ExecutionBacklog.pace:type_name -> raftlog.v1.ExecutionPace
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_status_proto_init() }
@@ -1657,14 +1961,14 @@ func file_raftlog_v1_status_proto_init() {
 	file_raftlog_v1_executor_proto_init()
 	file_raftlog_v1_member_proto_init()
 	file_raftlog_v1_status_proto_msgTypes[0].OneofWrappers = []any{}
-	file_raftlog_v1_status_proto_msgTypes[6].OneofWrappers = []any{}
+	file_raftlog_v1_status_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_status_proto_rawDesc), len(file_raftlog_v1_status_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   9,
+			NumEnums:      5,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

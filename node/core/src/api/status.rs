@@ -269,8 +269,10 @@ pub struct RetainedLog {
     pub history: HistoryState,
     /// The node drops no entry.
     pub retain_all: bool,
-    /// The first operation in the log. Earlier operations are in a snapshot.
+    /// The first operation of the member's history. It is before `log_first_index` if the history has moved to the replicator.
     pub first_index: OperationIndex,
+    /// The first operation in the log. Earlier operations are in a snapshot.
+    pub log_first_index: OperationIndex,
     /// The last operation in the newest snapshot; 0 without a snapshot.
     pub snapshot_index: OperationIndex,
     /// Bytes of snapshots on disk.
@@ -290,6 +292,7 @@ impl Default for RetainedLog {
             retain_all: false,
             history: HistoryState::NotKept,
             first_index: OperationIndex(1),
+            log_first_index: OperationIndex(1),
             snapshot_index: OperationIndex(0),
             snapshot_bytes: 0,
             log_bytes: 0,

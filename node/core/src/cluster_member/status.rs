@@ -123,6 +123,7 @@ impl ClusterMember {
             retain_all: self.raft.config().retain_all,
             history: self.history,
             first_index: moved_after.unwrap_or(self.raft.history_start().operation_index) + 1,
+            log_first_index: self.raft.history_start().operation_index + 1,
             snapshot_index: store
                 .newest_contents()
                 .map_or(OperationIndex(0), |(_, contents)| contents.position.index),

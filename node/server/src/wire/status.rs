@@ -12,7 +12,7 @@ use super::raft::level_to_wire;
 use crate::config::Config;
 use crate::handle::Handle;
 use crate::telemetry::readiness;
-use raftlog_core::{PeerReport, Role, Status};
+use raftlog_core::{HistoryState, PeerReport, Role, Status};
 
 /// Converts a status, and adds the values that the core does not have: names, addresses, readiness, timings and the space of the volume.
 pub(crate) fn status_to_wire(
@@ -123,7 +123,43 @@ pub(crate) fn status_to_wire(
         attributes_from: status.attributes_from.0,
         attributes_hash: status.attributes_hash,
         log_time_offset_micros: status.log_time_offset_micros,
+        history: history_to_wire(status),
     }
+}
+
+/// The member's history; `None` if it drops old operations.
+pub(crate) fn history_to_wire(status: &Status) -> Option<v1::HistoryStatus> {
+    let state = match status.kept.history {
+        HistoryState::NotKept => return None,
+        HistoryState::InLog => v1::HistoryState::InLog,
+        HistoryState::InReplicator => v1::HistoryState::InReplicator,
+        HistoryState::Unknown => v1::HistoryState::Unknown,
+        HistoryState::Copying {
+            is_stalled: false, ..
+        } => v1::HistoryState::Copying,
+        HistoryState::Copying { is_stalled: true, .. } => v1::HistoryState::CopyStalled,
+        HistoryState::Lacking => v1::HistoryState::Lacking,
+        HistoryState::Damaged => v1::HistoryState::Damaged,
+    };
+    let has_stream = status.replicator.feature_level.is_some();
+    let mut history = v1::HistoryStatus {
+        state: state.into(),
+        kept: status
+            .replicator
+            .progress
+            .history
+            .filter(|_| has_stream)
+            .map(Into::into),
+        copied_through: 0,
+        copy_target: 0,
+        node_first_index: status.kept.log_first_index.0,
+        node_log_bytes: status.disk_bytes,
+    };
+    if let HistoryState::Copying { reached, target, .. } = status.kept.history {
+        history.copied_through = reached.0;
+        history.copy_target = target.0;
+    }
+    Some(history)
 }
 
 /// Why a leader does not raise the feature level.

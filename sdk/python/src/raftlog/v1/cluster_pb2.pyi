@@ -22,6 +22,59 @@ else:
 DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
+class AcceptHistoryLossRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MEMBER_ID_FIELD_NUMBER: _builtins.int
+    LOST_MEMBERS_FIELD_NUMBER: _builtins.int
+    DRY_RUN_FIELD_NUMBER: _builtins.int
+    member_id: _builtins.int
+    """The member that lacks history."""
+    dry_run: _builtins.bool
+    """Only check the request."""
+    @_builtins.property
+    def lost_members(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Members whose data the caller knows to be lost. They need not answer."""
+
+    def __init__(
+        self,
+        *,
+        member_id: _builtins.int = ...,
+        lost_members: _abc.Iterable[_builtins.int] | None = ...,
+        dry_run: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dry_run", b"dry_run", "lost_members", b"lost_members", "member_id", b"member_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AcceptHistoryLossRequest: _TypeAlias = AcceptHistoryLossRequest  # noqa: Y015
+
+@_typing.final
+class AcceptHistoryLossResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PREVIOUS_FIRST_INDEX_FIELD_NUMBER: _builtins.int
+    FIRST_INDEX_FIELD_NUMBER: _builtins.int
+    previous_first_index: _builtins.int
+    """The first operation of the member's history, before and after the call."""
+    first_index: _builtins.int
+    def __init__(
+        self,
+        *,
+        previous_first_index: _builtins.int = ...,
+        first_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "previous_first_index", b"previous_first_index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AcceptHistoryLossResponse: _TypeAlias = AcceptHistoryLossResponse  # noqa: Y015
+
+@_typing.final
 class ExportConsumersRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -66,6 +66,11 @@ class ClusterStub(object):
                 request_serializer=raftlog_dot_v1_dot_cluster__pb2.ExportConsumersRequest.SerializeToString,
                 response_deserializer=raftlog_dot_v1_dot_cluster__pb2.ExportConsumersResponse.FromString,
                 )
+        self.AcceptHistoryLoss = channel.unary_unary(
+                '/raftlog.v1.Cluster/AcceptHistoryLoss',
+                request_serializer=raftlog_dot_v1_dot_cluster__pb2.AcceptHistoryLossRequest.SerializeToString,
+                response_deserializer=raftlog_dot_v1_dot_cluster__pb2.AcceptHistoryLossResponse.FromString,
+                )
 
 
 class ClusterServicer(object):
@@ -90,7 +95,7 @@ class ClusterServicer(object):
     def ChangeMembership(self, request, context):
         """Changes the membership of the cluster. Served by any node, which forwards the call to the leader, one hop. Answers once the final
         configuration of the change is committed. Idempotent: if the change is already in effect, the call succeeds whatever the expected
-        version.
+        version. Once history has moved to the replicators, a removal that may lose it is refused with INVALID_CHANGE, also with force.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -151,6 +156,15 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AcceptHistoryLoss(self, request, context):
+        """Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
+        forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
+        history or may have it. Answers once the change is on the member's disk.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -203,6 +217,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.ExportConsumers,
                     request_deserializer=raftlog_dot_v1_dot_cluster__pb2.ExportConsumersRequest.FromString,
                     response_serializer=raftlog_dot_v1_dot_cluster__pb2.ExportConsumersResponse.SerializeToString,
+            ),
+            'AcceptHistoryLoss': grpc.unary_unary_rpc_method_handler(
+                    servicer.AcceptHistoryLoss,
+                    request_deserializer=raftlog_dot_v1_dot_cluster__pb2.AcceptHistoryLossRequest.FromString,
+                    response_serializer=raftlog_dot_v1_dot_cluster__pb2.AcceptHistoryLossResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -382,5 +401,22 @@ class Cluster(object):
         return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Cluster/ExportConsumers',
             raftlog_dot_v1_dot_cluster__pb2.ExportConsumersRequest.SerializeToString,
             raftlog_dot_v1_dot_cluster__pb2.ExportConsumersResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def AcceptHistoryLoss(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/raftlog.v1.Cluster/AcceptHistoryLoss',
+            raftlog_dot_v1_dot_cluster__pb2.AcceptHistoryLossRequest.SerializeToString,
+            raftlog_dot_v1_dot_cluster__pb2.AcceptHistoryLossResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

@@ -43,7 +43,7 @@ class ClusterStub:
     ChangeMembership: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.ChangeMembershipRequest, _cluster_pb2.ChangeMembershipResponse]
     """Changes the membership of the cluster. Served by any node, which forwards the call to the leader, one hop. Answers once the final
     configuration of the change is committed. Idempotent: if the change is already in effect, the call succeeds whatever the expected
-    version.
+    version. Once history has moved to the replicators, a removal that may lose it is refused with INVALID_CHANGE, also with force.
     """
     TakeSnapshot: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.TakeSnapshotRequest, _cluster_pb2.TakeSnapshotResponse]
     """Takes a snapshot on this node. Answers once a snapshot is on disk that holds everything that the node's replicator had executed when
@@ -70,6 +70,11 @@ class ClusterStub:
     """
     ExportConsumers: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.ExportConsumersRequest, _cluster_pb2.ExportConsumersResponse]
     """Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty."""
+    AcceptHistoryLoss: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.AcceptHistoryLossRequest, _cluster_pb2.AcceptHistoryLossResponse]
+    """Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
+    forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
+    history or may have it. Answers once the change is on the member's disk.
+    """
 
 @_typing.type_check_only
 class ClusterAsyncStub(ClusterStub):
@@ -85,7 +90,7 @@ class ClusterAsyncStub(ClusterStub):
     ChangeMembership: _aio.UnaryUnaryMultiCallable[_cluster_pb2.ChangeMembershipRequest, _cluster_pb2.ChangeMembershipResponse]  # type: ignore[assignment]
     """Changes the membership of the cluster. Served by any node, which forwards the call to the leader, one hop. Answers once the final
     configuration of the change is committed. Idempotent: if the change is already in effect, the call succeeds whatever the expected
-    version.
+    version. Once history has moved to the replicators, a removal that may lose it is refused with INVALID_CHANGE, also with force.
     """
     TakeSnapshot: _aio.UnaryUnaryMultiCallable[_cluster_pb2.TakeSnapshotRequest, _cluster_pb2.TakeSnapshotResponse]  # type: ignore[assignment]
     """Takes a snapshot on this node. Answers once a snapshot is on disk that holds everything that the node's replicator had executed when
@@ -112,6 +117,11 @@ class ClusterAsyncStub(ClusterStub):
     """
     ExportConsumers: _aio.UnaryUnaryMultiCallable[_cluster_pb2.ExportConsumersRequest, _cluster_pb2.ExportConsumersResponse]  # type: ignore[assignment]
     """Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty."""
+    AcceptHistoryLoss: _aio.UnaryUnaryMultiCallable[_cluster_pb2.AcceptHistoryLossRequest, _cluster_pb2.AcceptHistoryLossResponse]  # type: ignore[assignment]
+    """Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
+    forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
+    history or may have it. Answers once the change is on the member's disk.
+    """
 
 class ClusterServicer(metaclass=_abc_1.ABCMeta):
     """For raftctl, the operator, and nodes that form a cluster."""
@@ -142,7 +152,7 @@ class ClusterServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_cluster_pb2.ChangeMembershipResponse, _abc.Awaitable[_cluster_pb2.ChangeMembershipResponse]]:
         """Changes the membership of the cluster. Served by any node, which forwards the call to the leader, one hop. Answers once the final
         configuration of the change is committed. Idempotent: if the change is already in effect, the call succeeds whatever the expected
-        version.
+        version. Once history has moved to the replicators, a removal that may lose it is refused with INVALID_CHANGE, also with force.
         """
 
     @_abc_1.abstractmethod
@@ -211,5 +221,16 @@ class ClusterServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.ExportConsumersResponse, _abc.Awaitable[_cluster_pb2.ExportConsumersResponse]]:
         """Returns the table of consumers that this node knows to be committed, for archives. Below feature level 4 it is empty."""
+
+    @_abc_1.abstractmethod
+    def AcceptHistoryLoss(
+        self,
+        request: _cluster_pb2.AcceptHistoryLossRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_cluster_pb2.AcceptHistoryLossResponse, _abc.Awaitable[_cluster_pb2.AcceptHistoryLossResponse]]:
+        """Lets a member that lacks history go on without it: its history then begins where its node's log begins. Served by any node, which
+        forwards the call to that member, one hop. Refused with NOT_APPLICABLE if the member lacks nothing, and while another member has the
+        history or may have it. Answers once the change is on the member's disk.
+        """
 
 def add_ClusterServicer_to_server(servicer: ClusterServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -62,7 +62,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     CONFIGURATION_CHANGED: _ErrorReason.ValueType  # 17
     """The configuration in force differs from the version that the call expects. Nothing was changed."""
     INVALID_CHANGE: _ErrorReason.ValueType  # 18
-    """The membership change is invalid. Nothing was changed."""
+    """The membership change is invalid, or may remove the last copy of the history. Nothing was changed."""
     NOT_CAUGHT_UP: _ErrorReason.ValueType  # 19
     """The member to promote has not caught up with the log. Nothing was changed."""
     WOULD_LOSE_QUORUM: _ErrorReason.ValueType  # 20
@@ -82,7 +82,7 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     RESULT_TOO_LONG: _ErrorReason.ValueType  # 26
     """The result of a query exceeds the maximum length."""
     NO_REPLICATOR: _ErrorReason.ValueType  # 27
-    """The node's replicator is not connected: query another node."""
+    """The node's replicator is not connected, or a read needs a chunk of its history that is damaged: ask another member."""
     INVALID_REQUEST: _ErrorReason.ValueType  # 28
     """The message contradicts itself or the protocol. Nothing was changed."""
     REPLACED: _ErrorReason.ValueType  # 29
@@ -110,7 +110,9 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     IDEMPOTENCY_KEY_REUSED: _ErrorReason.ValueType  # 37
     """The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended."""
     NOT_APPLICABLE: _ErrorReason.ValueType  # 38
-    """The command does not apply: the operation is not parked or does not fail, or execution has not stopped. Nothing was changed."""
+    """The command does not apply: the operation is not parked or does not fail, execution has not stopped, or history is not known to be
+    lost. Nothing was changed.
+    """
     NO_SUCH_CONSUMER: _ErrorReason.ValueType  # 39
     """No consumer has this name. Nothing was changed."""
     CONSUMER_DIFFERS: _ErrorReason.ValueType  # 40
@@ -163,7 +165,7 @@ TRANSFER_FAILED: ErrorReason.ValueType  # 16
 CONFIGURATION_CHANGED: ErrorReason.ValueType  # 17
 """The configuration in force differs from the version that the call expects. Nothing was changed."""
 INVALID_CHANGE: ErrorReason.ValueType  # 18
-"""The membership change is invalid. Nothing was changed."""
+"""The membership change is invalid, or may remove the last copy of the history. Nothing was changed."""
 NOT_CAUGHT_UP: ErrorReason.ValueType  # 19
 """The member to promote has not caught up with the log. Nothing was changed."""
 WOULD_LOSE_QUORUM: ErrorReason.ValueType  # 20
@@ -183,7 +185,7 @@ INVALID_QUERY: ErrorReason.ValueType  # 25
 RESULT_TOO_LONG: ErrorReason.ValueType  # 26
 """The result of a query exceeds the maximum length."""
 NO_REPLICATOR: ErrorReason.ValueType  # 27
-"""The node's replicator is not connected: query another node."""
+"""The node's replicator is not connected, or a read needs a chunk of its history that is damaged: ask another member."""
 INVALID_REQUEST: ErrorReason.ValueType  # 28
 """The message contradicts itself or the protocol. Nothing was changed."""
 REPLACED: ErrorReason.ValueType  # 29
@@ -211,7 +213,9 @@ CONDITION_TOO_OLD: ErrorReason.ValueType  # 36
 IDEMPOTENCY_KEY_REUSED: ErrorReason.ValueType  # 37
 """The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended."""
 NOT_APPLICABLE: ErrorReason.ValueType  # 38
-"""The command does not apply: the operation is not parked or does not fail, or execution has not stopped. Nothing was changed."""
+"""The command does not apply: the operation is not parked or does not fail, execution has not stopped, or history is not known to be
+lost. Nothing was changed.
+"""
 NO_SUCH_CONSUMER: ErrorReason.ValueType  # 39
 """No consumer has this name. Nothing was changed."""
 CONSUMER_DIFFERS: ErrorReason.ValueType  # 40

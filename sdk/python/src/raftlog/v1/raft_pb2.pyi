@@ -604,6 +604,7 @@ class InstallSnapshotRequest(_message.Message):
     TERM_FIELD_NUMBER: _builtins.int
     OFFER_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
+    HISTORY_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     @_builtins.property
     def header(self) -> _member_pb2.Header: ...
@@ -613,6 +614,10 @@ class InstallSnapshotRequest(_message.Message):
 
     @_builtins.property
     def data(self) -> Global___SnapshotPart: ...
+    @_builtins.property
+    def history(self) -> Global___HistoryOffer:
+        """Accompanies the offer of a leader whose history has moved to its replicator."""
+
     def __init__(
         self,
         *,
@@ -620,16 +625,60 @@ class InstallSnapshotRequest(_message.Message):
         term: _builtins.int = ...,
         offer: Global___SnapshotManifest | None = ...,
         data: Global___SnapshotPart | None = ...,
+        history: Global___HistoryOffer | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "header", b"header", "offer", b"offer", "part", b"part"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "header", b"header", "history", b"history", "offer", b"offer", "part", b"part"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "header", b"header", "offer", b"offer", "part", b"part", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "header", b"header", "history", b"history", "offer", b"offer", "part", b"part", "term", b"term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_part: _TypeAlias = _typing.Literal["offer", "data"]  # noqa: Y015
     _WhichOneofArgType_part: _TypeAlias = _typing.Literal["part", b"part"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_part) -> _WhichOneofReturnType_part | None: ...
 
 Global___InstallSnapshotRequest: _TypeAlias = InstallSnapshotRequest  # noqa: Y015
+
+@_typing.final
+class HistoryOffer(_message.Message):
+    """A member with --retain-all copies the operations that a snapshot covers before it installs the snapshot. Its own log does not tell it
+    these facts yet.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AFTER_LOG_INDEX_FIELD_NUMBER: _builtins.int
+    AFTER_FIELD_NUMBER: _builtins.int
+    CONFIGURATION_FIELD_NUMBER: _builtins.int
+    PARENT_FIELD_NUMBER: _builtins.int
+    EXECUTED_BY_PARENT_FIELD_NUMBER: _builtins.int
+    after_log_index: _builtins.int
+    """The leader's history begins after this entry, and after this operation."""
+    executed_by_parent: _builtins.int
+    @_builtins.property
+    def after(self) -> _replicator_pb2.Place: ...
+    @_builtins.property
+    def configuration(self) -> _member_pb2.Configuration:
+        """The members to copy from."""
+
+    @_builtins.property
+    def parent(self) -> _replicator_pb2.Parent:
+        """The cluster that this cluster was recovered from, and the last operation that needs no further execution."""
+
+    def __init__(
+        self,
+        *,
+        after_log_index: _builtins.int = ...,
+        after: _replicator_pb2.Place | None = ...,
+        configuration: _member_pb2.Configuration | None = ...,
+        parent: _replicator_pb2.Parent | None = ...,
+        executed_by_parent: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "configuration", b"configuration", "parent", b"parent"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "after_log_index", b"after_log_index", "configuration", b"configuration", "executed_by_parent", b"executed_by_parent", "parent", b"parent"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HistoryOffer: _TypeAlias = HistoryOffer  # noqa: Y015
 
 @_typing.final
 class SnapshotManifest(_message.Message):

@@ -12,6 +12,7 @@ from raftlog.v1 import consumers_pb2 as _consumers_pb2
 from raftlog.v1 import executor_pb2 as _executor_pb2
 from raftlog.v1 import operation_log_pb2 as _operation_log_pb2
 from raftlog.v1 import operations_pb2 as _operations_pb2
+from raftlog.v1 import status_pb2 as _status_pb2
 from raftlog.v1 import trace_pb2 as _trace_pb2
 import builtins as _builtins
 import sys
@@ -150,6 +151,7 @@ class HistoryQuestion(_message.Message):
     OPERATIONS_BYTES_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
     SINCE_MICROS_FIELD_NUMBER: _builtins.int
+    COPY_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     to_index: _builtins.int
     subject: _builtins.str
@@ -160,6 +162,8 @@ class HistoryQuestion(_message.Message):
     """Their number."""
     since_micros: _builtins.int
     """The last operation before this Unix time in microseconds, as through_index. The selection and from_index do not matter."""
+    copy: _builtins.bool
+    """All operations, also those with reserved subjects, as HistoryPart.copied: about 1 MiB at most. The selection does not matter."""
     @_builtins.property
     def filter(self) -> _consumers_pb2.ConsumerFilter: ...
     def __init__(
@@ -172,14 +176,15 @@ class HistoryQuestion(_message.Message):
         operations_bytes: _builtins.int = ...,
         count: _builtins.bool = ...,
         since_micros: _builtins.int = ...,
+        copy: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "filter", b"filter", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "wanted", b"wanted"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "filter", b"filter", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "wanted", b"wanted"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "filter", b"filter", "from_index", b"from_index", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "to_index", b"to_index", "wanted", b"wanted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "filter", b"filter", "from_index", b"from_index", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "to_index", b"to_index", "wanted", b"wanted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_selection: _TypeAlias = _typing.Literal["filter", "subject"]  # noqa: Y015
     _WhichOneofArgType_selection: _TypeAlias = _typing.Literal["selection", b"selection"]  # noqa: Y015
-    _WhichOneofReturnType_wanted: _TypeAlias = _typing.Literal["operations_bytes", "count", "since_micros"]  # noqa: Y015
+    _WhichOneofReturnType_wanted: _TypeAlias = _typing.Literal["operations_bytes", "count", "since_micros", "copy"]  # noqa: Y015
     _WhichOneofArgType_wanted: _TypeAlias = _typing.Literal["wanted", b"wanted"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType_selection) -> _WhichOneofReturnType_selection | None: ...
@@ -221,6 +226,7 @@ class HistoryPart(_message.Message):
     THROUGH_INDEX_FIELD_NUMBER: _builtins.int
     OPERATIONS_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
+    COPIED_FIELD_NUMBER: _builtins.int
     through_index: _builtins.int
     """The answer covers the range up to here."""
     count: _builtins.int
@@ -228,16 +234,21 @@ class HistoryPart(_message.Message):
     def operations(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Each is a LoggedOperation, which nodes need not decode."""
 
+    @_builtins.property
+    def copied(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicatedOperation]:
+        """The answer to HistoryQuestion.copy: consecutive operations from from_index on."""
+
     def __init__(
         self,
         *,
         through_index: _builtins.int = ...,
         operations: _abc.Iterable[_builtins.bytes] | None = ...,
         count: _builtins.int = ...,
+        copied: _abc.Iterable[Global___ReplicatedOperation] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "operations", b"operations", "through_index", b"through_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "count", b"count", "operations", b"operations", "through_index", b"through_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -636,6 +647,7 @@ class ReplicateLogRequest(_message.Message):
     PACKED_FEED_FIELD_NUMBER: _builtins.int
     CONSUMERS_FIELD_NUMBER: _builtins.int
     OUTPUTS_WANTED_FIELD_NUMBER: _builtins.int
+    SEAL_HISTORY_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___NodeHello: ...
     @_builtins.property
@@ -664,6 +676,8 @@ class ReplicateLogRequest(_message.Message):
     def consumers(self) -> Global___ConsumersControl: ...
     @_builtins.property
     def outputs_wanted(self) -> Global___OutputsWanted: ...
+    @_builtins.property
+    def seal_history(self) -> Global___SealHistory: ...
     def __init__(
         self,
         *,
@@ -681,12 +695,13 @@ class ReplicateLogRequest(_message.Message):
         packed_feed: Global___PackedFeed | None = ...,
         consumers: Global___ConsumersControl | None = ...,
         outputs_wanted: Global___OutputsWanted | None = ...,
+        seal_history: Global___SealHistory | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "feed", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "feed", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
@@ -767,6 +782,7 @@ class Start(_message.Message):
     CUT_TO_FIELD_NUMBER: _builtins.int
     WAIT_UNTIL_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
+    BEGIN_AFTER_FIELD_NUMBER: _builtins.int
     COMMIT_INDEX_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_FROM_FIELD_NUMBER: _builtins.int
     SNAPSHOT_FOLLOWS_FIELD_NUMBER: _builtins.int
@@ -790,6 +806,10 @@ class Start(_message.Message):
         in chunks. The node continues with the operation after the snapshot.
         """
 
+    @_builtins.property
+    def begin_after(self) -> Global___Place:
+        """The replicator has no operation, and the history of its member begins after this position. Only sent after SealHistory."""
+
     def __init__(
         self,
         *,
@@ -797,15 +817,16 @@ class Start(_message.Message):
         cut_to: _builtins.int = ...,
         wait_until: _builtins.int = ...,
         restore: Global___Snapshot | None = ...,
+        begin_after: Global___Place | None = ...,
         commit_index: _builtins.int = ...,
         attributes_from: _builtins.int = ...,
         snapshot_follows: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cut_to", b"cut_to", "restore", b"restore", "resume_from", b"resume_from", "wait_until", b"wait_until"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "begin_after", b"begin_after", "cut_to", b"cut_to", "restore", b"restore", "resume_from", b"resume_from", "wait_until", b"wait_until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "attributes_from", b"attributes_from", "commit_index", b"commit_index", "cut_to", b"cut_to", "restore", b"restore", "resume_from", b"resume_from", "snapshot_follows", b"snapshot_follows", "wait_until", b"wait_until"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "attributes_from", b"attributes_from", "begin_after", b"begin_after", "commit_index", b"commit_index", "cut_to", b"cut_to", "restore", b"restore", "resume_from", b"resume_from", "snapshot_follows", b"snapshot_follows", "wait_until", b"wait_until"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_action: _TypeAlias = _typing.Literal["resume_from", "cut_to", "wait_until", "restore"]  # noqa: Y015
+    _WhichOneofReturnType_action: _TypeAlias = _typing.Literal["resume_from", "cut_to", "wait_until", "restore", "begin_after"]  # noqa: Y015
     _WhichOneofArgType_action: _TypeAlias = _typing.Literal["action", b"action"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_action) -> _WhichOneofReturnType_action | None: ...
 
@@ -1528,6 +1549,7 @@ class Position(_message.Message):
     RETAIN_ALL_FIELD_NUMBER: _builtins.int
     EXECUTES_ALL_FIELD_NUMBER: _builtins.int
     AWAITS_SNAPSHOT_FIELD_NUMBER: _builtins.int
+    HAS_PROMISED_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """0 if no node has ever connected to the replicator."""
     member_id: _builtins.int
@@ -1547,6 +1569,8 @@ class Position(_message.Message):
     """The replicator must not skip operations by restoring a snapshot, as long as its node runs."""
     awaits_snapshot: _builtins.bool
     """The replicator keeps all operations, and its state machine is new: it prefers the newest snapshot to the operations before it."""
+    has_promised: _builtins.bool
+    """It has promised to keep all operations. The promise holds without retain_all, until SealHistory says that the node has none either."""
     @_builtins.property
     def last(self) -> Global___Place: ...
     @_builtins.property
@@ -1569,10 +1593,11 @@ class Position(_message.Message):
         retain_all: _builtins.bool = ...,
         executes_all: _builtins.bool = ...,
         awaits_snapshot: _builtins.bool = ...,
+        has_promised: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "executed", b"executed", "last", b"last"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_snapshot", b"awaits_snapshot", "client_port", b"client_port", "cluster_id", b"cluster_id", "commit", b"commit", "executed", b"executed", "executes_all", b"executes_all", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "last", b"last", "member_id", b"member_id", "needs_state", b"needs_state", "on_leader", b"on_leader", "retain_all", b"retain_all"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_snapshot", b"awaits_snapshot", "client_port", b"client_port", "cluster_id", b"cluster_id", "commit", b"commit", "executed", b"executed", "executes_all", b"executes_all", "feature_level_max", b"feature_level_max", "first_index", b"first_index", "has_promised", b"has_promised", "last", b"last", "member_id", b"member_id", "needs_state", b"needs_state", "on_leader", b"on_leader", "retain_all", b"retain_all"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1593,6 +1618,7 @@ class Progress(_message.Message):
     PARKING_VERSION_FIELD_NUMBER: _builtins.int
     WATCHED_FIELD_NUMBER: _builtins.int
     LAST_OUTPUT_FIELD_NUMBER: _builtins.int
+    HISTORY_FIELD_NUMBER: _builtins.int
     last_index: _builtins.int
     commit_index: _builtins.int
     executed_index: _builtins.int
@@ -1614,6 +1640,10 @@ class Progress(_message.Message):
     """Clients watch this replicator. Unless the load is high, the node reports commits without delay."""
     last_output: _builtins.int
     """The number of the state machine's newest output; 0 if it has none, or is not connected."""
+    @_builtins.property
+    def history(self) -> _status_pb2.KeptHistory:
+        """Present once the replicator's promise to keep all operations is on its disk."""
+
     def __init__(
         self,
         *,
@@ -1628,14 +1658,37 @@ class Progress(_message.Message):
         parking_version: _builtins.int = ...,
         watched: _builtins.bool = ...,
         last_output: _builtins.int = ...,
+        history: _status_pb2.KeptHistory | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["history", b"history"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "disk_full", b"disk_full", "durable_executed_index", b"durable_executed_index", "executed_index", b"executed_index", "first_index", b"first_index", "last_index", b"last_index", "last_output", b"last_output", "leading_term", b"leading_term", "parking_version", b"parking_version", "wake_at_micros", b"wake_at_micros", "watched", b"watched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "disk_full", b"disk_full", "durable_executed_index", b"durable_executed_index", "executed_index", b"executed_index", "first_index", b"first_index", "history", b"history", "last_index", b"last_index", "last_output", b"last_output", "leading_term", b"leading_term", "parking_version", b"parking_version", "wake_at_micros", b"wake_at_micros", "watched", b"watched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Progress: _TypeAlias = Progress  # noqa: Y015
+
+@_typing.final
+class SealHistory(_message.Message):
+    """Feature level 5 is committed, so a replicator with --retain-all stores its history in chunks. Sent once on each stream."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RETAIN_ALL_FIELD_NUMBER: _builtins.int
+    retain_all: _builtins.bool
+    """The node has --retain-all."""
+    def __init__(
+        self,
+        *,
+        retain_all: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["retain_all", b"retain_all"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SealHistory: _TypeAlias = SealHistory  # noqa: Y015
 
 @_typing.final
 class ReadIndexRequest(_message.Message):

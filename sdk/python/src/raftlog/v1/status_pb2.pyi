@@ -48,6 +48,48 @@ ROLE_LEADER: Role.ValueType  # 5
 ROLE_LEARNER: Role.ValueType  # 6
 Global___Role: _TypeAlias = Role  # noqa: Y015
 
+class _HistoryState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _HistoryStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HistoryState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    HISTORY_STATE_UNSPECIFIED: _HistoryState.ValueType  # 0
+    HISTORY_STATE_IN_LOG: _HistoryState.ValueType  # 1
+    """The node's own log has them all."""
+    HISTORY_STATE_IN_REPLICATOR: _HistoryState.ValueType  # 2
+    """The replicator has those that the node has given up."""
+    HISTORY_STATE_UNKNOWN: _HistoryState.ValueType  # 3
+    """The node relies on its replicator, which does not report now."""
+    HISTORY_STATE_COPYING: _HistoryState.ValueType  # 4
+    """The replicator lacks operations, and gets them from other members."""
+    HISTORY_STATE_COPY_STALLED: _HistoryState.ValueType  # 5
+    """The replicator lacks operations, and no other member sends the next one."""
+    HISTORY_STATE_LACKING: _HistoryState.ValueType  # 6
+    """The replicator lacks operations that a copy cannot add, or does not keep all operations."""
+    HISTORY_STATE_DAMAGED: _HistoryState.ValueType  # 7
+    """A chunk of the replicator is damaged or missing."""
+
+class HistoryState(_HistoryState, metaclass=_HistoryStateEnumTypeWrapper):
+    """Whether a member has every operation from NodeStatus.first_index on."""
+
+HISTORY_STATE_UNSPECIFIED: HistoryState.ValueType  # 0
+HISTORY_STATE_IN_LOG: HistoryState.ValueType  # 1
+"""The node's own log has them all."""
+HISTORY_STATE_IN_REPLICATOR: HistoryState.ValueType  # 2
+"""The replicator has those that the node has given up."""
+HISTORY_STATE_UNKNOWN: HistoryState.ValueType  # 3
+"""The node relies on its replicator, which does not report now."""
+HISTORY_STATE_COPYING: HistoryState.ValueType  # 4
+"""The replicator lacks operations, and gets them from other members."""
+HISTORY_STATE_COPY_STALLED: HistoryState.ValueType  # 5
+"""The replicator lacks operations, and no other member sends the next one."""
+HISTORY_STATE_LACKING: HistoryState.ValueType  # 6
+"""The replicator lacks operations that a copy cannot add, or does not keep all operations."""
+HISTORY_STATE_DAMAGED: HistoryState.ValueType  # 7
+"""A chunk of the replicator is damaged or missing."""
+Global___HistoryState: _TypeAlias = HistoryState  # noqa: Y015
+
 class _NotReadyKind:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -61,7 +103,9 @@ class _NotReadyKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_NotReady
     NOT_READY_KIND_REMOVED: _NotReadyKind.ValueType  # 3
     """The node was removed from its cluster."""
     NOT_READY_KIND_RECOVERING: _NotReadyKind.ValueType  # 4
-    """The node waits for entries or a snapshot from the leader, for example because the end of its log was corrupt."""
+    """The node waits for entries or a snapshot from the leader, for example because the end of its log was corrupt. Or the member
+    copies or lacks history.
+    """
     NOT_READY_KIND_NOT_IN_CONFIGURATION: _NotReadyKind.ValueType  # 5
     """The configuration that the node has applied does not list it."""
     NOT_READY_KIND_NO_LEADER: _NotReadyKind.ValueType  # 6
@@ -77,7 +121,9 @@ NOT_READY_KIND_UNFORMED: NotReadyKind.ValueType  # 2
 NOT_READY_KIND_REMOVED: NotReadyKind.ValueType  # 3
 """The node was removed from its cluster."""
 NOT_READY_KIND_RECOVERING: NotReadyKind.ValueType  # 4
-"""The node waits for entries or a snapshot from the leader, for example because the end of its log was corrupt."""
+"""The node waits for entries or a snapshot from the leader, for example because the end of its log was corrupt. Or the member
+copies or lacks history.
+"""
 NOT_READY_KIND_NOT_IN_CONFIGURATION: NotReadyKind.ValueType  # 5
 """The configuration that the node has applied does not list it."""
 NOT_READY_KIND_NO_LEADER: NotReadyKind.ValueType  # 6
@@ -202,6 +248,7 @@ class NodeStatus(_message.Message):
     ATTRIBUTES_FROM_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
     LOG_TIME_OFFSET_MICROS_FIELD_NUMBER: _builtins.int
+    HISTORY_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """0 while unformed."""
     member_id: _builtins.int
@@ -229,7 +276,9 @@ class NodeStatus(_message.Message):
     """The addresses that this node advertises."""
     client_address: _builtins.str
     first_index: _builtins.int
-    """First operation index in the log; earlier operations are in a snapshot."""
+    """First operation index in the log; earlier operations are in a snapshot. With retain_all, the member's history begins here, and the
+    field history says whether the member has all of it.
+    """
     snapshot_index: _builtins.int
     """Last operation index in the newest snapshot; 0 without a snapshot."""
     snapshot_bytes: _builtins.int
@@ -269,7 +318,7 @@ class NodeStatus(_message.Message):
     """The batches of operations that this process has committed as leader, and the sum of their times from append to commit."""
     commit_microseconds: _builtins.int
     retain_all: _builtins.bool
-    """The node keeps its whole log (--retain-all)."""
+    """The member keeps all operations (--retain-all)."""
     attributes_from: _builtins.int
     """The first operation of feature level 3, which has a time and may have a subject; 0 below that level."""
     attributes_hash: _builtins.int
@@ -313,6 +362,10 @@ class NodeStatus(_message.Message):
     @_builtins.property
     def feature_level_wait(self) -> Global___FeatureLevelWait:
         """On a leader whose version supports a higher feature level than the cluster's: why it does not raise the level."""
+
+    @_builtins.property
+    def history(self) -> Global___HistoryStatus:
+        """Absent if the member drops old operations, and from old versions, which have their history in the node's log."""
 
     def __init__(
         self,
@@ -370,10 +423,11 @@ class NodeStatus(_message.Message):
         attributes_from: _builtins.int = ...,
         attributes_hash: _builtins.int = ...,
         log_time_offset_micros: _builtins.int | None = ...,
+        history: Global___HistoryStatus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "feature_level_wait", b"feature_level_wait", "leader", b"leader", "log_time_offset_micros", b"log_time_offset_micros", "replicator", b"replicator", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "feature_level_wait", b"feature_level_wait", "history", b"history", "leader", b"leader", "log_time_offset_micros", b"log_time_offset_micros", "replicator", b"replicator", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "access_rules", b"access_rules", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "feature_level", b"feature_level", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "log_full", b"log_full", "log_time_offset_micros", b"log_time_offset_micros", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "was_removed", b"was_removed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "access_rules", b"access_rules", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "feature_level", b"feature_level", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "history", b"history", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "log_full", b"log_full", "log_time_offset_micros", b"log_time_offset_micros", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "was_removed", b"was_removed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__commit_hash: _TypeAlias = _typing.Literal["commit_hash"]  # noqa: Y015
     _WhichOneofArgType__commit_hash: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash"]  # noqa: Y015
@@ -385,6 +439,93 @@ class NodeStatus(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__log_time_offset_micros) -> _WhichOneofReturnType__log_time_offset_micros | None: ...
 
 Global___NodeStatus: _TypeAlias = NodeStatus  # noqa: Y015
+
+@_typing.final
+class HistoryStatus(_message.Message):
+    """The history of a member that keeps all operations."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATE_FIELD_NUMBER: _builtins.int
+    KEPT_FIELD_NUMBER: _builtins.int
+    COPIED_THROUGH_FIELD_NUMBER: _builtins.int
+    COPY_TARGET_FIELD_NUMBER: _builtins.int
+    NODE_FIRST_INDEX_FIELD_NUMBER: _builtins.int
+    NODE_LOG_BYTES_FIELD_NUMBER: _builtins.int
+    state: Global___HistoryState.ValueType
+    """Later versions may add states."""
+    copied_through: _builtins.int
+    """During a copy: the last operation that the member has, and the last operation to copy."""
+    copy_target: _builtins.int
+    node_first_index: _builtins.int
+    """The first operation in the node's own log, and the size of that log on disk."""
+    node_log_bytes: _builtins.int
+    @_builtins.property
+    def kept(self) -> Global___KeptHistory:
+        """Absent below feature level 5, and while the replicator does not report."""
+
+    def __init__(
+        self,
+        *,
+        state: Global___HistoryState.ValueType = ...,
+        kept: Global___KeptHistory | None = ...,
+        copied_through: _builtins.int = ...,
+        copy_target: _builtins.int = ...,
+        node_first_index: _builtins.int = ...,
+        node_log_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["kept", b"kept"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied_through", b"copied_through", "copy_target", b"copy_target", "kept", b"kept", "node_first_index", b"node_first_index", "node_log_bytes", b"node_log_bytes", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HistoryStatus: _TypeAlias = HistoryStatus  # noqa: Y015
+
+@_typing.final
+class KeptHistory(_message.Message):
+    """The history that a replicator has promised to keep."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEPT_THROUGH_FIELD_NUMBER: _builtins.int
+    SEALED_THROUGH_FIELD_NUMBER: _builtins.int
+    CHUNK_BYTES_FIELD_NUMBER: _builtins.int
+    LOG_BYTES_FIELD_NUMBER: _builtins.int
+    DAMAGED_FIRST_FIELD_NUMBER: _builtins.int
+    DAMAGED_LAST_FIELD_NUMBER: _builtins.int
+    UNVERIFIED_BYTES_FIELD_NUMBER: _builtins.int
+    kept_through: _builtins.int
+    """The operations up to here are committed and fsynced, so the node may give them up."""
+    sealed_through: _builtins.int
+    """The operations up to here are in chunks."""
+    chunk_bytes: _builtins.int
+    """The size of the chunks."""
+    log_bytes: _builtins.int
+    """The size of the log after the chunks, which is not compressed yet."""
+    damaged_first: _builtins.int
+    """The first and the last operation of the oldest chunk that is known to be damaged or missing; 0 if there is none."""
+    damaged_last: _builtins.int
+    unverified_bytes: _builtins.int
+    """The size of the chunks and segments that the replicator has yet to check."""
+    def __init__(
+        self,
+        *,
+        kept_through: _builtins.int = ...,
+        sealed_through: _builtins.int = ...,
+        chunk_bytes: _builtins.int = ...,
+        log_bytes: _builtins.int = ...,
+        damaged_first: _builtins.int = ...,
+        damaged_last: _builtins.int = ...,
+        unverified_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk_bytes", b"chunk_bytes", "damaged_first", b"damaged_first", "damaged_last", b"damaged_last", "kept_through", b"kept_through", "log_bytes", b"log_bytes", "sealed_through", b"sealed_through", "unverified_bytes", b"unverified_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___KeptHistory: _TypeAlias = KeptHistory  # noqa: Y015
 
 @_typing.final
 class NotReadyReason(_message.Message):
@@ -559,7 +700,7 @@ class MemberProgress(_message.Message):
     replicator_feature_level: _builtins.int
     """The highest feature level that the member's replicator supports; 0 while it is not connected, and for nodes of old versions."""
     retain_all: _builtins.bool
-    """The member keeps its whole log (--retain-all)."""
+    """The member keeps all operations (--retain-all)."""
     def __init__(
         self,
         *,

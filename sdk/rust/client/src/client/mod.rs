@@ -507,6 +507,24 @@ impl Client {
         Ok(raising.await?.0)
     }
 
+    /// Lets a member that lacks history go on without it. This cannot be undone. It is refused with `NOT_APPLICABLE` while another member
+    /// has the history or may have it.
+    pub async fn accept_history_loss(
+        &self,
+        message: v1::AcceptHistoryLossRequest,
+    ) -> Result<v1::AcceptHistoryLossResponse, Error> {
+        let call = Call {
+            action: "accept the loss of history",
+            timeout: self.options().timeout,
+            writes: Writes::Nothing,
+            repeatable: message.dry_run,
+        };
+        let accepting = self.call_cluster(call, message, |mut cluster, request| async move {
+            cluster.accept_history_loss(request).await
+        });
+        Ok(accepting.await?.0)
+    }
+
     /// Has a node store a snapshot of all operations that it has executed. Returns its description, and the endpoint for
     /// [`Client::download_snapshot`].
     ///
