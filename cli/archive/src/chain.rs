@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use raftlog_raft::feature::FeatureLevel;
+
 use crate::{
     error::Error,
     names::LogName,
@@ -18,7 +20,7 @@ use crate::{
 /// A segment is written once its operations have this many bytes, or after the flush interval.
 pub const SEGMENT_BYTES: usize = 8 << 20;
 /// The memory of an operation besides its data.
-const OPERATION_OVERHEAD: usize = 64;
+pub(crate) const OPERATION_OVERHEAD: usize = 64;
 
 /// The end of an archive, and the operations that follow it and are not written yet.
 #[derive(Debug)]
@@ -195,10 +197,14 @@ impl Chain {
         self.waiting_bytes >= SEGMENT_BYTES
     }
 
-    /// The next segment of the operations that wait, if any.
-    pub fn segment(&self) -> Option<Object> {
+    /// The next segment of the operations that wait, if any, for a cluster that has committed this feature level.
+    pub fn segment(&self, level: FeatureLevel) -> Option<Object> {
         let operations = self.writable();
-        let bytes = segment::encode(self.cluster, self.end, operations)?;
+        let bytes = if level >= FeatureLevel::CHUNKS {
+            segment::encode_compressed(self.cluster, self.end, operations)?
+        } else {
+            segment::encode(self.cluster, self.end, operations)?
+        };
         Some(self.object(operations.last()?.position, bytes))
     }
 
@@ -277,6 +283,7 @@ mod tests {
     use crate::segment::tests::{add_attributes, operations};
 
     const CLUSTER: u64 = 5;
+    const LEVEL: FeatureLevel = FeatureLevel::LATEST;
     const INTERVAL: Duration = Duration::from_mins(1);
 
     fn chain(end: ArchivePosition, waiting: &[Operation]) -> Chain {
@@ -295,7 +302,7 @@ mod tests {
     fn chain_continues_after_any_object_that_took_its_next_name() {
         let start = ArchivePosition::default();
         let log = operations(start, 10, 0);
-        let written = |count: usize| head(&chain(start, &log[..count]).segment().unwrap());
+        let written = |count: usize| head(&chain(start, &log[..count]).segment(LEVEL).unwrap());
         let gap = head(&chain(start, &[]).gap(log[6].position, 0).unwrap());
         for (name, found, end, waiting) in [
             ("its own segment, after a lost response", written(5), 5, 0),
@@ -311,7 +318,7 @@ mod tests {
             for operation in &log[3..] {
                 chain.take(operation.clone(), Duration::ZERO).unwrap();
             }
-            let next = chain.segment().unwrap();
+            let next = chain.segment(LEVEL).unwrap();
             assert_eq!(next.name.first, end as u64 + 1, "{name}");
             assert_eq!(head(&next).after, log[9].position, "{name}");
         }
@@ -323,20 +330,20 @@ mod tests {
         let plain = operations(start, 20, 0);
         let mut log = plain.clone();
         add_attributes(&mut log, 8);
-        let own = head(&chain(start, &log[..14]).segment().unwrap());
+        let own = head(&chain(start, &log[..14]).segment(LEVEL).unwrap());
         assert_eq!((own.format, own.after), (Format::Plain, log[6].position));
         // An archiver of an earlier version may be faster, and write past the first operation with attributes.
-        let released = |count: usize| head(&chain(start, &plain[..count]).segment().unwrap());
+        let released = |count: usize| head(&chain(start, &plain[..count]).segment(LEVEL).unwrap());
         for found in [own, released(10), released(20)] {
             let mut chain = chain(start, &log[..14]);
             chain.advance(&found, 0).unwrap();
-            let next = chain.segment().unwrap();
+            let next = chain.segment(LEVEL).unwrap();
             assert_eq!((next.name.format, next.name.first), (Format::Attributes, 8));
             assert_eq!(head(&next).after, log[11].position);
             chain.advance(&head(&next), 0).unwrap();
-            assert_eq!((chain.due(), chain.segment()), (None, None));
+            assert_eq!((chain.due(), chain.segment(LEVEL)), (None, None));
             chain.take(log[14].clone(), Duration::ZERO).unwrap();
-            assert_eq!(head(&chain.segment().unwrap()).after, log[14].position);
+            assert_eq!(head(&chain.segment(LEVEL).unwrap()).after, log[14].position);
         }
     }
 
@@ -361,8 +368,8 @@ mod tests {
         other[1].data = Bytes::from_static(b"different");
         other[1].position = segment::next(other[0].position, other[1].term, &other[1].data);
         let mut archived = chain(start, &log[..2]);
-        let ours = head(&archived.segment().unwrap());
-        let theirs = head(&chain(start, &other[..2]).segment().unwrap());
+        let ours = head(&archived.segment(LEVEL).unwrap());
+        let theirs = head(&chain(start, &other[..2]).segment(LEVEL).unwrap());
         assert_eq!(
             archived.advance(&theirs, 0),
             Err(Mismatch::OtherHistory {
@@ -393,7 +400,7 @@ mod tests {
     #[test]
     fn segment_is_due_after_the_interval_or_once_it_is_full() {
         let mut chain = chain(ArchivePosition::default(), &[]);
-        assert_eq!((chain.due(), chain.segment()), (None, None));
+        assert_eq!((chain.due(), chain.segment(LEVEL)), (None, None));
         let mut last = ArchivePosition::default();
         while !chain.is_full() {
             let data = Bytes::from(vec![7; 1 << 20]);
@@ -413,7 +420,7 @@ mod tests {
             }
         }
         assert_eq!((chain.due(), last.index), (Some(Duration::ZERO), 8));
-        let segment = chain.segment().unwrap();
+        let segment = chain.segment(LEVEL).unwrap();
         assert!((segment.bytes.len() as u64) < crate::object::OBJECT_BYTES_MAX);
     }
 
@@ -428,7 +435,7 @@ mod tests {
         assert!(!is_outdated(&chain, 1_000) && is_outdated(&chain, 1_001) && is_outdated(&chain, -1_001));
         chain.saw_end(1_000);
         assert!(!is_outdated(&chain, 2_000));
-        let written = head(&chain.segment().unwrap());
+        let written = head(&chain.segment(LEVEL).unwrap());
         chain.advance(&written, 2_000).unwrap();
         assert!(!is_outdated(&chain, 3_000));
     }

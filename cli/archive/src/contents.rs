@@ -127,7 +127,8 @@ impl Contents {
     }
 }
 
-fn covering<'a>(log: &'a [Listed], indexes: &RangeInclusive<u64>) -> &'a [Listed] {
+/// The objects of `log` that have any of these operations.
+pub(crate) fn covering<'a>(log: &'a [Listed], indexes: &RangeInclusive<u64>) -> &'a [Listed] {
     if indexes.is_empty() {
         return &[];
     }

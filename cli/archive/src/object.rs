@@ -5,9 +5,10 @@
 //! | bytes | |
 //! | --- | --- |
 //! | 8 | `raftarch` |
-//! | 1 | format version: see [`Format`] |
+//! | 1 | format version: see [`Format`] and [`Encoding`] |
 //! | 1 | kind: 1 segment, 2 gap, 3 snapshot |
-//! | 6 | zeros |
+//! | 2 | zeros |
+//! | 4 | in version 4, the length that the object would have without compression; otherwise zeros |
 //! | 8 | cluster ID |
 //! | 8 + 8 | first and last operation |
 //! | 8 + 8 | running hash before the first and after the last operation |
@@ -25,9 +26,13 @@
 //!
 //! Version 3 is a segment of version 2 in which an operation has more than 16 headers. Binaries without feature level 5 cannot decode its
 //! body. The version keeps them from calling the segment corrupt, and from advising its removal.
+//!
+//! Version 4 is a segment with the head of version 2 and a compressed body. Only the archives of clusters at feature level 5 have it.
 
 use bytes::{Buf, BufMut, Bytes};
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::UnixMicros;
+use replicate_log::OperationPosition;
 
 /// Length of the part of a head that all versions have.
 pub const HEAD_BYTES: usize = 88;
@@ -37,10 +42,12 @@ pub const HEAD_BYTES_MAX: usize = HEAD_BYTES + 36;
 pub const OBJECT_BYTES_MAX: u64 = 16 << 20;
 
 const MAGIC: &[u8; 8] = b"raftarch";
-/// The version of a segment with [`Head::has_many_headers`], which is the latest.
+/// The version of a segment with [`Encoding::ManyHeaders`].
 const MANY_HEADERS_VERSION: u8 = 3;
+/// The version of a segment with [`Encoding::Compressed`], which is the latest.
+const COMPRESSED_VERSION: u8 = 4;
 
-/// The format of an object. Its number is the version in the head, unless [`Head::has_many_headers`] is set.
+/// The format of an object. Its number is the version in the head of an object with [`Encoding::Basic`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
     /// Operations have only data. Binaries without feature level 3 know no other format.
@@ -66,6 +73,20 @@ impl Format {
             Self::Attributes => HEAD_BYTES_MAX,
         }
     }
+}
+
+/// The encoding of a body. Only segments with attributes have another than the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Encoding {
+    /// Every binary that knows the [`Format`] reads it.
+    Basic,
+    /// Like the basic encoding, but an operation has more headers than a cluster below feature level 5 can store.
+    ManyHeaders,
+    /// The operations are in chunks.
+    Compressed {
+        /// The length that the object would have without compression.
+        uncompressed_bytes: u32,
+    },
 }
 
 /// The kind of an object.
@@ -123,12 +144,32 @@ impl ArchivePosition {
             && agree(self.attributes_hash, other.attributes_hash)
     }
 
+    /// The same position in the log of a replicator.
+    pub(crate) fn with_term(self, term: u64) -> OperationPosition {
+        OperationPosition {
+            index: OperationIndex(self.index),
+            term: Term(term),
+            running_hash: self.running_hash,
+            attributes_hash: self.attributes_hash,
+        }
+    }
+
     /// Its hashes, for messages.
     pub(crate) fn hashes(self) -> String {
         let running = format!("running hash {:016x}", self.running_hash);
         match self.attributes_hash {
             0 => running,
             hash => format!("{running}, attributes hash {hash:016x}"),
+        }
+    }
+}
+
+impl From<OperationPosition> for ArchivePosition {
+    fn from(position: OperationPosition) -> Self {
+        Self {
+            index: position.index.0,
+            running_hash: position.running_hash,
+            attributes_hash: position.attributes_hash,
         }
     }
 }
@@ -157,8 +198,8 @@ impl Times {
 pub struct Head {
     /// The format of the object.
     pub format: Format,
-    /// One of its operations has more headers than a cluster below feature level 5 can store.
-    pub has_many_headers: bool,
+    /// The encoding of its body.
+    pub encoding: Encoding,
     /// The kind of the object.
     pub kind: Kind,
     /// The cluster that the operations belong to.
@@ -187,7 +228,7 @@ impl Head {
     ) -> Self {
         Self {
             format: Format::of(after),
-            has_many_headers: false,
+            encoding: Encoding::Basic,
             kind,
             cluster,
             before,
@@ -209,17 +250,29 @@ impl Head {
         self.body_bytes.saturating_add(self.format.head_bytes() as u64)
     }
 
+    /// The length that the object would have without compression.
+    pub(crate) fn uncompressed_bytes(&self) -> u64 {
+        match self.encoding {
+            Encoding::Basic | Encoding::ManyHeaders => self.object_bytes(),
+            Encoding::Compressed { uncompressed_bytes } => uncompressed_bytes.into(),
+        }
+    }
+
     /// The head, followed by `body`: with that of [`Head::new`], the whole object.
     pub fn encode(&self, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEAD_BYTES_MAX + body.len());
         out.put_slice(MAGIC);
-        out.put_u8(if self.has_many_headers {
-            MANY_HEADERS_VERSION
-        } else {
-            self.format as u8
+        out.put_u8(match self.encoding {
+            Encoding::Basic => self.format as u8,
+            Encoding::ManyHeaders => MANY_HEADERS_VERSION,
+            Encoding::Compressed { .. } => COMPRESSED_VERSION,
         });
         out.put_u8(self.kind.number());
-        out.put_bytes(0, 6);
+        out.put_bytes(0, 2);
+        out.put_u32_le(match self.encoding {
+            Encoding::Basic | Encoding::ManyHeaders => 0,
+            Encoding::Compressed { uncompressed_bytes } => uncompressed_bytes,
+        });
         out.put_u64_le(self.cluster);
         out.put_u64_le(self.first());
         out.put_u64_le(self.after.index);
@@ -258,7 +311,7 @@ impl Head {
         let format = match version {
             _ if version == Format::Plain as u8 => Format::Plain,
             _ if version == Format::Attributes as u8 => Format::Attributes,
-            MANY_HEADERS_VERSION => Format::Attributes,
+            MANY_HEADERS_VERSION | COMPRESSED_VERSION => Format::Attributes,
             _ => return Err(DecodeError::Version(version)),
         };
         let mut more = [0; 4];
@@ -269,7 +322,13 @@ impl Head {
             more = more.map(|_| from.get_u64_le());
         }
         let [attributes_before, attributes_after, first_time, last_time] = more;
-        from.advance(6);
+        from.advance(2);
+        let uncompressed_bytes = from.get_u32_le();
+        let encoding = match version {
+            MANY_HEADERS_VERSION => Encoding::ManyHeaders,
+            COMPRESSED_VERSION => Encoding::Compressed { uncompressed_bytes },
+            _ => Encoding::Basic,
+        };
         let kind =
             Kind::of(kind).ok_or_else(|| DecodeError::Corrupt(format!("it has the unknown kind {kind}")))?;
         let cluster = from.get_u64_le();
@@ -297,7 +356,7 @@ impl Head {
         }
         Ok(Self {
             format,
-            has_many_headers: version == MANY_HEADERS_VERSION,
+            encoding,
             kind,
             cluster,
             before,
@@ -362,7 +421,7 @@ fn check_crc(computed: u32, found: u32) -> Result<(), DecodeError> {
 pub enum DecodeError {
     /// Its head is intact, and another binary may be able to read it.
     #[error(
-        "it has format version {0}, and this binary reads up to version {MANY_HEADERS_VERSION}: use a newer binary"
+        "it has format version {0}, and this binary reads up to version {COMPRESSED_VERSION}: use a newer binary"
     )]
     Version(u8),
     /// No binary can read it.
@@ -421,10 +480,10 @@ mod tests {
     #[test]
     fn newer_version_is_not_corruption() {
         let mut object = heads(b"")[0].encode(b"");
-        object[MAGIC.len()] = 4;
+        object[MAGIC.len()] = 5;
         assert!(matches!(Head::decode(&object), Err(DecodeError::Corrupt(_))));
         let (fields, crc) = object.split_at_mut(HEAD_BYTES - 4);
         crc.copy_from_slice(&crc32fast::hash(fields).to_le_bytes());
-        assert_eq!(Head::decode(&object), Err(DecodeError::Version(4)));
+        assert_eq!(Head::decode(&object), Err(DecodeError::Version(5)));
     }
 }

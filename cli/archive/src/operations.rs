@@ -9,7 +9,7 @@ use crate::{
     contents::{Contents, Listed},
     error::Error,
     object::{ArchivePosition, Head, Kind},
-    segment::{Operation, has_position},
+    segment::{Operation, Segment, has_position},
     store::Store,
 };
 
@@ -22,10 +22,10 @@ pub(crate) fn segments(
     store: &Store,
     cluster: u64,
     log: &[Listed],
-) -> impl Stream<Item = Result<(Head, Vec<Operation>), Error>> + Unpin {
+) -> impl Stream<Item = Result<Segment, Error>> + Unpin {
     let reads = log.iter().map(move |&listed| {
         let store = store.clone();
-        async move { store.read_segment(cluster, listed).await }
+        async move { store.read_with_blocks(cluster, listed).await }
     });
     ahead::read(ahead::OBJECTS, reads)
 }
@@ -48,8 +48,20 @@ pub async fn read<E: From<Error>>(
     store: &Store,
     contents: &Contents,
     wanted: RangeInclusive<u64>,
-    mut last: Option<ArchivePosition>,
+    last: Option<ArchivePosition>,
     take: &mut impl FnMut(&Head, Vec<Operation>) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut take = |segment: Segment| take(&segment.head, segment.operations);
+    read_segments(store, contents, wanted, last, &mut take).await
+}
+
+/// Like [`read`], with the compressed blocks.
+pub(crate) async fn read_segments<E: From<Error>>(
+    store: &Store,
+    contents: &Contents,
+    wanted: RangeInclusive<u64>,
+    mut last: Option<ArchivePosition>,
+    take: &mut impl FnMut(Segment) -> Result<(), E>,
 ) -> Result<(), E> {
     let cluster = contents.cluster;
     let mut next = *wanted.start();
@@ -57,22 +69,25 @@ pub async fn read<E: From<Error>>(
     let mut segments = segments(store, cluster, log).zip(stream::iter(log));
     while next <= *wanted.end() {
         let read = segments.next().await;
-        let read = read.map(|(read, listed)| read.map(|(head, operations)| (head, operations, listed.name)));
+        let read = read.map(|(read, listed)| read.map(|segment| (segment, listed.name)));
         let read = read.transpose().map_err(|error| error.advising(REMEDY))?;
         let has_next = |head: &Head| (head.first()..=head.after.index).contains(&next);
-        let Some((head, mut operations, name)) = read.filter(|(head, ..)| has_next(head)) else {
+        let Some((mut segment, name)) = read.filter(|(segment, _)| has_next(&segment.head)) else {
             let name = contents.name_of_missing(next);
             return Err(store.missing(cluster, name).advising(REMEDY).into());
         };
+        let head = segment.head;
         if head.kind == Kind::Gap {
             return Err(in_gap(store, &head).into());
         }
-        if last.is_some_and(|last| !has_position(&head, &operations, last)) {
+        if last.is_some_and(|last| !has_position(&head, &segment.operations, last)) {
             let why = "it does not continue the operations before it: an object was exchanged";
             return Err(store.corrupt(&name.path(cluster), why).advising(REMEDY).into());
         }
-        operations.retain(|operation| (next..=*wanted.end()).contains(&operation.position.index));
-        take(&head, operations)?;
+        segment
+            .operations
+            .retain(|operation| (next..=*wanted.end()).contains(&operation.position.index));
+        take(segment)?;
         next = head.after.index + 1;
         last = Some(head.after);
     }

@@ -10,7 +10,7 @@ use crate::{
     names::{self, LogName, Named},
     object::{ArchivePosition, DecodeError, Format, HEAD_BYTES_MAX, Head, Kind, OBJECT_BYTES_MAX},
     objects::{Created, Objects},
-    segment::{self, Operation, position_at},
+    segment::{self, Operation, Segment, compressed, position_at},
 };
 
 /// The remedy for a corrupt object that the archiver has to continue.
@@ -94,13 +94,24 @@ impl Store {
 
     /// Reads the operations in an object of the log, and checks them. A gap has none. Head and operations are those of the part that counts.
     pub async fn read_segment(&self, cluster: u64, listed: Listed) -> Result<(Head, Vec<Operation>), Error> {
+        let segment = self.read_with_blocks(cluster, listed).await?;
+        Ok((segment.head, segment.operations))
+    }
+
+    /// Like [`Store::read_segment`], with the blocks that it has expanded.
+    pub(crate) async fn read_with_blocks(&self, cluster: u64, listed: Listed) -> Result<Segment, Error> {
         let (whole, body) = self.read_log(cluster, listed.name).await?;
-        let mut operations = segment::decode_any(&whole, body)
-            .map_err(|error| self.undecodable(&listed.name.path(cluster), &error))?;
+        let undecodable = |error| self.undecodable(&listed.name.path(cluster), &error);
+        let mut operations = segment::decode_any(&whole, body.clone()).map_err(undecodable)?;
+        let blocks = compressed::blocks(&whole, body).map_err(undecodable)?;
         let first = listed.first;
         let last = listed.through.min(whole.after.index);
         if (first, last) == (whole.first(), whole.after.index) {
-            return Ok((whole, operations));
+            return Ok(Segment {
+                head: whole,
+                operations,
+                blocks,
+            });
         }
         if first > last {
             return Err(self.missing(cluster, LogName { first, ..listed.name }));
@@ -110,15 +121,16 @@ impl Store {
         let after = position(last);
         operations.retain(|operation| (first..=last).contains(&operation.position.index));
         let times = segment::times(&operations).unwrap_or(whole.times);
-        Ok((
-            Head {
+        Ok(Segment {
+            head: Head {
                 before,
                 after,
                 times,
                 ..whole
             },
             operations,
-        ))
+            blocks,
+        })
     }
 
     /// Reads the head of an object of the log. The rest is read only if a part of the object does not count.

@@ -81,8 +81,7 @@ async fn verify_contents(
     let mut reads = segments(store, cluster, &contents.log).zip(stream::iter(&contents.log));
     while let Some((read, listed)) = reads.next().await {
         match unless_temporary(read)? {
-            Ok((head, operations)) => walk.object(listed.name, &head, &operations),
-
+            Ok(segment) => walk.object(listed.name, &segment.head, &segment.operations),
             Err(error) => walk.unread(&error),
         }
         seen(listed.bytes);

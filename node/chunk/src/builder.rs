@@ -76,11 +76,30 @@ impl ChunkBuilder {
         self.add(stub, Form::Stub)
     }
 
+    /// Completes the open block, if there is one. The chunk may then be full.
+    pub fn end_block(&mut self) -> Result<(), Damage> {
+        if self.originals.is_empty() {
+            return Ok(());
+        }
+        self.close_block()
+    }
+
+    /// Adds a block of another chunk without compressing it again. The caller has expanded and checked it.
+    pub fn push_block(&mut self, block: Block, stored: &[u8]) {
+        assert!(!self.is_full(), "a full chunk takes no block");
+        assert!(self.originals.is_empty(), "the open block was ended");
+        let end = self.blocks.last().map_or(self.before, |last| last.last);
+        assert_eq!(block.before, end, "blocks adjoin");
+        let offset = self.stored.len();
+        self.stored.extend_from_slice(stored);
+        self.expanded_bytes += block.expanded_bytes;
+        self.blocks.push(Block { offset, ..block });
+        self.previous = Previous::before_block(block.last);
+    }
+
     /// The bytes of a chunk that is not empty.
     pub fn finish(mut self, owner: u64) -> Result<Bytes, Damage> {
-        if !self.originals.is_empty() {
-            self.close_block()?;
-        }
+        self.end_block()?;
         let mut chunk = table::encode(owner, &self.blocks);
         chunk.extend_from_slice(&self.stored);
         table::verify(&chunk)?;
@@ -117,11 +136,8 @@ impl ChunkBuilder {
                 return Err(Damage::Unfaithful(index));
             }
         }
-        self.stored.extend_from_slice(&stored);
-        self.expanded_bytes += block.expanded_bytes;
-        self.blocks.push(block);
         self.records.clear();
-        self.previous = Previous::before_block(block.last);
+        self.push_block(block, &stored);
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::container::container_security;
 use super::executor::verbatim;
 use super::meta::digest;
-use super::names::{self, CLIENT_PORT, PEER_PORT};
+use super::names::{self, CLIENT_PORT, PEER_PORT, VOLUME};
 use super::{extras, record};
 use crate::crd::RaftCluster;
 use crate::crd::clients::{ArchiveSpec, BootstrapArchiveSpec};
@@ -23,6 +23,9 @@ pub const CONFIRM_REWIND: &str = "raftlog.io/confirm-rewind";
 const OWN_PREFIX: &str = "RAFTCTL_OWN_STORE_";
 /// The prefix that marks the variables for the store of `spec.bootstrap`, so that `raftctl` does not use them for the other.
 const ORIGIN_PREFIX: &str = "RAFTCTL_ORIGIN_STORE_";
+
+/// The path at which the container has the data directory of the replicator.
+const REPLICATOR_DATA: &str = "/var/lib/raftlog-replicator";
 
 const REQUESTS: [(&str, &str); 2] = [("cpu", "10m"), ("memory", "64Mi")];
 
@@ -118,6 +121,7 @@ fn environment(cluster: &RaftCluster, origin: &BootstrapArchiveSpec, stage: Stag
         &extras::for_store(cluster, &origin.secret_name),
     );
     // Images before 0.4.0 ignore these variables. They would refuse a flag.
+    environment.set("RAFTCTL_REPLICATOR_DATA_DIR", REPLICATOR_DATA);
     if let Some(own) = archive_to_check(cluster) {
         environment.set("RAFTCTL_OWN_ARCHIVE", &own.url);
         if !own.endpoint.is_empty() {
@@ -165,6 +169,10 @@ pub(super) fn container(
     }
     arguments.extend(["--yes", "--first-start"].map(str::to_owned));
     let environment = environment(cluster, archive, stage);
+    let mut mounts = mounts.to_vec();
+    if stage == Stage::Due {
+        mounts.push(json!({"name": VOLUME, "mountPath": REPLICATOR_DATA, "subPath": "replicator"}));
+    }
     let resources = if stage == Stage::Due {
         resources(cluster)
     } else {
@@ -203,6 +211,12 @@ mod tests {
              demo-0.demo-peers.shop.svc:5002 --client-address demo-0.demo-peers.shop.svc:5001 --yes --first-start"
         );
         assert_eq!(container["volumeMounts"][0]["subPath"], "node");
+        let mount = &container["volumeMounts"][2];
+        assert_eq!(mount["subPath"], "replicator");
+        assert_eq!(
+            container["env"][2],
+            json!({"name": "RAFTCTL_REPLICATOR_DATA_DIR", "value": mount["mountPath"]})
+        );
 
         let erasing = restored(
             "bootstrap: {archive: {url: 's3://backups', erase: {subjects: ['-$(A)'], indexes: [7, 9]}}}",

@@ -95,6 +95,9 @@ impl<S: Source> Session<'_, S> {
 
     async fn archive_level(&self) -> Result<(), Error> {
         let reached = self.source.level(self.cluster).await;
+        if let Some(reached) = reached {
+            self.seen_level.update(|seen| seen.max(reached.level));
+        }
         // A cluster without operations gets no objects, as nothing could be restored from them.
         if let Some(reached) = reached.filter(|reached| reached.level > self.level.get() && reached.index > 0)
         {

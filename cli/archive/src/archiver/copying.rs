@@ -166,7 +166,7 @@ impl<'a, S: Source> Copying<'a, S> {
 
     /// Writes the operations that wait.
     pub(super) async fn write(&mut self) -> Step {
-        while let Some(segment) = self.chain.segment() {
+        while let Some(segment) = self.chain.segment(self.session.seen_level.get()) {
             if let Some(ended) = self.create(segment).await? {
                 return Ok(Some(ended));
             }

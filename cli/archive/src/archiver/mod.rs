@@ -139,6 +139,8 @@ struct Session<'a, S> {
     progress: Cell<Option<Progress>>,
     /// The highest feature level that needs no further record.
     level: Cell<FeatureLevel>,
+    /// Like `level`, but it does not wait for the record. It decides whether segments are compressed.
+    seen_level: Cell<FeatureLevel>,
     /// The last attempt to archive the table, the progress or the feature level has failed.
     table_fails: Cell<bool>,
     /// Notified when operations arrive. A cluster without any has no snapshot.
@@ -302,6 +304,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             ),
             progress: Cell::new(contents.progress),
             level: Cell::new(level::highest(contents.levels.iter())),
+            seen_level: Cell::new(level::highest(contents.levels.iter())),
             table_fails: Cell::new(false),
             arrived: Notify::new(),
             archived: watch::Sender::new(end.index),

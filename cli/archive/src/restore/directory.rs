@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_application::entry::Entry;
+use raftlog_core::HistoryStart;
 use raftlog_raft::durability::HardState;
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::Member;
@@ -9,6 +10,7 @@ use raftlog_raft::message::LogPosition;
 use raftlog_storage::{
     Append, Disk, Op, OpenError, Outcome, Wal, WalOptions,
     identity::{Binary, Identity, RecoveredFrom},
+    retain_all,
     snapshots::{CHUNK_BYTES, DataLength, Manifest, Refused, Snapshots, Whole},
 };
 
@@ -56,13 +58,21 @@ impl<'a> Directory<'a> {
         self.member
     }
 
+    /// Records that the member keeps all operations after `start`, and that its replicator has them.
+    pub(super) fn record_moved(&mut self, start: HistoryStart) -> Result<(), Error> {
+        let stored = retain_all::remember(self.disk).and_then(|()| self.disk.execute(&start.store()));
+        stored
+            .map(drop)
+            .map_err(|error| Error::lasting(error.to_string()))
+    }
+
     /// Begins a snapshot, after which the log continues.
     pub(super) fn receive(&mut self, manifest: Manifest) -> Result<Receiving<'_, 'a>, Error> {
         self.begin(manifest, DataLength::Announced)
     }
 
-    /// Begins a snapshot that ends with an entry of the log. It ends by [`Receiving::save`].
-    pub(super) fn receive_within_log(
+    /// Begins a snapshot whose length is not known yet.
+    pub(super) fn receive_unmeasured(
         &mut self,
         last: LogPosition,
         metadata: Bytes,
@@ -92,11 +102,6 @@ impl<'a> Directory<'a> {
             Ok(other) => unreachable!("a disk answers with the size of its volume, not with {other:?}"),
             Err(error) => Err(Error::lasting(error.to_string())),
         }
-    }
-
-    /// The last entry of the log, or of the snapshot before it.
-    pub(super) fn last(&self) -> LogPosition {
-        self.last
     }
 
     /// Appends entries, which follow all that was written before.
@@ -198,6 +203,7 @@ impl Receiving<'_, '_> {
         self.write()
     }
 
+    /// Completes the snapshot, and lets the log begin after it.
     pub(super) fn finish(mut self) -> Result<(), Error> {
         self.save()?;
         self.directory.last = self.last;

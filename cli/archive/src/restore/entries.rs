@@ -61,9 +61,14 @@ impl Entries {
         self.marked.take()
     }
 
-    /// The running hash at the end of the log.
-    pub(super) fn running_hash(&self) -> u64 {
-        self.state.running_hash
+    /// The last entry.
+    pub(super) fn last(&self) -> LogPosition {
+        self.last
+    }
+
+    /// The replicated state after the last entry.
+    pub(super) fn state(&self) -> &ReplicatedState {
+        &self.state
     }
 
     /// The entries since the previous call.

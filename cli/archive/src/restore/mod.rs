@@ -10,6 +10,7 @@
 //!
 //! A cluster that retains all operations gets all of them. If the archive lacks the first operations, the log begins as early as possible.
 //! The newest snapshot of a state machine is stored next to that log, and the replicator decides whether to start from it.
+//! From feature level 5 on, [`Restore::write_moved`] gives that history to the replicator instead.
 //!
 //! The log of any cluster begins early enough for its [consumers], and for what its executor had not [delivered](delivery), as far as the
 //! archive allows.
@@ -20,6 +21,8 @@ mod entries;
 mod erasure;
 mod feature_level;
 mod history;
+mod moved;
+mod sealing;
 mod tables;
 mod target;
 
@@ -37,22 +40,23 @@ use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
 use raftlog_time::UnixMicros;
+use replicate_log::OperationPosition;
 
 use crate::{
     consumers::{self, Exported, StoredConsumers},
-    contents::Contents,
+    contents::{self, Contents, Listed},
     delivery::{self, Delivery, Executor},
     error::{Error, unless_temporary},
     names::{self, SnapshotName},
-    object::{ArchivePosition, Format, Head},
+    object::{ArchivePosition, Format},
     operations,
-    segment::Operation,
+    segment::Segment,
     snapshot::{self, Manifest, Metadata, PART_BYTES},
     store::Store,
     survey::{Flaw, Survey},
 };
 use buffered::Buffered;
-use directory::Directory;
+use directory::{Directory, Receiving};
 use entries::Entries;
 pub use erasure::{Erased, Erasure};
 pub use tables::Doubts;
@@ -70,6 +74,8 @@ const LARGEST_VOLUME: u64 = u64::MAX;
 pub struct Restore<'a> {
     store: &'a Store,
     contents: Contents,
+    /// The log of `contents`, with the lengths that its objects would have without compression.
+    uncompressed: Vec<Listed>,
     /// The archived cluster.
     pub cluster: u64,
     /// The last operation that is restored.
@@ -123,6 +129,14 @@ struct Archived {
     name: SnapshotName,
     manifest: Manifest,
     metadata: Metadata,
+    state: ReplicatedState,
+}
+
+/// The point after which the restored history begins. The default is the beginning of the cluster.
+#[derive(Debug, Default)]
+struct Beginning {
+    entry: LogPosition,
+    operation: OperationPosition,
     state: ReplicatedState,
 }
 
@@ -251,6 +265,7 @@ impl<'a> Restore<'a> {
             plain: survey.plain_from(doubtful_from).collect(),
             retains_all: contents.retains_all,
             level: feature_level::at(&contents.levels, target, index, nearest.state.feature_level)?,
+            uncompressed: survey.uncompressed_log(),
             contents: survey.contents,
             cluster,
             target: position,
@@ -344,35 +359,66 @@ impl<'a> Restore<'a> {
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),
     ) -> Result<Restored, Error> {
-        let mut cluster = ClusterId::random(random);
-        let member = MemberId::random(random);
         let mut disk = Buffered::new(disk);
         if self.retains_all {
             retain_all::remember(&mut disk).map_err(|error| Error::lasting(error.to_string()))?;
         }
-        let mut directory = Directory::create(&mut disk, member)?;
-        let after = self.log_begins_after(directory.volume_bytes()?);
-        let state = match self.base() {
-            _ if !self.is_replayed() => self.write_executed(&mut directory, after, random).await?,
-            Some(base) => {
-                self.copy_snapshot(&mut directory, base, seen).await?;
-                base.state.clone()
-            }
-            None => ReplicatedState::default(),
+        let mut directory = Directory::create(&mut disk, MemberId::random(random))?;
+        let beginning = self.beginning(directory.volume_bytes()?, random).await?;
+        if let Some(base) = self.base().filter(|_| self.is_replayed()) {
+            self.copy_snapshot(&mut directory, base, seen).await?;
+        } else if beginning.operation.index > OperationIndex(0) {
+            self.write_executed(
+                &mut directory,
+                beginning.entry,
+                beginning.operation,
+                &beginning.state,
+            )
+            .await?;
+        }
+        let after = beginning.operation.index.0;
+        let mut entries = self.entries_after(beginning);
+        if let Some(newest) = self.within_log() {
+            entries.mark(newest.metadata.position.index);
+        }
+        let mut take = |segment: Segment| {
+            entries.add(&segment.operations)?;
+            seen(segment.head.object_bytes());
+            directory.append(entries.take())
         };
-        let after = state.operation_index.0;
-        let mut entries = Entries::after(directory.last(), state, self.without_attributes().is_none());
+        self.read_from_base(after, self.target.index, &mut take).await?;
+        self.add_last_entries(&mut entries)?;
+        directory.append(entries.take())?;
+        if let Some((last, state)) = entries.take_marked() {
+            self.copy_newest_state(&mut directory, last, state, seen)
+                .await?
+                .save()?;
+        }
+        let restored = self.identity(directory.member(), &entries, random)?;
+        directory.finish(restored, self.parent()?, node)?;
+        Ok(restored)
+    }
+
+    fn entries_after(&self, beginning: Beginning) -> Entries {
+        let mut entries = Entries::after(
+            beginning.entry,
+            beginning.state,
+            self.without_attributes().is_none(),
+        );
         if let Some(erased) = &self.erased {
-            entries.erase(erased.erasure.clone(), !self.hashes_erased_data(after));
+            entries.erase(
+                erased.erasure.clone(),
+                !self.hashes_erased_data(beginning.operation.index.0),
+            );
         }
         if !self.is_replayed() {
             entries.begin_executed(self.target.index);
         }
-        if let Some(newest) = self.within_log() {
-            entries.mark(newest.metadata.position.index);
-        }
-        self.copy_operations(&mut directory, &mut entries, after, seen)
-            .await?;
+        entries
+    }
+
+    /// Adds the entries that follow the last operation.
+    fn add_last_entries(&self, entries: &mut Entries) -> Result<(), Error> {
         if self.had_level_3() {
             entries.raise_level(Term(self.term), FeatureLevel::ATTRIBUTES)?;
         }
@@ -385,22 +431,29 @@ impl<'a> Restore<'a> {
         if !self.is_replayed() {
             entries.end_executed()?;
         }
-        directory.append(entries.take())?;
-        if let Some((last, state)) = entries.take_marked() {
-            self.copy_newest_state(&mut directory, last, state, seen).await?;
-        }
-        let parent = ClusterId::new(self.cluster)
-            .ok_or_else(|| Error::lasting("the archive belongs to no cluster: its cluster ID is 0"))?;
+        Ok(())
+    }
+
+    fn parent(&self) -> Result<ClusterId, Error> {
+        ClusterId::new(self.cluster)
+            .ok_or_else(|| Error::lasting("the archive belongs to no cluster: its cluster ID is 0"))
+    }
+
+    fn identity(
+        &self,
+        member: MemberId,
+        entries: &Entries,
+        random: &mut dyn rand::Rng,
+    ) -> Result<Restored, Error> {
+        let mut cluster = ClusterId::random(random);
         if self.erased.is_some() {
-            cluster = id_after_erasure(parent, cluster);
+            cluster = id_after_erasure(self.parent()?, cluster);
         }
-        let restored = Restored {
+        Ok(Restored {
             cluster,
             member,
-            running_hash: entries.running_hash(),
-        };
-        directory.finish(restored, parent, node)?;
-        Ok(restored)
+            running_hash: entries.state().running_hash,
+        })
     }
 
     /// Whether the hashes of the archived cluster at this operation may depend on data that are erased.
@@ -423,7 +476,7 @@ impl<'a> Restore<'a> {
         if self.is_replayed() {
             return self.start().index;
         }
-        let log = self.contents.covering(&(self.first..=self.target.index));
+        let log = contents::covering(&self.uncompressed, &(self.first..=self.target.index));
         let volume_bytes = if self.retains_all {
             None
         } else if self.has_history {
@@ -445,16 +498,24 @@ impl<'a> Restore<'a> {
         latest.min(object.map_or(0, |listed| listed.first - 1).max(earliest))
     }
 
-    /// Writes a snapshot of an executor without state after the submission of the operation `index`, if there is such an operation.
-    /// Returns the replicated state there.
-    async fn write_executed(
-        &self,
-        directory: &mut Directory<'_>,
-        index: u64,
-        random: &mut dyn rand::Rng,
-    ) -> Result<ReplicatedState, Error> {
+    /// The beginning of the history on a volume of this size.
+    async fn beginning(&self, volume_bytes: u64, random: &mut dyn rand::Rng) -> Result<Beginning, Error> {
+        if !self.is_replayed() {
+            return self
+                .executed_through(self.log_begins_after(volume_bytes), random)
+                .await;
+        }
+        Ok(self.base().map_or_else(Beginning::default, |base| Beginning {
+            entry: base.last_entry(),
+            operation: base.metadata.position.with_term(base.metadata.term),
+            state: base.state.clone(),
+        }))
+    }
+
+    /// For an executor without state, the beginning after the submission of the operation `index`.
+    async fn executed_through(&self, index: u64, random: &mut dyn rand::Rng) -> Result<Beginning, Error> {
         let (mut at, term, time) = match index {
-            0 => return Ok(ReplicatedState::default()),
+            0 => return Ok(Beginning::default()),
             _ if index == self.target.index => (self.target, self.term, self.time),
             _ => operations::of_object(self.store, &self.contents, index)
                 .await?
@@ -474,12 +535,11 @@ impl<'a> Restore<'a> {
             index: LogIndex(at.index),
             term: Term(term),
         };
-        let members = self.members().members().to_vec();
         let mut replicated_state = ReplicatedState {
             operation_index: OperationIndex(at.index),
             running_hash: at.running_hash,
             executed_through: OperationIndex(at.index),
-            ..ReplicatedState::new(Configuration::new(LogIndex(0), members))
+            ..ReplicatedState::default()
         };
         if at.attributes_hash != 0 {
             replicated_state.feature_level = FeatureLevel::ATTRIBUTES;
@@ -488,6 +548,21 @@ impl<'a> Restore<'a> {
             replicated_state.attributes_from = OperationIndex(self.attributes_from.unwrap_or(1));
             replicated_state.time = time.unwrap_or_default();
         }
+        Ok(Beginning {
+            entry: last,
+            operation: at.with_term(term),
+            state: replicated_state,
+        })
+    }
+
+    /// Writes a snapshot of an executor without state, which ends with the entry `last` and with that operation.
+    async fn write_executed(
+        &self,
+        directory: &mut Directory<'_>,
+        last: LogPosition,
+        operation: OperationPosition,
+        replicated_state: &ReplicatedState,
+    ) -> Result<(), Error> {
         // These executors have the same short state after all operations: it consists of their kind, and of parked operations,
         // which are left out.
         let state_bytes = self.nearest.metadata.state_bytes;
@@ -509,10 +584,10 @@ impl<'a> Restore<'a> {
             _ => state.unwrap_or_default().to_vec(),
         };
         let state_bytes = data.len() as u64;
-        replicated_state.encode(&mut data);
+        self.with_members(replicated_state.clone()).encode(&mut data);
         let metadata = Metadata {
-            position: at,
-            term,
+            position: operation.into(),
+            term: operation.term.0,
             state_bytes,
             cluster: self.cluster,
             member: directory.member().get(),
@@ -521,8 +596,7 @@ impl<'a> Restore<'a> {
             directory::manifest(last, metadata.encode(), data.len() as u64, crc32fast::hash(&data));
         let mut receiving = directory.receive(manifest)?;
         receiving.push(&data)?;
-        receiving.finish()?;
-        Ok(replicated_state)
+        receiving.finish()
     }
 
     async fn copy_snapshot(
@@ -531,22 +605,9 @@ impl<'a> Restore<'a> {
         base: &Archived,
         seen: &mut dyn FnMut(u64),
     ) -> Result<(), Error> {
-        let Manifest {
-            last_log_index: index,
-            last_log_term: term,
-            bytes,
-            crc,
-            ..
-        } = base.manifest;
-        let manifest: NodeManifest = directory::manifest(
-            LogPosition {
-                index: LogIndex(index),
-                term: Term(term),
-            },
-            base.metadata.encode(),
-            bytes,
-            crc,
-        );
+        let Manifest { bytes, crc, .. } = base.manifest;
+        let manifest: NodeManifest =
+            directory::manifest(base.last_entry(), base.metadata.encode(), bytes, crc);
         let mut receiving = directory.receive(manifest)?;
         let mut parts = snapshot::parts(self.store, self.cluster, base.name, &base.manifest);
         while let Some(part) = parts.try_next().await.map_err(of_snapshot)? {
@@ -557,21 +618,19 @@ impl<'a> Restore<'a> {
     }
 
     /// Stores the state machine's part of the newest snapshot. The restored log has other entries than the archived cluster had, so the
-    /// snapshot gets the entry `last` of its operation in that log, and the replicated `state` there.
-    async fn copy_newest_state(
+    /// snapshot gets the entry `last` of its operation in that log, and the replicated `state` there. The caller completes it.
+    async fn copy_newest_state<'f, 'd>(
         &self,
-        directory: &mut Directory<'_>,
+        directory: &'f mut Directory<'d>,
         last: LogPosition,
-        mut state: ReplicatedState,
+        state: ReplicatedState,
         seen: &mut dyn FnMut(u64),
-    ) -> Result<(), Error> {
+    ) -> Result<Receiving<'f, 'd>, Error> {
         let newest = &self.nearest;
-        if state.configuration.members().is_empty() {
-            state.configuration = Configuration::new(LogIndex(0), self.members().members().to_vec());
-        }
+        let state = self.with_members(state);
         let mut metadata = newest.metadata;
         metadata.position.attributes_hash = state.attributes_hash;
-        let mut receiving = directory.receive_within_log(last, metadata.encode())?;
+        let mut receiving = directory.receive_unmeasured(last, metadata.encode())?;
         let mut left = usize::try_from(metadata.state_bytes).unwrap_or(usize::MAX);
         let mut parts = snapshot::parts(self.store, self.cluster, newest.name, &newest.manifest);
         while let Some(part) = parts.try_next().await.map_err(of_snapshot)? {
@@ -583,7 +642,15 @@ impl<'a> Restore<'a> {
         let mut encoded = Vec::new();
         state.encode(&mut encoded);
         receiving.push(&encoded)?;
-        receiving.save()
+        Ok(receiving)
+    }
+
+    /// A snapshot needs members, and no restored entry names any.
+    fn with_members(&self, mut state: ReplicatedState) -> ReplicatedState {
+        if state.configuration.members().is_empty() {
+            state.configuration = Configuration::new(LogIndex(0), self.members().members().to_vec());
+        }
+        state
     }
 
     /// The position of the base, or else the start of the log.
@@ -604,26 +671,24 @@ impl<'a> Restore<'a> {
             .fold(0, u64::saturating_add)
     }
 
-    /// Checks that the operations lead from the base to the target, and appends those that follow `after`.
-    async fn copy_operations(
+    /// Checks that the operations lead from the base to the operation `last`, and passes on those that follow `after`.
+    async fn read_from_base(
         &self,
-        directory: &mut Directory<'_>,
-        entries: &mut Entries,
         after: u64,
-        seen: &mut dyn FnMut(u64),
+        last: u64,
+        take: &mut impl FnMut(Segment) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut take = |head: &Head, mut operations: Vec<Operation>| {
-            operations.retain(|operation| operation.position.index > after);
-            entries.add(&operations)?;
-            directory.append(entries.take())?;
-            seen(head.object_bytes());
-            Ok(())
+        let mut take = |mut segment: Segment| {
+            segment
+                .operations
+                .retain(|operation| operation.position.index > after);
+            take(segment)
         };
         let start = self.start();
-        operations::read(
+        operations::read_segments(
             self.store,
             &self.contents,
-            start.index.min(after) + 1..=self.target.index,
+            start.index.min(after) + 1..=last,
             Some(start).filter(|start| start.index <= after),
             &mut take,
         )
@@ -648,6 +713,13 @@ impl Archived {
                 consumers,
             }),
         )
+    }
+
+    fn last_entry(&self) -> LogPosition {
+        LogPosition {
+            index: LogIndex(self.manifest.last_log_index),
+            term: Term(self.manifest.last_log_term),
+        }
     }
 
     fn is_of_state_machine(&self) -> bool {

@@ -225,6 +225,17 @@ impl Survey {
         }
     }
 
+    /// The objects of the log, with the lengths that they would have without compression.
+    pub(crate) fn uncompressed_log(&self) -> Vec<Listed> {
+        let uncompressed = |listed: &Listed| Listed {
+            bytes: self
+                .head_of(listed.first)
+                .map_or(listed.bytes, Head::uncompressed_bytes),
+            ..*listed
+        };
+        self.contents.log.iter().map(uncompressed).collect()
+    }
+
     /// The last operation of the last intact head.
     pub(crate) fn end(&self) -> u64 {
         self.heads.last().map_or(0, |head| head.after.index)

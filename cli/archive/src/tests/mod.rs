@@ -9,6 +9,7 @@ mod erasure;
 mod faults;
 mod gaps;
 mod histories;
+mod level_5;
 mod outputs;
 mod repairs;
 
@@ -68,6 +69,8 @@ struct Cluster {
     retains_all: Mutex<Option<bool>>,
     table: Option<Exported>,
     progress: Option<Progress>,
+    /// The feature level that nodes report, and that the cluster has had from its first operation on.
+    level: Option<FeatureLevel>,
 }
 
 impl Cluster {
@@ -84,6 +87,7 @@ impl Cluster {
             retains_all: Mutex::new(Some(false)),
             table: None,
             progress: None,
+            level: None,
         }
     }
 
@@ -175,7 +179,7 @@ impl Source for Cluster {
     }
 
     async fn level(&self, _: u64) -> Option<crate::level::Reached> {
-        None
+        self.level.map(|level| crate::level::Reached { index: 1, level })
     }
 
     async fn progress(&self, _cluster: u64) -> Option<Progress> {

@@ -134,6 +134,10 @@ pub(super) struct RestoreArgs {
     /// Data directory to create; an existing directory must be empty
     #[arg(long, value_name = "DIRECTORY")]
     pub(super) data_dir: PathBuf,
+    /// Data directory to create for the node's replicator, which then gets the history compressed. It is used only for a cluster with
+    /// --retain-all at feature level 5, and must then be empty
+    #[arg(long, env = "RAFTCTL_REPLICATOR_DATA_DIR", value_name = "DIRECTORY")]
+    pub(super) replicator_data_dir: Option<PathBuf>,
     /// Number of the node that will start with this directory
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) id: u32,

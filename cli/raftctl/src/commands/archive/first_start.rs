@@ -6,6 +6,7 @@ use std::{
     path::Path,
 };
 
+use raftlog_core::HistoryStart;
 use raftlog_process::hostname::{hostname, node_number};
 use raftlog_storage::{FileDisk, LOCK_FILE, identity::Identity};
 use serde::{Deserialize, Serialize};
@@ -43,7 +44,8 @@ pub(super) fn is_due(arguments: &RestoreArgs) -> Result<bool, Failure> {
     if node_number(&hostname()) != Ok(1) {
         return Ok(false);
     }
-    let is_due = !is_formed && clear_incomplete(&arguments.data_dir)?;
+    let is_due =
+        !is_formed && clear_incomplete(&arguments.data_dir, arguments.replicator_data_dir.as_deref())?;
     if is_due {
         return Ok(true);
     }
@@ -106,12 +108,36 @@ pub(super) fn report(result: &Value) {
 }
 
 /// Returns false if the directory belongs to a node. A restore writes the identity last.
-fn clear_incomplete(directory: &Path) -> Result<bool, Failure> {
+fn clear_incomplete(directory: &Path, replicator: Option<&Path>) -> Result<bool, Failure> {
     let mut disk = FileDisk::open(directory).map_err(Failure::failed)?;
     let identity = Identity::load(&mut disk).map_err(Failure::failed)?;
     if identity.is_some() {
         return Ok(false);
     }
+    // Only the node's directory shows that a restore has written to the other, so it is emptied last.
+    if let Some(replicator) = replicator
+        && HistoryStart::load(&mut disk).map_err(Failure::failed)?.is_some()
+    {
+        clear_unused_replicator(replicator)?;
+    }
+    remove_files(directory)?;
+    Ok(true)
+}
+
+/// Fails if the replicator has ever met a node: then no interrupted restore has left these directories.
+fn clear_unused_replicator(directory: &Path) -> Result<(), Failure> {
+    let mut disk = FileDisk::open(directory).map_err(Failure::failed)?;
+    let identity = Identity::load(&mut disk).map_err(Failure::failed)?;
+    if identity.is_some_and(|identity| identity.paired.is_some()) {
+        return Err(Failure::failed(format!(
+            "{} belongs to a replicator that has run, and may have the only copy of its history: restore into another volume",
+            directory.display()
+        )));
+    }
+    remove_files(directory)
+}
+
+fn remove_files(directory: &Path) -> Result<(), Failure> {
     let failed = |error| Failure::failed(format!("cannot empty {}: {error}", directory.display()));
     for entry in fs::read_dir(directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -120,7 +146,7 @@ fn clear_incomplete(directory: &Path) -> Result<bool, Failure> {
             fs::remove_file(entry.path()).map_err(failed)?;
         }
     }
-    Ok(true)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -151,18 +177,41 @@ mod tests {
     }
 
     #[test]
+    fn directory_of_a_replicator_is_emptied_only_after_an_interrupted_restore() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = directory.path().join("node");
+        let replicator = directory.path().join("replicator");
+        let write = |path: &Path, op| drop(FileDisk::open(path).unwrap().execute(&op).unwrap());
+        let is_kept = || replicator.join("identity").exists();
+        let mut identity = Identity::new(Binary::Replicator, 1, MemberId::new(7).unwrap());
+        write(&replicator, identity.store());
+        assert!(clear_incomplete(&node, Some(&replicator)).unwrap());
+        assert!(is_kept());
+
+        write(&node, HistoryStart::default().store());
+        assert!(clear_incomplete(&node, Some(&replicator)).unwrap());
+        assert!(!is_kept());
+
+        identity.paired = MemberId::new(8);
+        write(&replicator, identity.store());
+        write(&node, HistoryStart::default().store());
+        assert!(clear_incomplete(&node, Some(&replicator)).is_err());
+        assert!(is_kept());
+    }
+
+    #[test]
     fn directory_of_a_node_is_kept_and_an_incomplete_directory_is_emptied() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("node");
-        assert!(clear_incomplete(&path).unwrap());
+        assert!(clear_incomplete(&path, None).unwrap());
         fs::write(path.join("rest"), "x").unwrap();
-        assert!(clear_incomplete(&path).unwrap());
+        assert!(clear_incomplete(&path, None).unwrap());
         assert!(!path.join("rest").exists());
 
         let identity = Identity::new(Binary::Node, 1, MemberId::new(7).unwrap());
         FileDisk::open(&path).unwrap().execute(&identity.store()).unwrap();
         fs::write(path.join("rest"), "x").unwrap();
-        assert!(!clear_incomplete(&path).unwrap());
+        assert!(!clear_incomplete(&path, None).unwrap());
         assert!(path.join("rest").exists());
     }
 }

@@ -1,6 +1,6 @@
 //! `archive restore`: creates a data directory from an archive, after it has described the result and asked for confirmation.
 
-use std::path::Path;
+use std::path::{self, Path};
 
 use raftlog_archive::{
     Store,
@@ -48,6 +48,8 @@ struct PlanView {
     undelivered: Option<Undelivered>,
     /// The number of operations that would be erased.
     erased: Option<u64>,
+    /// The directory that would get the history; `None` if the node's would.
+    replicator_data_dir: Option<String>,
     warnings: Vec<String>,
 }
 
@@ -56,6 +58,8 @@ struct PlanView {
 struct ResultView {
     undelivered: Option<Undelivered>,
     erased: Option<u64>,
+    /// The directory that has the history; `None` if the node's has.
+    replicator_data_dir: Option<String>,
 }
 
 /// A consumer of the new cluster.
@@ -105,6 +109,11 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     let id = MemberId::random(&mut rand::rng());
     let node = directory.member(id, restore.members(), "the archive")?;
     directory.check_empty()?;
+    let replicator = replicator_directory(arguments, &restore);
+    if let Some(path) = replicator {
+        check_replicator_directory(path, &directory)?;
+    }
+    let replicator_data_dir = replicator.map(|path| path.display().to_string());
     warn(&restore.problems);
     let mut warnings = warnings(&restore);
     warnings.extend(rewind::warning(store, &restore).await);
@@ -128,6 +137,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
             consumers: consumers(&restore),
             undelivered: delivery::undelivered(&restore),
             erased,
+            replicator_data_dir,
             warnings,
         };
         let table = || {
@@ -145,8 +155,8 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         })?;
     }
     let address = node.client_address.clone();
-    let written = write(directory.path, &restore, node).await;
-    let restored = written.map_err(|failure| directory.incomplete(failure))?;
+    let written = write(directory.path, replicator, &restore, node).await;
+    let restored = written.map_err(|failure| incomplete(failure, &directory, replicator))?;
     if arguments.first_start {
         let report = first_start::Report {
             index: restore.target.index,
@@ -166,16 +176,71 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         more: ResultView {
             undelivered: delivery::undelivered(&restore),
             erased,
+            replicator_data_dir,
         },
     };
-    view.print(common.output, &address, "")
+    let more = replicator.map(|path| {
+        format!(
+            " Start the replicator of node {} with --data-dir {}, which has the history.",
+            arguments.id,
+            path.display()
+        )
+    });
+    view.print(common.output, &address, &more.unwrap_or_default())
 }
 
-async fn write(directory: &Path, restore: &Restore<'_>, node: Member) -> Result<Restored, Failure> {
-    let mut disk = FileDisk::open(directory).map_err(Failure::failed)?.allocating();
+/// The directory of the replicator, if that gets the history.
+fn replicator_directory<'a>(arguments: &'a RestoreArgs, restore: &Restore<'_>) -> Option<&'a Path> {
+    let given = arguments.replicator_data_dir.as_deref();
+    given.filter(|_| restore.can_move_history())
+}
+
+fn check_replicator_directory(path: &Path, of_node: &NewDirectory<'_>) -> Result<(), Failure> {
+    if path::absolute(path).ok() == path::absolute(of_node.path).ok() {
+        return Err(Failure::usage(format!(
+            "--data-dir and --replicator-data-dir are both {}: give two directories",
+            path.display()
+        )));
+    }
+    NewDirectory { path, ..*of_node }.check_empty()
+}
+
+/// A failure after the first write.
+fn incomplete(failure: Failure, of_node: &NewDirectory<'_>, replicator: Option<&Path>) -> Failure {
+    let Some(replicator) = replicator else {
+        return of_node.incomplete(failure);
+    };
+    failure.with_note(&format!(
+        "{} and {} are incomplete: empty both before the next attempt",
+        of_node.path.display(),
+        replicator.display()
+    ))
+}
+
+async fn write(
+    directory: &Path,
+    replicator: Option<&Path>,
+    restore: &Restore<'_>,
+    node: Member,
+) -> Result<Restored, Failure> {
+    let open = |path| {
+        FileDisk::open(path)
+            .map(FileDisk::allocating)
+            .map_err(Failure::failed)
+    };
+    let mut disk = open(directory)?;
+    let mut replicator = replicator.map(open).transpose()?;
     let bar = transfer_bar("restoring", restore.bytes());
     let mut seen = |bytes| bar.inc(bytes);
-    let restored = restore.write(&mut disk, node, &mut rand::rng(), &mut seen).await;
+    let random = &mut rand::rng();
+    let restored = match &mut replicator {
+        Some(replicator) => {
+            restore
+                .write_moved(&mut disk, replicator, node, random, &mut seen)
+                .await
+        }
+        None => restore.write(&mut disk, node, random, &mut seen).await,
+    };
     bar.finish_and_clear();
     Ok(restored?)
 }
@@ -252,6 +317,26 @@ fn warnings(restore: &Restore<'_>) -> Vec<String> {
         .collect()
 }
 
+/// A line about the directory that gets the history, if there is a choice or the user has made one.
+fn history_plan(arguments: &RestoreArgs, restore: &Restore<'_>) -> String {
+    match &arguments.replicator_data_dir {
+        Some(path) if restore.can_move_history() => format!(
+            "{} becomes the data directory of the node's replicator, and gets the history, compressed.\n",
+            path.display()
+        ),
+        Some(path) => format!(
+            "{} is not used: a replicator gets only the whole history of a cluster with --retain-all at feature level 5, and that of a \
+             state machine only with a snapshot in it.\n",
+            path.display()
+        ),
+        None if restore.can_move_history() => {
+            "The node gets the history uncompressed: give --replicator-data-dir to save space and time.\n"
+                .to_owned()
+        }
+        None => String::new(),
+    }
+}
+
 /// Describes the target, the loss, and the steps to confirm.
 fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Member) -> String {
     let index = restore.target.index;
@@ -280,9 +365,12 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     });
     let consumers: String = consumers.collect();
     let has_all = restore.whole_history_after() == Some(0);
+    let replicator = replicator_directory(arguments, restore);
     let execution = if has_all && restore.has_snapshot_within_log() {
         "The cluster retains all operations: they are all restored. Start it with --retain-all. The state machine gets the newest \
          snapshot and applies the operations after it, or all operations if its replicator has --replay."
+    } else if restore.has_snapshot_within_log() && replicator.is_some() {
+        "The state machine gets the newest snapshot and applies the operations after it."
     } else if restore.has_snapshot_within_log() {
         "The state machine gets the newest snapshot, or the oldest if its replicator has --replay, and applies the operations after it."
     } else if has_all && restore.is_replayed() {
@@ -312,22 +400,24 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     let level = level.unwrap_or_default();
     let delivery = delivery::summary(restore).map(|summary| format!("Delivery: {summary}.\n"));
     let delivery = delivery.unwrap_or_default();
+    let other = if replicator.is_some() { " other" } else { "" };
     let erasure = restore.erased.as_ref().map(|erased| {
         format!(
             "Erased: the data and headers of {}. Later resume tokens are refused. This archive and the old data directories still have the \
-             data, and the only copy of all that is left out. Start every replicator with an empty directory; once the new cluster and its \
+             data, and the only copy of all that is left out. Start every{other} replicator with an empty directory; once the new cluster and its \
              archive work, delete the old ones and this archive yourself.\n",
             text::count(erased.operations, "operation")
         )
     });
     let erasure = erasure.unwrap_or_default();
+    let history = history_plan(arguments, restore);
     format!(
         "{}: operations 1 to {index} of cluster {cluster}{received}.\n\
          Left out: {left}.\n\
          Forgotten: all sessions, and all idempotency keys unless a state machine starts from a snapshot that has them; an operation that a client submits again may be appended twice.\n\
          {execution}{parked}\n\
          {erasure}\
-         {delivery}{level}\
+         {delivery}{level}{history}\
          {consumers}\
          Never start nodes of the old cluster with their old data again: they would continue as the old cluster, next to the new cluster.\n\
          To be done: {} becomes the data directory of node {}, at {} and for clients at {}, the only voter of a new cluster, which \

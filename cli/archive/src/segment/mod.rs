@@ -4,32 +4,38 @@
 //! difference of the times at which the two were received (for the first, its time), the length of its data, and the data. The numbers are
 //! varints of Protocol Buffers, those of times signed in `ZigZag` encoding.
 //!
-//! In the format with attributes, these precede the length of the data: the difference of the operations' own times (unsigned; for the
-//! first, its time), flags, and then by flag: (2) the submitter, which is otherwise that of the previous operation, or anonymous for the
-//! first; (4) the [`Envelope`] with subject and headers. Each of the two follows its length. Flag 1 says that the submission continues.
-//! Such a segment ends at the end of a submission.
+//! In the format with attributes, the fields of a [record](raftlog_chunk::record) from the time to the envelope precede the length of the
+//! data. Such a segment ends at the end of a submission. From feature level 5 on, it is [compressed] if that makes it shorter.
+
+pub mod compressed;
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf as _, Bytes};
-use prost::encoding::{decode_varint, encode_varint};
+use bytes::Bytes;
+use prost::encoding::encode_varint;
 use raftlog_application::attributes::{Attributes, Envelope, Submitter};
 use raftlog_application::entry::running_hash;
-use raftlog_proto::{OPERATION_BYTES_MAX, v1::LoggedOperation};
+use raftlog_chunk::record::{Flaw, get_attributes, get_bytes, get_number, put_attributes, put_bytes};
+use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::UnixMicros;
 
 use crate::{
     error::Error,
-    object::{ArchivePosition, DecodeError, Format, Head, Kind, Times},
+    object::{ArchivePosition, DecodeError, Encoding, Format, Head, Kind, Times},
 };
-
-const CONTINUES: u64 = 1;
-const HAS_SUBMITTER: u64 = 2;
-const HAS_ENVELOPE: u64 = 4;
 
 /// Space for the numbers of a usual operation.
 const NUMBERS_BYTES: usize = 12;
+
+/// An object of the log that was read and checked.
+#[derive(Debug)]
+pub(crate) struct Segment {
+    pub(crate) head: Head,
+    pub(crate) operations: Vec<Operation>,
+    /// All blocks of a compressed object, also if `operations` are only a part of it.
+    pub(crate) blocks: Vec<compressed::StoredBlock>,
+}
 
 /// A committed operation, and when the archiver received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -174,7 +180,11 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
     let (start, body) = object.split_at_mut(head_bytes);
     let head = Head {
         own_times: own_times(operations),
-        has_many_headers: operations.iter().any(Operation::has_many_headers),
+        encoding: if operations.iter().any(Operation::has_many_headers) {
+            Encoding::ManyHeaders
+        } else {
+            Encoding::Basic
+        },
         ..Head::new(
             Kind::Segment,
             cluster,
@@ -186,6 +196,15 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
     };
     start.copy_from_slice(&head.encode(&[]));
     Some(object)
+}
+
+/// Like [`encode`], but the segment is compressed if that makes it shorter. Only binaries with feature level 5 can then read it.
+pub fn encode_compressed(cluster: u64, before: ArchivePosition, operations: &[Operation]) -> Option<Vec<u8>> {
+    let uncompressed = encode(cluster, before, operations)?;
+    let head = Head::decode(&uncompressed).ok();
+    let compressed = head.and_then(|head| compressed::encode(&head, operations));
+    let shorter = compressed.filter(|object| object.len() < uncompressed.len());
+    Some(shorter.unwrap_or(uncompressed))
 }
 
 /// When these operations were received.
@@ -202,44 +221,13 @@ fn own_times(operations: &[Operation]) -> (UnixMicros, UnixMicros) {
     (time(operations.first()), time(operations.last()))
 }
 
-fn put_attributes(attributes: &Attributes, previous: &Attributes, out: &mut Vec<u8>) {
-    let has_submitter = attributes.submitter != previous.submitter;
-    let has_envelope = !attributes.envelope.is_empty();
-    let flag = |flag: u64, is_set: bool| if is_set { flag } else { 0 };
-    encode_varint(attributes.time.0.wrapping_sub(previous.time.0), out);
-    encode_varint(
-        flag(CONTINUES, attributes.continues)
-            | flag(HAS_SUBMITTER, has_submitter)
-            | flag(HAS_ENVELOPE, has_envelope),
-        out,
-    );
-    if has_submitter {
-        put_bytes(attributes.submitter.as_bytes(), out);
-    }
-    if has_envelope {
-        put_bytes(attributes.envelope.as_bytes(), out);
-    }
-}
-
-fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    encode_varint(bytes.len() as u64, out);
-    out.extend_from_slice(bytes);
-}
-
 /// Reads a segment whose head was checked with its body, and checks that its operations lead from the hashes before it to those after it.
-pub fn decode(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, DecodeError> {
-    let mut position = head.before;
-    let mut operations: Vec<Operation> = Vec::new();
-    while !body.is_empty() && position.index <= head.after.index {
-        let mut operation = get_operation(&mut body, head.format, operations.last())
-            .map_err(|why| DecodeError::Corrupt(format!("operation {} {why}", position.index + 1)))?;
-        position = operation.position_after(position);
-        operation.position = position;
-        if let Some(attributes) = &mut operation.attributes {
-            attributes.hash = position.attributes_hash;
-        }
-        operations.push(operation);
-    }
+pub fn decode(head: &Head, body: Bytes) -> Result<Vec<Operation>, DecodeError> {
+    let operations = match head.encoding {
+        Encoding::Basic | Encoding::ManyHeaders => get_operations(head, body)?,
+        Encoding::Compressed { .. } => compressed::get_operations(head, body)?,
+    };
+    let position = operations.last().map_or(head.before, |last| last.position);
     if position != head.after {
         return Err(DecodeError::Corrupt(format!(
             "its operations end with {} and {}, and its head has {} and {}",
@@ -260,9 +248,22 @@ pub fn decode(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, DecodeErro
     Ok(operations)
 }
 
-/// The reason why an operation cannot be decoded.
-type Flaw = &'static str;
-const CUT_SHORT: Flaw = "is cut short";
+/// Decodes an uncompressed body.
+fn get_operations(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, DecodeError> {
+    let mut position = head.before;
+    let mut operations: Vec<Operation> = Vec::new();
+    while !body.is_empty() && position.index <= head.after.index {
+        let mut operation = get_operation(&mut body, head.format, operations.last())
+            .map_err(|why| DecodeError::Corrupt(format!("operation {} {why}", position.index + 1)))?;
+        position = operation.position_after(position);
+        operation.position = position;
+        if let Some(attributes) = &mut operation.attributes {
+            attributes.hash = position.attributes_hash;
+        }
+        operations.push(operation);
+    }
+    Ok(operations)
+}
 
 /// Decodes the next operation, and leaves its position and hashes at 0.
 fn get_operation(from: &mut Bytes, format: Format, previous: Option<&Operation>) -> Result<Operation, Flaw> {
@@ -281,41 +282,6 @@ fn get_operation(from: &mut Bytes, format: Format, previous: Option<&Operation>)
         data: get_bytes(from)?,
         attributes,
     })
-}
-
-fn get_attributes(from: &mut Bytes, previous: &Attributes) -> Result<Attributes, Flaw> {
-    let time = UnixMicros(previous.time.0.wrapping_add(get_number(from)?));
-    let flags = get_number(from)?;
-    if flags & !(CONTINUES | HAS_SUBMITTER | HAS_ENVELOPE) != 0 {
-        return Err("has unknown flags");
-    }
-    let submitter = match flags & HAS_SUBMITTER {
-        0 => previous.submitter.clone(),
-        _ => Submitter::new(get_bytes(from)?).map_err(|_| "has an invalid submitter")?,
-    };
-    let envelope = match flags & HAS_ENVELOPE {
-        0 => Envelope::default(),
-        _ => Envelope::decode(get_bytes(from)?).map_err(|_| "has an invalid subject or header")?,
-    };
-    Ok(Attributes {
-        envelope,
-        time,
-        submitter,
-        continues: flags & CONTINUES != 0,
-        hash: 0,
-    })
-}
-
-fn get_number(from: &mut Bytes) -> Result<u64, Flaw> {
-    decode_varint(from).map_err(|_| CUT_SHORT)
-}
-
-fn get_bytes(from: &mut Bytes) -> Result<Bytes, Flaw> {
-    let length = usize::try_from(get_number(from)?).unwrap_or(usize::MAX);
-    if length > OPERATION_BYTES_MAX || length > from.remaining() {
-        return Err(CUT_SHORT);
-    }
-    Ok(from.split_to(length))
 }
 
 /// Reads the operations of any object of the log. A gap has none.
@@ -380,6 +346,20 @@ pub(crate) mod tests {
                 }
             })
             .collect()
+    }
+
+    /// A log with attributes, whose operations have the data that `data` returns for their indexes.
+    pub(crate) fn with_data(count: u64, mut data: impl FnMut(u64) -> Vec<u8>) -> Vec<Operation> {
+        let mut position = ArchivePosition::default();
+        let mut log = operations(position, count, 0);
+        for operation in &mut log {
+            operation.data = data(operation.position.index).into();
+            position = next(position, operation.term, &operation.data);
+            operation.position = position;
+            operation.received = 0;
+        }
+        add_attributes(&mut log, 1);
+        log
     }
 
     /// Gives attributes to the operations from the index `from` on, in a log that begins with operation 1. Of each ten operations, the

@@ -1,0 +1,88 @@
+//! Restores a member whose history has moved to its replicator, which gets all operations as chunks.
+//!
+//! The entries are computed as in any restore, so hashes, consumers and erasures are the same. But the node gets a snapshot instead of
+//! them. For an executor without state, that snapshot is made at the target. A state machine has only the snapshots of the archive, so
+//! its node also gets the entries after the newest.
+//!
+//! The node's record of the moved history is written before any chunk, and its identity last. So a directory with that record and without
+//! an identity shows that a restore was interrupted, and no node starts before its replicator has everything.
+
+use raftlog_core::HistoryStart;
+use raftlog_raft::{feature::FeatureLevel, ids::MemberId, membership::Member};
+use raftlog_storage::Disk;
+
+use super::{Buffered, Directory, LARGEST_VOLUME, Restore, Restored, sealing::Sealing};
+use crate::{error::Error, operations, segment::Segment};
+
+impl Restore<'_> {
+    /// Whether [`Restore::write_moved`] applies. The node of a state machine can give up no operation without a snapshot after it.
+    pub fn can_move_history(&self) -> bool {
+        self.retains_all
+            && self.level >= Some(FeatureLevel::CHUNKS)
+            && (!self.is_replayed() || self.has_snapshot_within_log())
+    }
+
+    /// Like [`Restore::write`], but the history goes into the empty data directory of the node's replicator.
+    ///
+    /// # Panics
+    /// Unless [`Restore::can_move_history`].
+    pub async fn write_moved(
+        &self,
+        disk: &mut dyn Disk,
+        replicator: &mut dyn Disk,
+        node: Member,
+        random: &mut dyn rand::Rng,
+        seen: &mut dyn FnMut(u64),
+    ) -> Result<Restored, Error> {
+        assert!(self.can_move_history(), "the cluster keeps its history in chunks");
+        let beginning = self.beginning(LARGEST_VOLUME, random).await?;
+        let start = HistoryStart {
+            entry: beginning.entry.index,
+            position: beginning.operation,
+        };
+        let mut disk = Buffered::new(disk);
+        let mut directory = Directory::create(&mut disk, MemberId::random(random))?;
+        directory.record_moved(start)?;
+        let mut sealing = Sealing::new(replicator, MemberId::random(random), start.position);
+        let mut entries = self.entries_after(beginning);
+
+        let snapshot = self
+            .within_log()
+            .map_or(self.target, |newest| newest.metadata.position);
+        let mut take = |segment: Segment| {
+            entries.add(&segment.operations)?;
+            seen(segment.head.object_bytes());
+            sealing.add(&entries.take(), &segment.blocks)
+        };
+        self.read_from_base(start.position.index.0, snapshot.index, &mut take)
+            .await?;
+
+        if self.is_replayed() {
+            let state = entries.state().clone();
+            self.copy_newest_state(&mut directory, entries.last(), state, seen)
+                .await?
+                .finish()?;
+            let mut take = |segment: Segment| {
+                entries.add(&segment.operations)?;
+                seen(segment.head.object_bytes());
+                let new = entries.take();
+                sealing.add(&new, &segment.blocks)?;
+                directory.append(new)
+            };
+            let rest = snapshot.index + 1..=self.target.index;
+            operations::read_segments(self.store, &self.contents, rest, Some(snapshot), &mut take).await?;
+            self.add_last_entries(&mut entries)?;
+            directory.append(entries.take())?;
+        } else {
+            sealing.count_as_executed();
+            self.add_last_entries(&mut entries)?;
+            self.write_executed(&mut directory, entries.last(), sealing.last(), entries.state())
+                .await?;
+        }
+
+        let restored = self.identity(directory.member(), &entries, random)?;
+        sealing.finish(node.node, restored.cluster)?;
+        directory.finish(restored, self.parent()?, node)?;
+        Ok(restored)
+    }
+}

@@ -1,0 +1,79 @@
+//! Writes the operations of restored entries into the chunks of a replicator.
+//!
+//! Compression would take most of the time of a restore. So a block of the archive is copied as it is, if the restored log has the same
+//! hashes before and after it. From the first erased operation on, no block has them.
+
+use raftlog_application::entry::Entry;
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
+use raftlog_replicator_log::{DirectoryWriter, OfflineError};
+use raftlog_storage::Disk;
+use replicate_log::{Operation, OperationPosition};
+
+use crate::{error::Error, segment::compressed::StoredBlock};
+
+/// Shorter blocks, which the archive of a quiet cluster has, take less space if they are compressed again together.
+const COPIED_BYTES_MIN: usize = 16 << 10;
+
+/// The directory of a replicator that is being written.
+pub(super) struct Sealing<'a> {
+    disk: &'a mut dyn Disk,
+    writer: DirectoryWriter,
+}
+
+impl<'a> Sealing<'a> {
+    /// For an empty directory with the ID `owner`, whose history begins after `base`.
+    pub(super) fn new(disk: &'a mut dyn Disk, owner: MemberId, base: OperationPosition) -> Self {
+        let writer = DirectoryWriter::new(owner, base);
+        Self { disk, writer }
+    }
+
+    /// The position of the last operation.
+    pub(super) fn last(&self) -> OperationPosition {
+        self.writer.last()
+    }
+
+    /// Adds the operations of the next entries, which come from a segment with these blocks.
+    pub(super) fn add(&mut self, entries: &[Entry], blocks: &[StoredBlock]) -> Result<(), Error> {
+        let mut operations = Vec::with_capacity(entries.len());
+        for entry in entries {
+            Operation::extend_from(&mut operations, entry);
+        }
+        let mut rest = operations.as_slice();
+        for StoredBlock { block, stored } in blocks {
+            let count = rest.partition_point(|operation| operation.index <= block.last.index);
+            let (own, later) = rest.split_at(count);
+            rest = later;
+            let is_unchanged =
+                self.last() == block.before && own.last().map(Operation::position) == Some(block.last);
+            if is_unchanged && block.expanded_bytes() >= COPIED_BYTES_MIN {
+                self.writer.push_block(self.disk, own, *block, stored)?;
+            } else {
+                self.compress(own)?;
+            }
+        }
+        self.compress(rest)
+    }
+
+    fn compress(&mut self, operations: &[Operation]) -> Result<(), Error> {
+        for operation in operations {
+            self.writer.push(self.disk, operation.clone())?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the replicator from executing the operations so far, which it would do before its node connects.
+    pub(super) fn count_as_executed(&mut self) {
+        self.writer.count_as_executed();
+    }
+
+    /// Completes the directory for the replicator of that node.
+    pub(super) fn finish(self, node: NodeNumber, cluster: ClusterId) -> Result<(), Error> {
+        Ok(self.writer.finish(self.disk, node, cluster)?)
+    }
+}
+
+impl From<OfflineError> for Error {
+    fn from(error: OfflineError) -> Self {
+        Self::lasting(error.to_string())
+    }
+}

@@ -1,0 +1,261 @@
+//! The body of a compressed segment: the times of receipt, and then one or more [chunks](raftlog_chunk), whose owner is the cluster.
+//!
+//! An archiver receives many operations at once, so the times are runs. Each run has two varints: the number of its operations, and the
+//! difference of its time to that of the previous run, or to 0, in `ZigZag` encoding. The runs cover the operations that the head names.
+//!
+//! An archiver does not know the term before a segment. So the position before the first chunk has the term of the first operation.
+
+use bytes::{Buf as _, Bytes};
+use prost::encoding::encode_varint;
+use raftlog_chunk::{Block, ChunkBuilder, Damage, record::get_number};
+use raftlog_raft::ids::{OperationIndex, Term};
+use replicate_log::OperationPosition;
+
+use super::{Operation, unzigzag, zigzag};
+use crate::chain::{OPERATION_OVERHEAD, SEGMENT_BYTES};
+use crate::object::{DecodeError, Encoding, Format, Head, OBJECT_BYTES_MAX};
+
+/// No segment has more operations. With [`OBJECT_BYTES_MAX`] for its expanded blocks, this limits the memory of a reader.
+const OPERATIONS_MAX: usize = SEGMENT_BYTES / OPERATION_OVERHEAD;
+
+/// A block with its compressed bytes.
+#[derive(Debug)]
+pub(crate) struct StoredBlock {
+    pub(crate) block: Block,
+    pub(crate) stored: Bytes,
+}
+
+/// A body that is within the limits, and is not expanded yet.
+struct Body {
+    /// A time for each operation in the blocks.
+    received: Vec<i64>,
+    blocks: Vec<StoredBlock>,
+}
+
+/// The compressed form of the segment with that head. `None` for a plain segment, and if a reader would not get these operations back.
+pub(super) fn encode(uncompressed: &Head, operations: &[Operation]) -> Option<Vec<u8>> {
+    if uncompressed.format == Format::Plain {
+        return None;
+    }
+    let mut body = Vec::new();
+    put_times(operations, &mut body);
+    let before = uncompressed.before.with_term(operations.first()?.term);
+    put_chunks(uncompressed.cluster, before, operations, &mut body).ok()?;
+    let head = Head {
+        encoding: Encoding::Compressed {
+            uncompressed_bytes: uncompressed.object_bytes().try_into().ok()?,
+        },
+        body_bytes: body.len() as u64,
+        body_crc: crc32fast::hash(&body),
+        ..*uncompressed
+    };
+    let object = head.encode(&body);
+    split(&head, body.into()).is_ok().then_some(object)
+}
+
+fn put_times(operations: &[Operation], out: &mut Vec<u8>) {
+    let mut previous = 0;
+    for run in operations.chunk_by(|one, next| one.received == next.received) {
+        let time = run.first().map_or(previous, |first| first.received);
+        encode_varint(run.len() as u64, out);
+        encode_varint(zigzag(time.wrapping_sub(previous)), out);
+        previous = time;
+    }
+}
+
+fn put_chunks(
+    cluster: u64,
+    before: OperationPosition,
+    operations: &[Operation],
+    out: &mut Vec<u8>,
+) -> Result<(), Damage> {
+    let mut builder = ChunkBuilder::after(before);
+    for operation in operations {
+        if builder.is_full() {
+            let last = builder.last();
+            out.extend_from_slice(&builder.finish(cluster)?);
+            builder = ChunkBuilder::after(last);
+        }
+        builder.push(replicate_log::Operation {
+            index: OperationIndex(operation.position.index),
+            term: Term(operation.term),
+            running_hash: operation.position.running_hash,
+            data: operation.data.clone(),
+            attributes: operation.attributes.clone(),
+        })?;
+    }
+    out.extend_from_slice(&builder.finish(cluster)?);
+    Ok(())
+}
+
+/// Expands a body.
+pub(super) fn get_operations(head: &Head, body: Bytes) -> Result<Vec<Operation>, DecodeError> {
+    let Body { received, blocks } = split(head, body)?;
+    let mut operations = Vec::with_capacity(received.len());
+    let mut times = received.into_iter();
+    for StoredBlock { block, stored } in blocks {
+        for (operation, received) in block.expand(stored)?.zip(&mut times) {
+            let operation = operation?;
+            if operation.attributes.is_none() {
+                return Err(corrupt("an operation lacks its attributes"));
+            }
+            operations.push(Operation {
+                position: operation.position().into(),
+                term: operation.term.0,
+                received,
+                data: operation.data,
+                attributes: operation.attributes,
+            });
+        }
+    }
+    Ok(operations)
+}
+
+/// The blocks of an object of the log. It has none unless it is compressed.
+pub(crate) fn blocks(head: &Head, body: Bytes) -> Result<Vec<StoredBlock>, DecodeError> {
+    match head.encoding {
+        Encoding::Basic | Encoding::ManyHeaders => Ok(Vec::new()),
+        Encoding::Compressed { .. } => Ok(split(head, body)?.blocks),
+    }
+}
+
+fn split(head: &Head, mut body: Bytes) -> Result<Body, DecodeError> {
+    let count = usize::try_from(head.after.index.saturating_sub(head.before.index)).unwrap_or(usize::MAX);
+    if count > OPERATIONS_MAX {
+        return Err(corrupt("it has more operations than any segment"));
+    }
+    let received = get_times(&mut body, count).ok_or_else(|| corrupt("its times of receipt are invalid"))?;
+    let mut blocks = Vec::new();
+    let mut position = head.before;
+    while !body.is_empty() {
+        let (chunk, own_blocks) = raftlog_chunk::verify(&body)?;
+        if chunk.owner != head.cluster || position != chunk.before.into() {
+            return Err(corrupt("it has a chunk of another segment"));
+        }
+        blocks.extend(own_blocks.into_iter().map(|block| StoredBlock {
+            block,
+            stored: body.slice(block.extent()),
+        }));
+        position = chunk.last.into();
+        body.advance(chunk.bytes);
+    }
+    if position != head.after {
+        return Err(corrupt("its chunks end with another operation than its head"));
+    }
+    let expanded_bytes: u64 = blocks.iter().map(|it| it.block.expanded_bytes() as u64).sum();
+    if expanded_bytes > OBJECT_BYTES_MAX {
+        return Err(corrupt("it expands to more bytes than any segment"));
+    }
+    Ok(Body { received, blocks })
+}
+
+fn get_times(from: &mut Bytes, count: usize) -> Option<Vec<i64>> {
+    let mut times = Vec::with_capacity(count);
+    let mut time = 0_i64;
+    while times.len() < count {
+        let run = usize::try_from(get_number(from).ok()?).ok()?;
+        if run == 0 || run > count - times.len() {
+            return None;
+        }
+        time = time.wrapping_add(unzigzag(get_number(from).ok()?));
+        times.resize(times.len() + run, time);
+    }
+    Some(times)
+}
+
+fn corrupt(why: &str) -> DecodeError {
+    DecodeError::Corrupt(why.to_owned())
+}
+
+impl From<Damage> for DecodeError {
+    fn from(damage: Damage) -> Self {
+        Self::Corrupt(format!("one of its chunks cannot be read, because {damage}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+
+    use super::*;
+    use crate::object::ArchivePosition;
+    use crate::segment::{self, tests::with_data};
+
+    fn written(operations: &[Operation]) -> (Head, Bytes) {
+        let object = segment::encode_compressed(4, ArchivePosition::default(), operations);
+        Head::split(&object.unwrap().into()).unwrap()
+    }
+
+    fn repeated(count: u64, bytes: usize) -> Vec<Operation> {
+        with_data(count, |_| vec![b'x'; bytes])
+    }
+
+    #[test]
+    fn a_segment_is_compressed_only_if_that_makes_it_shorter() {
+        let plain = segment::tests::operations(ArchivePosition::default(), 500, 0);
+        assert_eq!(written(&plain).0.encoding, Encoding::Basic);
+        assert_eq!(written(&repeated(1, 100)).0.encoding, Encoding::Basic);
+
+        let mut operations = repeated(500, 200);
+        for (operation, time) in operations.iter_mut().zip([i64::MIN, i64::MAX, 7, 7, -1]) {
+            operation.received = time;
+        }
+        let (head, body) = written(&operations);
+        let uncompressed = segment::encode(4, head.before, &operations).unwrap();
+        assert_eq!(head.uncompressed_bytes(), uncompressed.len() as u64);
+        assert!(head.object_bytes() < 10_000, "{head:?}");
+        assert_eq!(segment::decode(&head, body), Ok(operations));
+    }
+
+    #[test]
+    fn a_segment_may_need_two_chunks() {
+        let mut noise = vec![0; 1 << 20];
+        StdRng::seed_from_u64(1).fill_bytes(&mut noise[10_000..]);
+        let operations = with_data(9, |_| noise.clone());
+        let (head, body) = written(&operations);
+        assert_ne!(head.encoding, Encoding::Basic);
+        assert!(body.len() > raftlog_chunk::CHUNK_BYTES_MAX);
+        assert!(segment::decode(&head, body) == Ok(operations));
+    }
+
+    #[test]
+    fn a_changed_body_never_gives_other_operations() {
+        let operations = repeated(12, 100);
+        let (head, body) = written(&operations);
+        assert_ne!(head.encoding, Encoding::Basic);
+        for at in 0..body.len() {
+            assert!(segment::decode(&head, body.slice(..at)).is_err(), "cut at {at}");
+            let mut changed = body.to_vec();
+            changed[at] ^= 1;
+            // Only the checksum of the body covers the times of receipt.
+            if let Ok(mut read) = segment::decode(&head, changed.into()) {
+                for operation in &mut read {
+                    operation.received = 0;
+                }
+                assert_eq!(read, operations, "byte {at}");
+            }
+        }
+        assert!(segment::decode(&head, written(&repeated(12, 101)).1).is_err());
+        assert!(segment::decode(&Head { cluster: 5, ..head }, body).is_err());
+    }
+
+    #[test]
+    fn a_short_object_cannot_take_much_memory() {
+        let operations = repeated(17, 1 << 20);
+        let (head, _) = written(&operations);
+        assert_eq!(head.encoding, Encoding::Basic);
+        let mut body = Vec::new();
+        put_times(&operations, &mut body);
+        put_chunks(4, OperationPosition::default(), &operations, &mut body).unwrap();
+        for (after, why) in [
+            (head.after, "it expands to more bytes than any segment"),
+            (
+                ArchivePosition::at(1 << 40),
+                "it has more operations than any segment",
+            ),
+        ] {
+            let read = get_operations(&Head { after, ..head }, body.clone().into());
+            assert_eq!(read.err(), Some(corrupt(why)));
+        }
+    }
+}
