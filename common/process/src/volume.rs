@@ -10,6 +10,10 @@ use tokio::sync::watch;
 
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two measurements with less than [`SCARCE_BYTES`] free. A node stops and resumes appends by them.
+const SCARCE_INTERVAL: Duration = Duration::from_millis(250);
+/// Writers can use up about this much within [`INTERVAL`].
+const SCARCE_BYTES: u64 = 1 << 30;
 
 /// The space of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -48,9 +52,11 @@ impl Volume {
         let volume = Self { shared };
         volume.measure();
         let shared = Arc::downgrade(&volume.shared);
+        let space = volume.changes();
         thread::Builder::new().name("volume".into()).spawn(move || {
             loop {
-                thread::sleep(INTERVAL);
+                let is_scarce = space.borrow().free_bytes < SCARCE_BYTES;
+                thread::sleep(if is_scarce { SCARCE_INTERVAL } else { INTERVAL });
                 let Some(shared) = shared.upgrade() else { return };
                 Self { shared }.measure();
             }
