@@ -40,9 +40,9 @@ pub(super) struct Copying {
     unconfirmed: VecDeque<OperationIndex>,
     range_operations: u64,
     /// The number of all failures, which selects the source.
-    turn: usize,
+    pub(super) turn: usize,
     failures_in_a_row: usize,
-    is_stalled: bool,
+    pub(super) is_stalled: bool,
     pub(super) paused_until: Option<Time>,
 }
 
@@ -62,7 +62,7 @@ enum Stage {
 }
 
 impl Copying {
-    pub(super) fn new(after: OperationIndex, target: OperationIndex) -> Self {
+    pub(super) fn new(after: OperationIndex, target: OperationIndex, turn: usize) -> Self {
         Self {
             sent: after,
             target,
@@ -70,7 +70,7 @@ impl Copying {
             ranges: VecDeque::new(),
             unconfirmed: VecDeque::new(),
             range_operations: FIRST_RANGE_OPERATIONS,
-            turn: 0,
+            turn,
             failures_in_a_row: 0,
             is_stalled: false,
             paused_until: None,

@@ -144,7 +144,7 @@ impl Feed {
             (StartAction::CutTo(commit), commit)
         };
         self.gap = None;
-        self.state = State::Copying(Copying::new(reached, target));
+        self.state = State::Copying(Copying::new(reached, target, self.copy_turn));
         steps.push(Step::Send(ToReplicator::Start {
             action,
             commit: target.max(view.committed()),
@@ -185,6 +185,7 @@ impl Feed {
         copying.feed(now, confirmed, steps);
         if let Some(target) = view.copy_target(copying.sent) {
             copying.target = target;
+            plant!(view.planted, SilentSourceGivenUp, let sources = if copying.is_stalled { &[] } else { sources });
             copying.request(now, sources, &mut self.last_copy_id, steps);
         } else if confirmed >= copying.sent {
             self.start_over("its copy of the history has ended", steps);

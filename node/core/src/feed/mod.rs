@@ -66,6 +66,8 @@ pub(super) struct Feed {
     /// The replicator on this stream was sent [`ToReplicator::SealHistory`], or has no use for it.
     has_permitted_sealing: bool,
     last_copy_id: u64,
+    /// Selects the member that the next copy asks first.
+    copy_turn: usize,
     /// Whether the replicator that connected last must not skip operations; `None` until one has connected.
     executes_all: Option<bool>,
     /// The executor needs a snapshot. Once the replicator's commit index has reached this operation, the stream starts over, and the next
@@ -167,6 +169,7 @@ impl Feed {
             has_promised: false,
             has_permitted_sealing: false,
             last_copy_id: 0,
+            copy_turn: 0,
             executes_all: None,
             restores_at: None,
             has_newest_snapshot: true,
@@ -204,6 +207,10 @@ impl Feed {
     }
 
     pub(super) fn closed(&mut self) {
+        if let State::Copying(copying) = &self.state {
+            // The replicator may have refused the operations of that member, and would refuse them again.
+            self.copy_turn = copying.turn + 1;
+        }
         self.state = State::Closed;
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the feed with a log in memory. The replicator is played by the test.
 
+mod copying;
 mod feeding;
 mod leading;
 mod start;
