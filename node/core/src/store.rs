@@ -61,6 +61,11 @@ impl Store {
             .or_else(|| self.history.next_op())
     }
 
+    /// Whether the rest of the volume is left to the replicator.
+    pub(super) fn is_at_headroom(&self) -> bool {
+        self.headroom.is_some_and(|headroom| headroom.is_reached)
+    }
+
     /// The result of an operation that would let the log grow into the [`Headroom`]. The log then acts as on a full disk.
     pub(super) fn refusal(&self, id: OpId, op: &Op) -> Option<DiskError> {
         let is_at_limit = self.wal.disk_bytes() >= self.headroom?.log_bytes_max;

@@ -65,7 +65,7 @@ impl ClusterMember {
     /// Tells consensus whether the disk is full. The replicator's disk counts too, if the replicator can drop nothing to free space.
     pub(super) fn report_disk_space(&mut self, now: Time, store: &Store) {
         let is_full = store.wal.is_full_disk()
-            || store.headroom.is_some_and(|headroom| headroom.is_reached)
+            || store.is_at_headroom()
             || self.replicator.feed.has_no_space_for_history();
         if is_full != self.raft.disk_full() {
             self.raft.set_disk_full(now, is_full);
@@ -87,16 +87,17 @@ impl ClusterMember {
             return Some(gap.to_owned());
         }
         match self.history {
-            HistoryState::Copying { reached, target, is_stalled: false } => Some(format!(
-                "copies the history from other members, and has reached operation {reached} of {target}"
-            )),
+            // The text has no progress, because the operator writes each new reason to its status.
+            HistoryState::Copying { is_stalled: false, .. } => {
+                Some("copies the history from other members; 'raftctl status' shows the progress".to_owned())
+            }
             HistoryState::Copying { reached, .. } => Some(format!(
                 "lacks the history after operation {reached}, and no other member sends it: start a member that has it, or put its \
-                 replicator's directory back; if neither exists, see 'raftctl health'"
+                 replicator's directory back; if neither exists, see 'raftctl explain'"
             )),
             HistoryState::Lacking => Some(
                 "its replicator lacks the beginning of the history, or runs without --retain-all: if 'raftctl status' shows another \
-                 member with the whole history, start the replicator with --retain-all and an empty directory"
+                 member with the whole history, start the replicator with --retain-all and an empty directory, and keep the old one"
                     .to_owned(),
             ),
             HistoryState::NotKept | HistoryState::InLog | HistoryState::InReplicator | HistoryState::Unknown | HistoryState::Damaged => None,

@@ -71,17 +71,18 @@ impl LogRetention {
     }
 
     /// The snapshot to compact the log up to: the older of two, so that the log still follows a snapshot if the newer snapshot turns out
-    /// to be corrupt. When the log is nearly full, the newest.
-    fn compaction_target<'a>(&self, snapshots: &'a Snapshots) -> Option<&'a Manifest> {
+    /// to be corrupt. When the log is nearly full, the newest. The same holds at the headroom, where no append leads to a later snapshot.
+    fn compaction_target<'a>(&self, store: &'a Store) -> Option<&'a Manifest> {
         if self.budget.is_unlimited() {
             // The node keeps its whole log, even if snapshots were requested.
             return None;
         }
-        let mut stored = snapshots.manifests();
+        let needs_space = self.is_nearly_full() || store.is_at_headroom();
+        let mut stored = store.snapshots.manifests();
         match (stored.next(), stored.next()) {
-            (Some(_), Some(newest)) if self.is_nearly_full() => Some(newest),
+            (Some(_), Some(newest)) if needs_space => Some(newest),
             (Some(older), Some(_)) => Some(older),
-            (Some(only), None) if self.is_nearly_full() => Some(only),
+            (Some(only), None) if needs_space => Some(only),
             _ => None,
         }
     }
@@ -137,7 +138,7 @@ impl ClusterMember {
     fn compact(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) {
         self.catching_up.hold_back(None);
         let base = self.raft.log().base().position.index;
-        let target = self.log_retention.compaction_target(&store.snapshots);
+        let target = self.log_retention.compaction_target(store);
         let Some(target) = target.filter(|target| target.index > base) else {
             return;
         };
