@@ -22,6 +22,8 @@ pub(crate) enum Corruption {
 #[derive(Debug)]
 pub(crate) struct QueuedDisk {
     pub(crate) content: MemoryDisk,
+    /// The space that other files leave.
+    limit_bytes: u64,
     queue: VecDeque<(OpId, Op)>,
     free_at: Time,
     stalled_until: Time,
@@ -43,6 +45,7 @@ impl QueuedDisk {
     pub(crate) fn new(volume_bytes: u64) -> Self {
         Self {
             content: MemoryDisk::new(volume_bytes),
+            limit_bytes: volume_bytes,
             queue: VecDeque::new(),
             free_at: Time(0),
             stalled_until: Time(0),
@@ -66,6 +69,16 @@ impl QueuedDisk {
     /// Records corruption in addition to earlier corruption.
     pub(crate) fn corrupt(&mut self, corruption: Corruption) {
         self.corruption = self.corruption.max(corruption);
+    }
+
+    /// Limits the total size of the files, as if others filled the volume.
+    pub(crate) fn limit_to(&mut self, bytes: u64) {
+        self.limit_bytes = bytes;
+        self.content.limit_to(bytes);
+    }
+
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.limit_bytes.saturating_sub(self.content.used_bytes())
     }
 
     /// Deletes all files.
@@ -109,7 +122,7 @@ impl QueuedDisk {
     pub(crate) fn heal(&mut self, volume_bytes: u64) {
         self.stalled_until = Time(0);
         self.fails_next = false;
-        self.content.limit_to(volume_bytes);
+        self.limit_to(volume_bytes);
     }
 
     pub(crate) fn fail_next(&mut self) {

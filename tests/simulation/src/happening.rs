@@ -98,6 +98,8 @@ pub(crate) enum Happening {
     WriterTurn(u32),
     /// The concurrent callers of the client library act.
     CallersTurn,
+    /// The administrator takes the next step of the course.
+    AdministratorTurn,
     /// The workers and the owner of a consumer act.
     ConsumersTurn,
     /// The core of consumers gets the result of a read.
@@ -309,6 +311,7 @@ impl Entry {
             | Happening::Said
             | Happening::TakenBack
             | Happening::Compress(_)
+            | Happening::AdministratorTurn
             | Happening::Wake
             | Happening::Connect
             | Happening::Start

@@ -540,6 +540,19 @@ impl Invariants {
         seen.persisted = seen.persisted.max(operations);
     }
 
+    /// The last committed operation that a member has persisted, whether or not it knows of the commit.
+    pub fn acknowledged_by(&self, member: MemberId) -> OperationIndex {
+        let Some(log) = self.logs.get(&member) else {
+            return OperationIndex(0);
+        };
+        let entries = LogIndex(1).through(log.persisted).zip(&self.committed);
+        let last = entries
+            .take_while(|(index, committed)| log.term_at(*index) == Some(committed.term))
+            .last();
+        last.and_then(|(index, committed)| self.entries.get(&(index, committed.term)))
+            .map_or(OperationIndex(0), |entry| entry.operation_index)
+    }
+
     /// Durability: after a restart a member still has its persisted entries. `kept` is the last unchanged entry. After corruption of the
     /// disk, entries may be missing, or replaced entries may reappear, but only if the member `is_aware` of it and does not vote based on
     /// its log.
@@ -998,10 +1011,17 @@ impl Invariants {
     }
 }
 
-/// With `--retain-all`, the log of every node and replicator begins with the first operation.
-pub fn retains_all(process: &str, number: NodeNumber, begins_after: OperationIndex) -> Verdict {
-    demand(begins_after == OperationIndex(0), "history is complete", || {
-        format!("{process} {number} lacks the operations through {begins_after}")
+/// With `--retain-all`, a log lacks no operation after `may_lack`.
+pub fn retains_all(
+    process: &str,
+    number: NodeNumber,
+    begins_after: OperationIndex,
+    may_lack: OperationIndex,
+) -> Verdict {
+    demand(begins_after <= may_lack, "history is complete", || {
+        format!(
+            "{process} {number} lacks the operations through {begins_after}, and may lack only {may_lack}"
+        )
     })
 }
 

@@ -9,6 +9,7 @@
 //!
 //! Each seed also runs the scheduler of the executors `http` and `exec` by itself, see [`run_delivery`], and likewise the core of
 //! consumers, see [`run_consumers`]. Some seeds run a second cluster [with consumers](Options::with_consumers).
+//! Those that keep all operations run another [with a course](Options::with_course).
 //!
 //! ```
 //! use simulation::{Cluster, Options};
@@ -22,10 +23,12 @@ mod client;
 mod clock;
 mod cluster;
 mod consumers;
+mod course;
 pub mod coverage;
 mod delivery;
 mod disk;
 mod distances;
+mod durable;
 mod fault;
 mod for_all;
 mod happening;
@@ -44,6 +47,7 @@ mod wall_clocks;
 
 pub use cluster::{Cluster, Commits, Outcome};
 pub use consumers::run_consumers;
+pub use course::Course;
 pub use delivery::run_delivery;
 pub use distances::Distances;
 pub use fault::Fault;

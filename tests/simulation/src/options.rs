@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use raftlog_application::session::SESSIONS_MAX;
@@ -12,6 +13,7 @@ use raftlog_raft::ids::NodeNumber;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use crate::course::Course;
 use crate::distances::Distances;
 use crate::fault::Fault;
 
@@ -76,6 +78,10 @@ pub struct Options {
     pub founding_wait: Duration,
     /// How much history nodes and replicators keep.
     pub history: History,
+    /// The number of operations at which a chunk ends.
+    pub chunk_operations: NonZeroU64,
+    /// The steps of an administrator, in a run that is about history.
+    pub course: Option<Course>,
     /// Maximum number of operations at an executor. A low limit splits submissions.
     pub executing_max: usize,
     /// Maximum latency of a message.
@@ -187,6 +193,8 @@ impl Options {
             feature_level_delay: Duration::from_secs(one_of(&[0, 2, 20])),
             founding_wait: Duration::from_secs(one_of(&[0, 3, 3])),
             history: [History::Short, History::Long, History::All][bytes(one_of(&[0, 0, 1, 1, 2]))],
+            chunk_operations: draw_chunk_operations(seed),
+            course: None,
             executing_max: bytes(one_of(&[8_192, 8])),
             delay_max: Duration::from_millis(one_of(&[1, 10, 50, 200])),
             lost_of: u32::try_from(one_of(&[0, 0, 20, 100])).expect("the value fits"),
@@ -318,6 +326,51 @@ impl Options {
         })
     }
 
+    /// The options of a further cluster, for seeds that keep all operations. It takes snapshots often, and follows a [`Course`].
+    pub fn with_course(&self) -> Option<Self> {
+        if self.history != History::All {
+            return None;
+        }
+        let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x636f_7572_7365);
+        let course = Course::ALL[random.random_range(0..Course::ALL.len())];
+        let faults = self.faults.iter().filter(|(fault, _)| course.allows(**fault));
+        let mut options = Self {
+            course: Some(course),
+            nodes: 3,
+            spares: 0,
+            safety: Duration::from_secs(90),
+            clients: 2,
+            window: 4,
+            rest_max: Duration::from_secs(1),
+            operation_bytes_max: 100,
+            writers: self.writers.min(1),
+            operations_max: 8,
+            volume_bytes: 32 << 20,
+            snapshot_every: 20,
+            snapshot_bytes: 0,
+            feature_level_delay: Duration::ZERO,
+            founding_wait: Duration::from_secs(3),
+            bounds: Bounds {
+                recent_bytes_max: self.bounds.recent_bytes_max,
+                ..Bounds::default()
+            },
+            // The administrator needs a leader, so faults are rarer than in the first cluster.
+            faults: faults.map(|(&fault, &mean)| (fault, mean * 3)).collect(),
+            ..self.clone()
+        };
+        if course == Course::Empty {
+            // A node whose replicator lags then soon gets a snapshot of the leader, and would like to compact its log.
+            options.snapshot_bytes = 6_000;
+        }
+        if course == Course::Crowd {
+            options.nodes = 1;
+            options.operation_bytes_max = 100_000;
+            // The volume limits the log, and not its budget.
+            options.snapshot_bytes = options.volume_bytes;
+        }
+        Some(options)
+    }
+
     /// Whether sessions may expire. Clients then let the cluster choose the ID, as the expiry of other sessions is not reported.
     pub fn expires_sessions(&self) -> bool {
         self.bounds.sessions_max < SESSIONS_MAX
@@ -408,6 +461,13 @@ impl Options {
     }
 }
 
+/// A separate generator draws it, so that the other options of a seed do not change.
+fn draw_chunk_operations(seed: u64) -> NonZeroU64 {
+    let mut random = ChaCha8Rng::seed_from_u64(seed ^ 0x0063_6875_6e6b);
+    let choices = [8, 40, 200, u64::MAX];
+    NonZeroU64::new(choices[random.random_range(0..choices.len())]).expect("no choice is 0")
+}
+
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -463,6 +523,8 @@ impl fmt::Display for Options {
             snapshot_every,
             snapshot_bytes,
             history,
+            chunk_operations,
+            course,
             feature_level_delay,
             founding_wait,
             ..
@@ -470,7 +532,7 @@ impl fmt::Display for Options {
         write!(
             f,
             "disk={disk_max:?} volume={volume_bytes} snapshot-every={snapshot_every} snapshot-bytes={snapshot_bytes} history={history:?} \
-             level-delay={feature_level_delay:?} founding-wait={founding_wait:?} "
+             chunk-operations={chunk_operations} course={course:?} level-delay={feature_level_delay:?} founding-wait={founding_wait:?} "
         )?;
         let Self {
             bounds,

@@ -1,6 +1,6 @@
 //! A pod: a node and a replicator, each with a disk, the stream between them, and a clock.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use raftlog_core::{Node, ReadCounts, ReplicatorEvent};
 use raftlog_raft::feature::{FeatureLevel, Supports};
@@ -10,12 +10,13 @@ use raftlog_time::Time;
 use replicate_log::{Operation, ToReplicator};
 
 use crate::clock::Clock;
-use crate::cluster::Turn;
+use crate::cluster::{Process, Turn};
 use crate::disk::QueuedDisk;
 use crate::happening::Entry;
 use crate::machine::Machine;
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct Pod {
     pub(crate) clock: Clock,
     /// Number of starts of the node.
@@ -33,6 +34,14 @@ pub(crate) struct Pod {
     pub(crate) turn: Option<Turn>,
     /// The operation after which the log of the replicator began at the last observation.
     pub(crate) history_after: OperationIndex,
+    /// The processes that have `--retain-all`.
+    pub(crate) retaining: BTreeSet<Process>,
+    /// The last operation that a replicator has promised to keep.
+    pub(crate) kept_through: OperationIndex,
+    /// The replicator was emptied, and has not reached `kept_through` again.
+    pub(crate) is_emptied: bool,
+    /// The space for both disks together, if they share a volume.
+    pub(crate) shared_bytes: Option<u64>,
     /// The state machine, in runs with state machines.
     pub(crate) machine: Machine,
     /// Events that arrived while the pod was suspended, in order; `None` while it is running.
@@ -101,6 +110,10 @@ impl Pod {
             executing: VecDeque::new(),
             turn: None,
             history_after: OperationIndex(0),
+            retaining: BTreeSet::new(),
+            kept_through: OperationIndex(0),
+            is_emptied: false,
+            shared_bytes: None,
             machine: Machine::default(),
             suspended: None,
             crash_loops_until: Time(0),

@@ -1,5 +1,5 @@
-//! Runs one seed: first the scheduler of deliveries and the core of consumers, then the cluster, and for some seeds a second cluster
-//! with consumers.
+//! Runs one seed: first the scheduler of deliveries and the core of consumers, then the cluster, and for some seeds further clusters,
+//! with consumers or with a course.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,14 +23,17 @@ pub fn run_seed(options: &Options, prints_story: bool) -> Result<Outcome, Violat
     let run = || {
         run_delivery(options.seed, options.planted, prints_story)?;
         run_consumers(options.seed, options.planted, prints_story)?;
-        let first = run_cluster(options);
-        let Some(options) = options.with_consumers().filter(|_| first.violation.is_none()) else {
-            return Ok(first);
-        };
-        if prints_story {
-            println!("{options}");
+        let mut outcome = run_cluster(options);
+        for options in [options.with_consumers(), options.with_course()].iter().flatten() {
+            if outcome.violation.is_some() {
+                break;
+            }
+            if prints_story {
+                println!("{options}");
+            }
+            outcome = run_cluster(options).after(&outcome);
         }
-        Ok(run_cluster(&options).after(&first))
+        Ok(outcome)
     };
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| Violation {
         invariant: "no panic",

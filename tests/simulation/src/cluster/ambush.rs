@@ -11,6 +11,7 @@ use rand::RngExt;
 use rand::seq::SliceRandom as _;
 
 use super::Cluster;
+use super::administrator::Stage;
 use super::processes::Process;
 use crate::coverage::Seen;
 use crate::happening::{AmbushStage, Happening, Target};
@@ -135,7 +136,7 @@ impl Cluster {
 
     /// Whether clients submit no new operations.
     pub(super) fn are_clients_quiet(&self) -> bool {
-        self.ambush.as_ref().is_some_and(|ambush| ambush.is_quiet)
+        self.stage == Stage::Resting || self.ambush.as_ref().is_some_and(|ambush| ambush.is_quiet)
     }
 
     /// Lets clients continue after the election of another leader. The former leader does not know the operations that are

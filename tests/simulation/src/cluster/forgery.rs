@@ -40,7 +40,7 @@ impl Cluster {
             .replicator
             .as_ref()
             .map(|replicator| replicator.progress().durable_executed_index);
-        pod.node_disk.content.limit_to(self.options.volume_bytes);
+        pod.node_disk.limit_to(self.options.volume_bytes);
         let Some((mut entries, state)) = read(&mut pod.node_disk.content) else {
             return;
         };

@@ -63,7 +63,7 @@ impl Cluster {
     }
 
     /// The configuration in force on a node.
-    fn configuration_of(&self, number: NodeNumber) -> Option<&Configuration> {
+    pub(super) fn configuration_of(&self, number: NodeNumber) -> Option<&Configuration> {
         let raft = self.pods[&number].node.as_ref()?.node.raft()?;
         Some(raft.configuration())
     }
@@ -101,7 +101,7 @@ impl Cluster {
     }
 
     /// Running nodes that are not in the configuration.
-    fn non_members(&self, configuration: &Configuration) -> Vec<Member> {
+    pub(super) fn non_members(&self, configuration: &Configuration) -> Vec<Member> {
         let non_member = |(&node, pod): (&NodeNumber, &crate::pod::Pod)| {
             let id = pod.node.as_ref()?.node.member_id();
             configuration.member(id).is_none().then(|| Member {
@@ -116,7 +116,7 @@ impl Cluster {
     }
 
     /// Whether the change leaves a majority of members with intact disks.
-    fn is_reasonable(&self, configuration: &Configuration, changes: &[Change]) -> bool {
+    pub(super) fn is_reasonable(&self, configuration: &Configuration, changes: &[Change]) -> bool {
         let Ok(target) = configuration.with_changes(changes) else {
             return false;
         };
@@ -132,24 +132,28 @@ impl Cluster {
         let Some(member) = self.pods[&number].member else {
             return false;
         };
-        let initial = 1..=self.options.nodes;
-        let has_formed = self
-            .pods
-            .iter()
-            .all(|(number, pod)| pod.has_formed || !initial.contains(number));
-        let keeps_quorum =
-            |configuration: &&Configuration| configuration.is_quorum(|id| id != member && self.is_intact(id));
-        let may =
-            has_formed && (self.lost.contains(&member) || self.configurations().all(|c| keeps_quorum(&c)));
+        let may = self.can_do_without(member);
         if may {
             self.lost.insert(member);
         }
         may
     }
 
+    pub(super) fn can_do_without(&self, member: MemberId) -> bool {
+        let keeps_quorum =
+            |configuration: &Configuration| configuration.is_quorum(|id| id != member && self.is_intact(id));
+        self.has_formed() && (self.lost.contains(&member) || self.configurations().all(keeps_quorum))
+    }
+
+    fn has_formed(&self) -> bool {
+        (1..=self.options.nodes).all(|number| self.pods[&number].has_formed)
+    }
+
     /// Whether a member has all its data. A new member without a configuration does not count, as it cannot vote yet.
     fn is_intact(&self, id: MemberId) -> bool {
-        !self.lost.contains(&id) && self.invariants.configuration(id).is_some()
+        !self.lost.contains(&id)
+            && self.invariants.configuration(id).is_some()
+            && !self.has_lost_history(self.members[&id])
     }
 
     /// The last known configuration of each intact member.
@@ -168,12 +172,7 @@ impl Cluster {
         };
         let pods = self.pods.iter().filter(|(_, pod)| is_intact(pod));
         let mut core: Vec<NodeNumber> = pods.map(|(&number, _)| number).collect();
-        let initial = 1..=self.options.nodes;
-        let has_formed = self
-            .pods
-            .iter()
-            .all(|(number, pod)| pod.has_formed || !initial.contains(number));
-        if has_formed {
+        if self.has_formed() {
             let removable = self.random.random_range(0..=core.len());
             for _ in 0..removable {
                 let at = self.random.random_range(0..core.len());

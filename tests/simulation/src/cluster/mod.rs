@@ -1,11 +1,13 @@
 //! A run: the cluster, its clients, the faults, and the event loop.
 
+mod administrator;
 mod ambush;
 mod callers;
 mod clients;
 mod consumers;
 mod copies;
 mod forgery;
+mod history;
 mod lookups;
 mod machine;
 mod measuring;
@@ -16,10 +18,12 @@ mod observe;
 mod outputs;
 mod parking;
 mod processes;
+mod recovery;
 mod replicator;
 mod rot;
 mod ticks;
 mod versions;
+mod volumes;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -39,23 +43,27 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use administrator::Stage;
 use ambush::Ambush;
 use callers::Callers;
 use consumers::Consuming;
 use copies::Copies;
 pub use measuring::Commits;
 pub(crate) use parking::Turn;
+pub(crate) use processes::Process;
+use recovery::Survivor;
 use writers::Writer;
 
 use crate::calls::Calls;
 use crate::client::{Client, Request};
 use crate::clock::{Clock, TRUE_RATE};
+use crate::course::Course;
 use crate::coverage::{Coverage, Seen};
 use crate::fault::Fault;
 use crate::happening::{Agenda, Entry, Happening, Target};
 use crate::invariants::{Invariants, bounded};
 use crate::network::Network;
-use crate::options::Options;
+use crate::options::{History, Options};
 use crate::parking::Books;
 use crate::pod::Pod;
 use crate::verdict::{Verdict, Violation};
@@ -99,6 +107,13 @@ pub struct Cluster {
     consuming: Option<Consuming>,
     calls: Calls,
     copies: Copies,
+    stage: Stage,
+    /// Every member keeps all operations after this one; `None` while members may drop any.
+    kept_after: Option<OperationIndex>,
+    /// The pods whose disks are checked after this event.
+    to_inspect: BTreeSet<NodeNumber>,
+    /// The member that is recovered at the end of the run.
+    survivor: Option<Survivor>,
     requests: BTreeMap<RequestId, Request>,
     last_request: RequestId,
     last_stream: u64,
@@ -160,6 +175,7 @@ impl Cluster {
     /// Creates a cluster whose pods start at about the same time with empty disks.
     pub fn new(options: Options) -> Self {
         let started = Time(1_000_000);
+        let retains_all = options.history == History::All && options.course != Some(Course::BeginLater);
         let mut cluster = Self {
             now: started,
             random: ChaCha8Rng::seed_from_u64(options.seed),
@@ -180,6 +196,10 @@ impl Cluster {
             consuming: None,
             calls: Calls::default(),
             copies: Copies::default(),
+            stage: options.course.map_or(Stage::Faults, |_| Stage::Writing),
+            kept_after: retains_all.then_some(OperationIndex(0)),
+            to_inspect: BTreeSet::new(),
+            survivor: None,
             requests: BTreeMap::new(),
             last_request: 0,
             last_stream: 0,
@@ -215,6 +235,14 @@ impl Cluster {
                     pod.replicator_level = FeatureLevel::FIRST;
                 }
             }
+            if retains_all {
+                pod.retaining.extend([Process::Node, Process::Replicator]);
+            }
+            if cluster.options.course == Some(Course::Raise) {
+                pod.replicator_level = FeatureLevel::AUTOMATIC_WITH_HISTORY;
+                pod.supports = Supports::new(FeatureLevel::FIRST, pod.replicator_level)
+                    .expect("no level is below the first");
+            }
             cluster.set_wall_clock(number, 0);
             cluster.pods.insert(number, pod);
             cluster.start_soon(number, Duration::from_millis(500));
@@ -226,6 +254,9 @@ impl Cluster {
         cluster.begin_writers();
         if cluster.options.consumers {
             cluster.begin_consumers();
+        }
+        if cluster.options.course.is_some() {
+            cluster.schedule_administrator();
         }
         let end = cluster.now + cluster.options.safety;
         cluster.agenda.add(end, Target::World, Happening::EndFaults);
@@ -249,6 +280,9 @@ impl Cluster {
             };
             self.step(at, entry);
         }
+        self.recover_survivor();
+        self.to_inspect.extend(self.numbers());
+        self.inspect_disks();
         if let Some(consuming) = &self.consuming {
             self.coverage.add(&consuming.world.coverage);
         }
@@ -286,6 +320,7 @@ impl Cluster {
         self.trace.write_u64(at.0);
         entry.hash(&mut self.trace);
         self.happen(entry);
+        self.inspect_disks();
     }
 
     /// Time limit after the last fault for all operations. It covers elections with back-off, a restart, the queues of disks and
@@ -320,6 +355,9 @@ impl Cluster {
         if !is_alive {
             return;
         }
+        if matches!(happening, Happening::Disk | Happening::Tick | Happening::Start) {
+            self.update_free_space(number);
+        }
         match target {
             Target::Node(..) => self.happen_to_node(number, happening),
             Target::Replicator(..) => self.happen_to_replicator(number, happening),
@@ -331,6 +369,7 @@ impl Cluster {
         match happening {
             Happening::ClientTurn(client) => self.client_turn(client),
             Happening::WriterTurn(writer) => self.writer_turn(writer),
+            Happening::AdministratorTurn => self.administrator_turn(),
             Happening::CallersTurn => self.callers_turn(),
             Happening::ConsumersTurn => self.consumers_turn(),
             Happening::BreakStream(number) => self.break_stream(number),
@@ -378,6 +417,7 @@ impl Cluster {
                 let progress = replicator.progress();
                 progress.executed_index == operations && progress.durable_executed_index == operations
             })
+            && self.has_settled_history(number)
     }
 
     fn describe_missing_progress(&self) -> String {
@@ -393,10 +433,11 @@ impl Cluster {
                     .map(|process| process.node.status(pod.clock.shown(self.now)));
                 let node = node.map_or("node stopped".to_owned(), |status| {
                     format!(
-                        "{} of term {}, commit {}, {}",
+                        "{} of term {}, commit {}, history {:?}, {}",
                         status.role,
                         status.term,
                         status.commit_index,
+                        status.kept.history,
                         status.waiting_for.unwrap_or_default()
                     )
                 });

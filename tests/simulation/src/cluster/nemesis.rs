@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use raftlog_core::Input;
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use rand::RngExt;
 use rand::seq::SliceRandom as _;
 
 use super::Cluster;
+use super::administrator::Stage;
 use super::processes::Process;
 use crate::coverage::Seen;
 use crate::disk::Corruption;
@@ -36,6 +37,9 @@ impl Cluster {
             return;
         }
         self.schedule_fault(fault);
+        if self.stage != Stage::Faults {
+            return;
+        }
         let number = self.any_victim();
         self.tell(|| format!("FAULT {} (pod {number})", fault.name()));
         match fault {
@@ -110,8 +114,8 @@ impl Cluster {
             Happening::FreeDiskSpace => {
                 let volume = self.options.volume_bytes;
                 let pod = self.pod(number);
-                pod.node_disk.content.limit_to(volume);
-                pod.replicator_disk.content.limit_to(volume);
+                pod.node_disk.limit_to(volume);
+                pod.replicator_disk.limit_to(volume);
             }
             _ => {}
         }
@@ -317,7 +321,7 @@ impl Cluster {
         self.count(Seen::DiskFilled);
         let disk = self.any_disk(number);
         let used = disk.content.used_bytes();
-        disk.content.limit_to(used);
+        disk.limit_to(used);
         let at = self.soon(Duration::from_mins(1));
         self.agenda.add(at, Target::Pod(number), Happening::FreeDiskSpace);
     }
@@ -341,9 +345,10 @@ impl Cluster {
 
     fn wipe(&mut self, number: NodeNumber) {
         if self.random.random_bool(0.5) {
-            self.kill_replicator(number, true);
-            self.wipe_replicator(number);
-            self.start_one_soon(number, Process::Replicator, Duration::from_secs(5));
+            let has_promised = self.pods[&number].kept_through > OperationIndex(0);
+            if !has_promised || self.may_lose_history(number) {
+                self.empty_replicator(number);
+            }
         } else if self.may_be_impaired(number) {
             self.kill_node(number, true);
             self.wipe_node(number);
@@ -364,7 +369,9 @@ impl Cluster {
 
     pub(super) fn wipe_replicator(&mut self, number: NodeNumber) {
         self.count(Seen::ReplicatorWiped);
-        self.pod(number).replicator_disk.wipe();
+        let pod = self.pod(number);
+        pod.replicator_disk.wipe();
+        pod.is_emptied = pod.kept_through > OperationIndex(0);
         self.books.remove(&number);
     }
 

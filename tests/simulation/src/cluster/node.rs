@@ -51,6 +51,7 @@ impl Cluster {
                 }
                 self.observe_disk(number);
                 self.observe_bounds(number);
+                self.observe_history_holders(number);
             }
             Happening::Message {
                 from,
@@ -479,7 +480,7 @@ impl Cluster {
     /// Checks that a replicator of the earlier version gets no attributes, which it would drop.
     fn judge_version(&mut self, number: NodeNumber, message: &ToReplicator) {
         let has_attributes = match message {
-            ToReplicator::Feed { operations, .. } | ToReplicator::Copied(operations) => {
+            ToReplicator::Feed { operations, .. } => {
                 operations.last().is_some_and(|last| last.attributes.is_some())
             }
             ToReplicator::Start {
@@ -506,6 +507,9 @@ impl Cluster {
 
     /// The message is encoded and decoded, as on its way through a socket.
     fn send_to_replicator(&mut self, number: NodeNumber, message: raftlog_core::ToReplicator) {
+        if let ToReplicator::Copied(operations) = &message {
+            self.judge_copied(number, operations);
+        }
         let mut request = message.encode();
         if self.pods[&number].replicator_level < FeatureLevel::LATEST {
             unpack_feed(&mut request);
@@ -532,7 +536,6 @@ impl Cluster {
                 StartAction::Restore(_) => Seen::Restored,
                 StartAction::BeginAfter(_) => Seen::CopyBeginsLater,
             }),
-            ToReplicator::Copied(operations) => self.judge_copied(number, operations),
             ToReplicator::TakeSnapshot { .. } => self.count(Seen::SnapshotOrdered),
             ToReplicator::Restore { .. } => self.report_taken(number, ReplicatorEvent::RestoreTaken),
             ToReplicator::Consumers(ConsumersControl::Load(_)) => {
@@ -544,6 +547,7 @@ impl Cluster {
                 }
             }
             ToReplicator::Feed { .. }
+            | ToReplicator::Copied(_)
             | ToReplicator::SealHistory { .. }
             | ToReplicator::Parking(_)
             | ToReplicator::Query { .. }

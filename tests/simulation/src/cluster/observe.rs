@@ -17,7 +17,7 @@ use raftlog_core::Bounds;
 use super::Cluster;
 use crate::coverage::Seen;
 use crate::fault::Fault;
-use crate::invariants::{Invariants, SeenBase, SeenEntry, SeenOperation, SeenState, bounded, retains_all};
+use crate::invariants::{Invariants, SeenBase, SeenEntry, SeenOperation, SeenState, bounded};
 use crate::options::History;
 use crate::verdict::Verdict;
 
@@ -57,6 +57,7 @@ impl Cluster {
             self.consuming.is_some() && Some(checkpoints) < self.invariants.known_checkpoints(member);
         if base.index > LogIndex(0) && self.invariants.known_term(member, base.index) != Some(base.term) {
             self.coverage.count(Seen::StartedFromSnapshot);
+            self.to_inspect.insert(number);
             if checkpoints > 0 {
                 self.coverage.count(Seen::TableFromSnapshot);
             }
@@ -101,28 +102,6 @@ impl Cluster {
         self.count_reads(number);
         self.count_forgotten_answers(number);
         self.count_evictions(number);
-    }
-
-    /// Observes where the logs of a pod begin.
-    pub(super) fn observe_history(&mut self, number: NodeNumber) {
-        let pod = self.pod(number);
-        let raft = pod.node.as_ref().and_then(|process| process.node.raft());
-        let of_node = raft.map(|raft| raft.history_start().operation_index);
-        let of_replicator = pod
-            .replicator
-            .as_ref()
-            .map(|replicator| replicator.position().log_begins_after());
-        if of_replicator.is_some_and(|after| std::mem::replace(&mut pod.history_after, after) < after) {
-            self.count(Seen::HistoryDropped);
-        }
-        if self.options.history == History::All {
-            self.judge(retains_all("node", number, of_node.unwrap_or_default()));
-            self.judge(retains_all(
-                "replicator",
-                number,
-                of_replicator.unwrap_or_default(),
-            ));
-        }
     }
 
     fn count_evictions(&mut self, number: NodeNumber) {

@@ -26,8 +26,8 @@ use crate::verdict::malformed_message;
 const SHORT_SEGMENT_BYTES: u64 = 2 << 20;
 
 /// A process of a pod.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Process {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Process {
     Node,
     Replicator,
 }
@@ -122,7 +122,7 @@ impl Cluster {
         }
     }
 
-    fn node_config(&mut self, number: NodeNumber) -> NodeConfig {
+    pub(super) fn node_config(&mut self, number: NodeNumber) -> NodeConfig {
         let mut timeout = self.options.election_timeout;
         if self.options.uneven_timeouts && self.one_in(2) {
             timeout = timeout * 2 / 3;
@@ -158,7 +158,7 @@ impl Cluster {
             planted: self.options.planted,
             feature_level_delay: self.options.feature_level_delay,
             founding_wait: self.options.founding_wait,
-            retain_all: self.options.history == History::All,
+            retain_all: self.pods[&number].retaining.contains(&Process::Node),
         }
     }
 
@@ -215,19 +215,17 @@ impl Cluster {
         }
     }
 
-    pub(super) fn start_replicator(&mut self, number: NodeNumber) {
-        if self.pods[&number].replicator.is_some() || self.pods[&number].is_given_up {
-            return;
-        }
-        let mut random = ChaCha8Rng::from_rng(&mut self.random);
+    pub(super) fn replicator_config(&self, number: NodeNumber) -> ReplicatorConfig {
         let bytes_max = self.options.replicator_bytes_max;
         let planted = self.options.planted;
         // Little is kept for clients, so that logs are compacted.
         let (trailing_bytes, segment_bytes) = match self.options.history {
             History::Short => (Some(0), Some(SHORT_SEGMENT_BYTES)),
-            History::Long | History::All => (Some(self.options.volume_bytes / 16), None),
+            History::All => (Some(0), None),
+            History::Long => (Some(self.options.volume_bytes / 16), None),
         };
-        let retain_all = self.options.history == History::All;
+        let retain_all = self.pods[&number].retaining.contains(&Process::Replicator);
+        let chunk_operations = self.options.chunk_operations;
         let executing_operations_max = self.options.executing_max;
         let parks = self.options.parks;
         let executor = if self.options.state_machine {
@@ -242,15 +240,16 @@ impl Cluster {
         } else {
             ExecuteOn::EveryNode
         };
-        let pod = self.pod(number);
-        let config = ReplicatorConfig {
+        ReplicatorConfig {
             log: LogConfig {
                 cache_bytes: bytes_max / 2,
                 unpersisted_bytes_max: bytes_max,
                 planted,
                 trailing_bytes,
                 segment_bytes,
-                retain_all, // So that small files with parked operations are rewritten.
+                chunk_operations,
+                retain_all,
+                // So that small files with parked operations are rewritten.
                 write_bytes: if parks { bytes_max.min(1 << 20) } else { 1 << 20 },
                 ..LogConfig::new(number)
             },
@@ -263,7 +262,16 @@ impl Cluster {
                 ..ExecutionConfig::new(number)
             },
             ..ReplicatorConfig::new(number)
-        };
+        }
+    }
+
+    pub(super) fn start_replicator(&mut self, number: NodeNumber) {
+        if self.pods[&number].replicator.is_some() || self.pods[&number].is_given_up {
+            return;
+        }
+        let mut random = ChaCha8Rng::from_rng(&mut self.random);
+        let config = self.replicator_config(number);
+        let pod = self.pod(number);
         let corrupt = pod.replicator_disk.is_corrupt();
         match Replicator::open(config, &mut pod.replicator_disk.content, &mut random) {
             Ok(replicator) => {
@@ -291,6 +299,7 @@ impl Cluster {
         if pod.node.take().is_none() && !power_fails {
             return;
         }
+        self.to_inspect.insert(number);
         if pod.node_disk.abandon(power_fails, &mut self.random) {
             self.coverage.count(Seen::SectorsDisordered);
         }
@@ -307,6 +316,7 @@ impl Cluster {
         if pod.replicator.take().is_none() && !power_fails {
             return;
         }
+        self.to_inspect.insert(number);
         if pod.replicator_disk.abandon(power_fails, &mut self.random) {
             self.coverage.count(Seen::SectorsDisordered);
         }

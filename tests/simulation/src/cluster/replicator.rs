@@ -8,7 +8,8 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, StreamId};
 use raftlog_replicator_executors::scheduler::Change;
 use raftlog_replicator_executors::{ExecutionNotice, ExecutorEvent, Order, Run};
-use raftlog_replicator_log::Compression;
+use raftlog_replicator_log::{Compression, LogNotice};
+use raftlog_storage::{FileName, Op, OpId};
 use rand::RngExt;
 use replicate_log::{FromReplicator, Leading, Operation, OperationPosition, Position, ToReplicator};
 
@@ -115,14 +116,7 @@ impl Cluster {
 
     pub(super) fn carry_out_of_replicator(&mut self, number: NodeNumber, effect: Effect) {
         match effect {
-            Effect::Disk(id, op) => {
-                let takes = self.disk_takes();
-                let now = self.now;
-                let pod = self.pod(number);
-                let at = pod.replicator_disk.submit(id, op, now, takes);
-                let target = Target::Replicator(number, Some(pod.replicator_life));
-                self.agenda.add(at, target, Happening::Disk);
-            }
+            Effect::Disk(id, op) => self.submit_to_replicator_disk(number, id, op),
             Effect::Compress(work) => self.compress_soon(number, work),
             Effect::Position(stream, position) => {
                 let pod = &self.pods[&number];
@@ -146,6 +140,9 @@ impl Cluster {
                     };
                     let verdict = self.invariants.progressed(number, seen);
                     self.judge(verdict);
+                }
+                if let Some(kept) = progress.history {
+                    self.observe_kept(number, kept);
                 }
                 self.judge_parked(number);
                 self.say_to_node(number, stream, FromReplicator::Progress(progress));
@@ -179,13 +176,16 @@ impl Cluster {
             Effect::Notice(Notice::Execution(ExecutionNotice::ParkedMissing { last, .. })) => {
                 self.copies_missing(number, last);
             }
+            Effect::Notice(Notice::Log(LogNotice::Damaged { damaged, .. })) => {
+                self.chunk_damaged(number, &damaged)
+            }
             Effect::Notice(notice) => {
                 if let Notice::Execution(ExecutionNotice::ExecutesForAll { .. }) = notice {
                     self.count(Seen::ExecutesForAll);
                 }
                 self.tell(|| notice.to_string());
             }
-            // No cluster is recovered here, so nothing is ever quarantined.
+            // Only copies of disks are recovered, so nothing is quarantined here.
             Effect::Fatal(why) | Effect::Quarantine { why, .. } => self.replicator_stops(number, &why),
             Effect::Snapshot(stream, snapshot) => {
                 self.judge_snapshot(snapshot.position);
@@ -216,6 +216,21 @@ impl Cluster {
                 | Order::RestoreAbort(_),
             ) => self.tell_machine(number, effect),
         }
+    }
+
+    fn submit_to_replicator_disk(&mut self, number: NodeNumber, id: OpId, op: Op) {
+        let is_chunk = |file: FileName| FileName::parse_chunk(&file.to_string()).is_some();
+        match op {
+            Op::Create { file, .. } if is_chunk(file) => self.count(Seen::ChunkWritten),
+            Op::Remove { file } if is_chunk(file) => self.count(Seen::ChunkRemoved),
+            _ => {}
+        }
+        let takes = self.disk_takes();
+        let now = self.now;
+        let pod = self.pod(number);
+        let at = pod.replicator_disk.submit(id, op, now, takes);
+        let target = Target::Replicator(number, Some(pod.replicator_life));
+        self.agenda.add(at, target, Happening::Disk);
     }
 
     fn compress_soon(&mut self, number: NodeNumber, work: Compression) {

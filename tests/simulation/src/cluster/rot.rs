@@ -25,7 +25,12 @@ impl Cluster {
     /// Changes a few bytes. The process detects it at its next start.
     pub(super) fn rot(&mut self, number: NodeNumber) {
         let of_replicator = self.random.random_bool(0.3);
-        if !of_replicator && !self.may_be_impaired(number) {
+        let may_rot = if of_replicator {
+            self.may_lose_history(number)
+        } else {
+            self.may_be_impaired(number)
+        };
+        if !may_rot {
             return;
         }
         self.count(Seen::Rotted);

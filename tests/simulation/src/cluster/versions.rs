@@ -10,6 +10,7 @@ use rand::RngExt;
 use rand::seq::IteratorRandom as _;
 
 use super::Cluster;
+use super::administrator::Stage;
 use super::processes::Process;
 use crate::coverage::Seen;
 use crate::fault::Fault;
@@ -87,7 +88,7 @@ impl Cluster {
             let late = self.any_pod();
             self.agenda.add(self.now, Target::Pod(late), Happening::RollBack);
         }
-        if !self.options.faults.is_empty() && self.one_in(3) {
+        if !self.options.faults.is_empty() && self.stage == Stage::Faults && self.one_in(3) {
             // Isolated before the entry is sent, so that the next leader appends another entry at its index.
             self.isolate(number, self.options.election_timeout * 6);
         } else {

@@ -1,0 +1,222 @@
+//! The invariants of a cluster that keeps all operations. No member has a gap: its two disks together have every operation that it has
+//! acknowledged. A majority has acknowledged each committed operation, so each can still be read.
+
+use std::time::Duration;
+
+use raftlog_core::{HistoryState, NodeConfig};
+use raftlog_raft::feature::Supports;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicator_log::DamagedChunk;
+use replicate_log::KeptHistory;
+
+use super::processes::Process;
+use super::recovery::Survivor;
+use super::{Cluster, violation};
+use crate::coverage::Seen;
+use crate::durable::{DurableLog, DurableNode, after_power_failure};
+use crate::invariants::retains_all;
+use crate::options::History;
+use crate::verdict::{Verdict, Violation, demand};
+
+const NO_GAP: &str = "no member has a gap";
+const READABLE: &str = "acknowledged operations can be read";
+
+impl Cluster {
+    /// Observes where the logs of a pod begin.
+    pub(super) fn observe_history(&mut self, number: NodeNumber) {
+        let pod = self.pod(number);
+        let raft = pod.node.as_ref().and_then(|process| process.node.raft());
+        let of_node = raft
+            .map(|raft| raft.history_start().operation_index)
+            .unwrap_or_default();
+        let of_replicator = pod
+            .replicator
+            .as_ref()
+            .map(|replicator| replicator.position().log_begins_after());
+        let kept_through = pod.kept_through;
+        if of_replicator.is_some_and(|after| std::mem::replace(&mut pod.history_after, after) < after) {
+            self.count(Seen::HistoryDropped);
+        }
+        if let Some(kept_after) = self.kept_after {
+            self.judge(retains_all("node", number, of_node, kept_after.max(kept_through)));
+            self.judge(retains_all(
+                "replicator",
+                number,
+                of_replicator.unwrap_or_default(),
+                kept_after,
+            ));
+        }
+    }
+
+    /// Checks that a leader with the whole history does not look for a member that has more.
+    pub(super) fn observe_history_holders(&mut self, number: NodeNumber) {
+        let raft = self.pods[&number]
+            .node
+            .as_ref()
+            .and_then(|process| process.node.raft());
+        let Some(raft) = raft.filter(|_| self.kept_after == Some(OperationIndex(0))) else {
+            return;
+        };
+        let now = self.shown(number);
+        let holder = raft
+            .progress()
+            .find_map(|(member, _)| raft.history_holder(now, member));
+        self.judge(demand(
+            holder.is_none(),
+            "a leader with the whole history sends it",
+            || format!("node {number} lets a follower wait for the history of {holder:?}"),
+        ));
+    }
+
+    /// Takes a replicator's report of what it keeps.
+    pub(super) fn observe_kept(&mut self, number: NodeNumber, kept: KeptHistory) {
+        let pod = self.pod(number);
+        if kept.kept_through >= pod.kept_through {
+            pod.kept_through = kept.kept_through;
+            if std::mem::take(&mut pod.is_emptied) {
+                self.count(Seen::HistoryRegained);
+            }
+        }
+    }
+
+    /// Whether replicators may have the only copy of operations. Without snapshots, a node gives up none.
+    fn moves_history(&self) -> bool {
+        self.kept_after.is_some() && self.options.snapshot_every > 0
+    }
+
+    /// Whether a node may rely on operations that its replicator has lost. Such a member counts as no copy.
+    pub(super) fn has_lost_history(&self, number: NodeNumber) -> bool {
+        let pod = &self.pods[&number];
+        self.moves_history() && (pod.is_emptied || pod.replicator_disk.is_corrupt())
+    }
+
+    /// Whether a replicator may lose its data, because the other members have every operation.
+    pub(super) fn may_lose_history(&self, number: NodeNumber) -> bool {
+        !self.moves_history()
+            || self.pods[&number]
+                .member
+                .is_some_and(|member| self.can_do_without(member))
+    }
+
+    /// Empties a replicator with a damaged chunk. Damage is a violation unless the disk has rotted.
+    pub(super) fn chunk_damaged(&mut self, number: NodeNumber, damaged: &DamagedChunk) {
+        if !self.pods[&number].replicator_disk.is_corrupt() {
+            return self.judge(violation(READABLE, format!("pod {number}: {damaged}")));
+        }
+        self.count(Seen::ChunkDamaged);
+        self.empty_replicator(number);
+    }
+
+    pub(super) fn empty_replicator(&mut self, number: NodeNumber) {
+        self.kill_replicator(number, true);
+        self.wipe_replicator(number);
+        self.start_one_soon(number, Process::Replicator, Duration::from_secs(5));
+    }
+
+    pub(super) fn history_state(&self, number: NodeNumber) -> Option<HistoryState> {
+        let process = self.pods[&number].node.as_ref()?;
+        Some(process.node.status(self.shown(number)).kept.history)
+    }
+
+    /// Whether a pod reports the history that its flags call for.
+    pub(super) fn has_settled_history(&self, number: NodeNumber) -> bool {
+        if self.options.history != History::All {
+            return true;
+        }
+        let replicator = self.pods[&number].replicator.as_ref();
+        match self.history_state(number) {
+            Some(HistoryState::InLog | HistoryState::InReplicator) => self.kept_after.is_some(),
+            Some(HistoryState::NotKept) => {
+                self.kept_after.is_none()
+                    && replicator.is_some_and(|replicator| !replicator.position().has_promised)
+            }
+            _ => false,
+        }
+    }
+
+    /// Checks the disks of the pods that have crashed or skipped operations since the last call.
+    pub(super) fn inspect_disks(&mut self) {
+        while let Some(number) = self.to_inspect.pop_first() {
+            let verdict = self.inspect(number);
+            self.judge(verdict);
+        }
+    }
+
+    fn inspect(&mut self, number: NodeNumber) -> Verdict {
+        let pod = &self.pods[&number];
+        let (Some(kept_after), Some(member)) = (self.kept_after, pod.member) else {
+            return Ok(());
+        };
+        if pod.node_disk.is_corrupt() || pod.forged.is_some() || pod.replicator_disk.is_corrupt() {
+            return Ok(());
+        }
+        let is_emptied = pod.is_emptied;
+        let (survivor, replicator) = self.read_disks(number).map_err(|error| Violation {
+            invariant: READABLE,
+            what: format!("the disks of pod {number} cannot be read: {error}"),
+        })?;
+        let Some(survivor) = survivor else { return Ok(()) };
+        let node = &survivor.contents;
+        retains_all("member", number, node.history_after, kept_after)?;
+        let after = if is_emptied {
+            node.log.after
+        } else {
+            node.history_after
+        };
+        if after < node.log.after {
+            self.count(Seen::OnlyCopyInspected);
+            demand(
+                replicator.after <= after && node.log.after <= replicator.last(),
+                NO_GAP,
+                || {
+                    format!(
+                        "node {number} has given up the operations after {after} up to {}, but its replicator has only those after {} \
+                     up to {} on disk",
+                        node.log.after,
+                        replicator.after,
+                        replicator.last()
+                    )
+                },
+            )?;
+        }
+        let acknowledged = self.invariants.acknowledged_by(member).max(node.log.after);
+        for index in (after + 1).through(acknowledged) {
+            let operation = replicator
+                .get(index)
+                .or(node.log.get(index))
+                .ok_or_else(|| Violation {
+                    invariant: READABLE,
+                    what: format!(
+                        "node {number} has acknowledged operation {index}, which is on neither of its disks"
+                    ),
+                })?;
+            self.invariants.acknowledged(&operation.data, index)?;
+            self.judge_attributes(operation);
+        }
+        if after < node.log.after && node.is_listed && (self.survivor.is_none() || self.one_in(3)) {
+            self.survivor = Some(survivor);
+        }
+        Ok(())
+    }
+
+    fn read_disks(&mut self, number: NodeNumber) -> anyhow::Result<(Option<Survivor>, DurableLog)> {
+        let config = NodeConfig {
+            supports: Supports::default(),
+            ..self.node_config(number)
+        };
+        let pod = &self.pods[&number];
+        let random = &mut self.random;
+        let mut node_disk = after_power_failure(&pod.node_disk.content, random);
+        let mut replicator_disk = after_power_failure(&pod.replicator_disk.content, random);
+        let node = DurableNode::read(config, &mut node_disk, random)?;
+        let replicator = DurableLog::of_replicator(number, &mut replicator_disk, random)?;
+        Ok((
+            node.map(|contents| Survivor {
+                number,
+                disk: node_disk,
+                contents,
+            }),
+            replicator,
+        ))
+    }
+}

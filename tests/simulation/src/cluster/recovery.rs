@@ -1,0 +1,225 @@
+//! Recovers a member as the only voter of a new cluster, on copies of its disks, at the end of a run. The node's disk is from an earlier
+//! crash, so the replicator is ahead of it, and has the only copy of the operations before the node's log.
+
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use raftlog_core::{Input, Node, NodeConfig, OfflineMember, Output, ReplicatorEvent};
+use raftlog_raft::feature::Supports;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicator::core::{Config, Effect, Event, Replicator, StreamId};
+use raftlog_replicator_log::{Executions, Fork, keep_shared};
+use raftlog_storage::Disk as _;
+use raftlog_storage::simulated::MemoryDisk;
+use raftlog_time::Time;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use replicate_log::{FromReplicator, Hello, PROTOCOL_VERSION, ToReplicator};
+
+use super::{Cluster, violation};
+use crate::coverage::Seen;
+use crate::durable::{DurableLog, DurableNode, after_power_failure};
+
+/// The time that passes in a round, in which both processes act once.
+const ROUND: Duration = Duration::from_millis(50);
+const ROUNDS_MAX: u32 = 2_000;
+
+/// The directory of a node after a crash.
+#[derive(Debug)]
+pub(super) struct Survivor {
+    pub(super) number: NodeNumber,
+    pub(super) disk: MemoryDisk,
+    pub(super) contents: DurableNode,
+}
+
+/// The recovered node and its replicator. Their disks take no time, and the executor does nothing.
+struct Pair {
+    node: Node,
+    node_disk: MemoryDisk,
+    config: Config,
+    replicator: Replicator,
+    replicator_disk: MemoryDisk,
+    stream: StreamId,
+    now: Time,
+    random: ChaCha8Rng,
+}
+
+impl Cluster {
+    pub(super) fn recover_survivor(&mut self) {
+        let Some(survivor) = self.survivor.take().filter(|_| self.violation.is_none()) else {
+            return;
+        };
+        let number = survivor.number;
+        if self.kept_after.is_some()
+            && !self.has_lost_history(number)
+            && let Err(error) = self.recover(survivor)
+        {
+            self.judge(violation(
+                "a recovery keeps the history",
+                format!("pod {number}: {error}"),
+            ));
+        }
+    }
+
+    fn recover(&mut self, survivor: Survivor) -> anyhow::Result<()> {
+        let Survivor {
+            number,
+            disk: mut node_disk,
+            contents,
+        } = survivor;
+        let mut random = ChaCha8Rng::from_rng(&mut self.random);
+        let mut replicator_disk =
+            after_power_failure(&self.pods[&number].replicator_disk.content, &mut random);
+        let before = DurableLog::of_replicator(number, &mut replicator_disk, &mut random)?;
+        if before.after > contents.history_after || before.last() < contents.log.after {
+            // The replicator was emptied since, for a new member or for an accepted loss.
+            return Ok(());
+        }
+        OfflineMember::open(&mut node_disk)?.force_new_cluster(&mut node_disk, &mut random)?;
+        let node_config = NodeConfig {
+            supports: Supports::default(),
+            ..self.node_config(number)
+        };
+        let config = self.replicator_config(number);
+        let mut pair = Pair {
+            node: Node::open(
+                node_config,
+                &mut node_disk,
+                self.now,
+                ChaCha8Rng::from_rng(&mut random),
+            )?,
+            node_disk,
+            replicator: Replicator::open(config.clone(), &mut replicator_disk, &mut random)?,
+            config,
+            replicator_disk,
+            stream: StreamId(0),
+            now: self.now,
+            random,
+        };
+        let last = contents.log.last();
+        pair.run_until_kept(last)?;
+        let after = DurableLog::of_replicator(number, &mut pair.replicator_disk, &mut pair.random)?;
+        for index in (contents.history_after + 1).through(last) {
+            let expected = contents.log.get(index).or(before.get(index));
+            ensure!(
+                after.get(index) == expected,
+                "operation {index} is lost or has changed"
+            );
+        }
+        if before.last() > last {
+            self.count(Seen::RecoveredBehindReplicator);
+        }
+        Ok(())
+    }
+}
+
+impl Pair {
+    /// Runs until the replicator belongs to the new cluster, and has exactly the operations up to `last` on its disk.
+    fn run_until_kept(&mut self, last: OperationIndex) -> anyhow::Result<()> {
+        self.connect();
+        for _ in 0..ROUNDS_MAX {
+            self.now = self.now + ROUND;
+            self.node.handle(self.now, Input::Tick);
+            self.carry_out_outputs()?;
+            self.carry_out_effects()?;
+            let kept = self.replicator.progress().history.map(|kept| kept.kept_through);
+            if kept == Some(last) && self.replicator.position().cluster_id == self.node.cluster_id() {
+                return Ok(());
+            }
+        }
+        let history = self.node.status(self.now).kept.history;
+        bail!(
+            "the node has {last} operations and reports {history:?}, and the replicator {:?}",
+            self.replicator.progress()
+        )
+    }
+
+    fn connect(&mut self) {
+        self.node
+            .handle(self.now, Input::Replicator(ReplicatorEvent::Closed));
+        self.replicator.handle(Event::NodeClosed { stream: self.stream });
+        self.stream = StreamId(self.stream.0 + 1);
+        let hello = Hello {
+            cluster_id: self.node.cluster_id().expect("a recovered node is a member"),
+            member_id: self.node.member_id(),
+            node: self.config.log.node,
+            parent: self.node.status(self.now).parent,
+            protocol_version: PROTOCOL_VERSION,
+        };
+        self.node
+            .handle(self.now, Input::Replicator(ReplicatorEvent::Opened));
+        self.replicator.handle(Event::NodeOpened {
+            stream: self.stream,
+            hello,
+        });
+    }
+
+    fn carry_out_outputs(&mut self) -> anyhow::Result<()> {
+        let stream = self.stream;
+        for output in self.node.outputs(self.now) {
+            match output {
+                Output::Disk(id, op) => self
+                    .node
+                    .handle(self.now, Input::Disk(id, self.node_disk.execute(&op))),
+                Output::Replicator(message) => {
+                    let message = ToReplicator::decode(message.encode())?;
+                    self.replicator.handle(Event::Received { stream, message });
+                }
+                Output::EndReplicatorStream(_) => self.connect(),
+                Output::Stop(why) => bail!("the node stops: {why}"),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn carry_out_effects(&mut self) -> anyhow::Result<()> {
+        for effect in self.replicator.effects() {
+            match effect {
+                Effect::Disk(id, op) => self
+                    .replicator
+                    .handle(Event::Disk(id, self.replicator_disk.execute(&op))),
+                Effect::Compress(work) => self.replicator.handle(Event::Compressed(work.run())),
+                Effect::WakeIn(_) => self.replicator.handle(Event::Wake),
+                Effect::Position(stream, position) => self.say(stream, FromReplicator::Position(position)),
+                Effect::Progress(stream, progress) => self.say(stream, FromReplicator::Progress(progress)),
+                Effect::Quarantine { fork, .. } => return self.quarantine(fork),
+                Effect::Close(_, refusal) => bail!("the replicator refuses its node: {refusal}"),
+                Effect::Fatal(why) => bail!("the replicator stops: {why}"),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn say(&mut self, stream: StreamId, message: FromReplicator) {
+        if stream == self.stream {
+            self.node
+                .handle(self.now, Input::Replicator(ReplicatorEvent::Received(message)));
+        }
+    }
+
+    /// Restarts the replicator in a new directory, as its runtime does. The first attempt may run out of space and lose power.
+    fn quarantine(&mut self, fork: Option<Fork>) -> anyhow::Result<()> {
+        let mut old = self.replicator_disk.clone();
+        self.replicator_disk.wipe();
+        if let Some(fork) = fork {
+            let execution = &self.config.execution;
+            let executions = if execution.executor.has_state() || execution.parks {
+                Executions::Repeated
+            } else {
+                Executions::Kept
+            };
+            let mut keep =
+                |new: &mut MemoryDisk| keep_shared(&mut old, new, fork, executions, &mut |_| false);
+            self.replicator_disk
+                .limit_to(1 << self.random.random_range(8..24));
+            let _interrupted = keep(&mut self.replicator_disk);
+            self.replicator_disk = after_power_failure(&self.replicator_disk, &mut self.random);
+            keep(&mut self.replicator_disk)?;
+        }
+        self.replicator = Replicator::open(self.config.clone(), &mut self.replicator_disk, &mut self.random)?;
+        self.connect();
+        Ok(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Reads the operations that the disks of a pod would have after a power failure now.
+
+use raftlog_application::entry::Entry;
+use raftlog_core::{HistoryStart, Node, NodeConfig};
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_replicator_log::LogConfig;
+use raftlog_storage::simulated::MemoryDisk;
+use raftlog_storage::{Visit, Wal, WalOptions};
+use raftlog_time::Time;
+use rand::SeedableRng as _;
+use rand_chacha::ChaCha8Rng;
+use replicate_log::Operation;
+
+/// The operations in the directory of one process.
+#[derive(Debug, Default)]
+pub(crate) struct DurableLog {
+    /// The log begins after this operation.
+    pub(crate) after: OperationIndex,
+    pub(crate) operations: Vec<Operation>,
+}
+
+/// The directory of a node.
+#[derive(Debug)]
+pub(crate) struct DurableNode {
+    pub(crate) log: DurableLog,
+    /// The member's history begins after this operation.
+    pub(crate) history_after: OperationIndex,
+    /// Its last configuration lists it, which a recovery requires.
+    pub(crate) is_listed: bool,
+}
+
+/// A copy of a disk after a power failure, with free space for a start.
+pub(crate) fn after_power_failure(disk: &MemoryDisk, random: &mut ChaCha8Rng) -> MemoryDisk {
+    let mut copy = disk.clone();
+    copy.power_failure(&[], random);
+    copy.limit_to(u64::MAX);
+    copy
+}
+
+impl DurableLog {
+    /// The committed operations of a replicator, from its chunks and its segments.
+    pub(crate) fn of_replicator(
+        node: NodeNumber,
+        disk: &mut MemoryDisk,
+        random: &mut ChaCha8Rng,
+    ) -> anyhow::Result<Self> {
+        let config = LogConfig {
+            retain_all: true,
+            ..LogConfig::new(node)
+        };
+        let (_, mut log, state) = raftlog_replicator_log::open(&config, disk, random)?;
+        let mut found = Self {
+            after: state.base.index,
+            operations: Vec::new(),
+        };
+        while found.last() < state.commit.index {
+            let next = found.last() + 1;
+            let operations = log.read_now(disk, next)?;
+            anyhow::ensure!(
+                !operations.is_empty(),
+                "the replicator lacks its operation {next}"
+            );
+            found.operations.extend(operations);
+        }
+        Ok(found)
+    }
+
+    pub(crate) fn last(&self) -> OperationIndex {
+        self.after + self.operations.len() as u64
+    }
+
+    pub(crate) fn get(&self, index: OperationIndex) -> Option<&Operation> {
+        let at = index.0.checked_sub(self.after.0 + 1)?;
+        self.operations
+            .get(usize::try_from(at).ok()?)
+            .filter(|operation| operation.index == index)
+    }
+}
+
+impl DurableNode {
+    /// Returns `None` if the node is no member. The node is started first, because a start may replace its log with a snapshot.
+    pub(crate) fn read(
+        config: NodeConfig,
+        disk: &mut MemoryDisk,
+        random: &mut ChaCha8Rng,
+    ) -> anyhow::Result<Option<Self>> {
+        let node = Node::open(config, disk, Time(1), ChaCha8Rng::from_rng(random))?;
+        let Some(raft) = node.raft() else {
+            return Ok(None);
+        };
+        let start = raft.history_start();
+        let mut entries = Vec::<Entry>::new();
+        Wal::open(disk, WalOptions::new(node.member_id().get()), &mut |visit| {
+            match visit {
+                Visit::Truncate(from) => entries.retain(|entry: &Entry| entry.log_index < from),
+                Visit::Record(entry) => entries.push(entry),
+                Visit::State(_) => {}
+            }
+            Ok(())
+        })?;
+        let mut log = DurableLog {
+            after: start.operation_index,
+            operations: Vec::new(),
+        };
+        for entry in entries
+            .iter()
+            .filter(|entry| entry.log_index > start.position.index)
+        {
+            Operation::extend_from(&mut log.operations, entry);
+        }
+        let history_after = HistoryStart::load(disk)?.map_or(log.after, |moved| moved.position.index);
+        Ok(Some(Self {
+            log,
+            history_after,
+            is_listed: raft.configuration().member(raft.id()).is_some(),
+        }))
+    }
+}
