@@ -8,6 +8,7 @@
 pub mod committed;
 mod config;
 mod effect;
+pub mod fork;
 mod log;
 pub mod reader;
 pub mod subjects;
@@ -22,7 +23,7 @@ pub use log::compaction::Compaction;
 pub use log::compression::{Compressed, Compression};
 pub use log::durable_state::{DurableState, Sealed};
 pub use log::identity::{Pairing, STORE_IDENTITY};
-pub use log::offline::{DirectoryWriter, OfflineError};
+pub use log::offline::{DirectoryWriter, Executions, Fork, Kept, OfflineError, OfflineHistory, keep_shared};
 pub use log::reader::Reader;
 pub use log::record::OperationRecord;
 pub use log::recovery::open;

@@ -13,7 +13,7 @@ use super::format::{Coverage, Damaged, FileReader, Source, Writer};
 use super::table::Table;
 
 /// The name of a file continues with its first and last index. Like all files next to the log, it is moved aside with it.
-const NAME_PREFIX: &str = "subjects-";
+pub(crate) const NAME_PREFIX: &str = "subjects-";
 /// The extension of a file that is being written.
 const INCOMPLETE: &str = "new";
 /// The index leaves this much of the volume to the log.

@@ -13,7 +13,7 @@
 //! The index does nothing until there is a file, an operation with a subject, or a search.
 
 mod count;
-mod files;
+pub(crate) mod files;
 mod filter;
 mod format;
 #[cfg(feature = "fuzzing")]

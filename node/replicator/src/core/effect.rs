@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_replicator_executors::{ExecutionEffect, ExecutionNotice, NeedsState, Order, SnapshotState};
-use raftlog_replicator_log::{Busy, Compression, FetchError, LogEffect, LogNotice};
+use raftlog_replicator_log::{Busy, Compression, FetchError, Fork, LogEffect, LogNotice};
 use raftlog_storage::{Op, OpId};
 use replicate_log::{Operation, OperationPosition, Outputs, ParkingReport, Position, Progress, StreamId};
 use thiserror::Error;
@@ -76,6 +76,8 @@ pub enum Effect {
         cluster: ClusterId,
         /// The reason, for users.
         why: String,
+        /// The next start keeps the history up to here. Without it, the replicator starts empty.
+        fork: Option<Fork>,
     },
     /// The shutdown that [`Event::Stop`](super::Event::Stop) requested is complete.
     Stopped,
@@ -127,7 +129,8 @@ pub enum Refusal {
     /// The node and the data directory belong to different clusters.
     #[error(
         "node {node} belongs to cluster {theirs}, this replicator's data folder to cluster {ours}: give the node its own \
-         replicator, or, if you can lose that folder's history and parked operations, this replicator an empty data folder"
+         replicator, or, if you can lose that folder's history and parked operations, this replicator an empty data folder; keep the \
+         old one, which may be the only copy of that history"
     )]
     WrongCluster {
         /// The node's number.

@@ -460,9 +460,10 @@ impl Replicator {
             cluster: self.pairing.cluster(),
             connected: self.link.peer().map(|(cluster, _)| cluster),
             commit: self.log.commit(),
+            seals_history: self.log.durable_state().sealed.is_some(),
         };
-        if let Some((cluster, why)) = admission.quarantine_reason(hello) {
-            return self.end(Effect::Quarantine { cluster, why });
+        if let Some(quarantine) = admission.quarantine(hello, &self.config) {
+            return self.end(quarantine);
         }
         if self.phase == Phase::Stopping {
             return self.effects.push(Effect::Close(stream, Refusal::Stopping));

@@ -12,13 +12,13 @@ use raftlog_net::listener::{self, Connections};
 use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
 use raftlog_replicator_executors::{Executor, Host, Setup};
-use raftlog_replicator_log::LogConfig;
 use raftlog_replicator_log::committed::CommittedLog as _;
 use raftlog_replicator_log::reader::OperationReader;
 use raftlog_replicator_log::subjects::Limits;
-use raftlog_storage::retain_all::RetainAll;
+use raftlog_replicator_log::{Executions, Kept, LogConfig, fork};
+use raftlog_storage::retain_all::{RetainAll, Warning};
 use raftlog_storage::{
-    Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError, quarantine,
+    Completion, DiskCallbacks, DiskThread, FileDisk, FilesLost, IN_USE_MAX, Op, OpenError,
 };
 use raftlog_telemetry::logging::Logging;
 use raftlog_telemetry::story::{Story, Suppressed};
@@ -64,12 +64,14 @@ pub(super) async fn run(
     // A port in use ends the process before it writes anything. During a long recovery, the ports stay closed, so
     // that clients go elsewhere.
     drop(Listeners::bind(&config).await?);
-    resume_quarantine(&config)?;
+    resume_quarantine(&config, &mut disk)?;
     let retain_all = RetainAll::load(&mut disk, config.retain_all).map_err(anyhow::Error::msg)?;
     let core_config = core_config(&config, retain_all);
     let execution = core_config.execution.clone();
     let mut core = Replicator::open(core_config, &mut disk, &mut rand::rng()).map_err(anyhow::Error::msg)?;
     let warning = retain_all.store(&mut disk).map_err(anyhow::Error::msg)?;
+    // The driver prints that warning once the promise has ended.
+    let warning = warning.filter(|warning| *warning != Warning::Ended || !core.position().has_promised);
     let listeners = Listeners::bind(&config).await?;
     if let Some((clients, _)) = listeners.grpc.first()
         && let Ok(ListenAddress::Tcp(address)) = clients.address()
@@ -302,21 +304,46 @@ async fn open_directory(config: &Config) -> anyhow::Result<FileDisk> {
 }
 
 /// Completes a quarantine that the previous process began, before anything else reads the directory.
-fn resume_quarantine(config: &Config) -> anyhow::Result<()> {
+fn resume_quarantine(config: &Config, disk: &mut FileDisk) -> anyhow::Result<()> {
     let directory = config.data_dir.display();
-    let moved = quarantine::resume(&config.data_dir).map_err(|error| {
+    let moved = fork::move_aside(&config.data_dir).map_err(|error| {
         anyhow!(
             "cannot move data aside in {directory}: {error}; they may be the only copy of some operations, so delete nothing: move the \
              data away by hand and start it again"
         )
     })?;
-    if let Some(aside) = moved {
-        info!(
+    let node = config.node;
+    let execution = config.executor.execution(node, config.execute_on);
+    let executions = if execution.executor.has_state() || execution.parks {
+        Executions::Repeated
+    } else {
+        Executions::Kept
+    };
+    let forked = fork::complete(&config.data_dir, disk, executions).map_err(|error| {
+        anyhow!(
+            "cannot take the shared history back from {directory}/removed-...: {error}; it may be the only copy, so delete nothing: \
+             correct the cause, and start the replicator again"
+        )
+    })?;
+    match (forked, moved) {
+        (Some((aside, Kept::Through(index))), _) => info!(
             directory = %aside.display(),
-            "Node {}: its replicator begins anew, what it held of another cluster is in {} now",
-            config.node,
+            index = index.0,
+            "Node {node}: its replicator keeps the operations up to index {index} for the recovered cluster; all its earlier data are in {}",
             aside.display()
-        );
+        ),
+        (Some((aside, Kept::Nothing)), _) => tracing::warn!(
+            directory = %aside.display(),
+            "Node {node}: its replicator begins anew, because it lacks the operation at which the cluster was recovered; keep {}, which \
+             may be the only copy of the history, and see docs/operating/recovery.md",
+            aside.display()
+        ),
+        (None, Some(aside)) => info!(
+            directory = %aside.display(),
+            "Node {node}: its replicator begins anew, what it held of another cluster is in {} now",
+            aside.display()
+        ),
+        (Some((_, Kept::Already)), _) | (None, None) => {}
     }
     Ok(())
 }

@@ -1,9 +1,13 @@
 //! Decides whether a node that opens a stream belongs to this replicator.
 
+use raftlog_application::restored::is_after_erasure;
+use raftlog_planted::plant;
 use raftlog_raft::ids::{ClusterId, NodeNumber};
+use raftlog_replicator_log::Fork;
 use replicate_log::{Hello, OperationPosition};
 
-use crate::core::effect::Refusal;
+use crate::core::config::Config;
+use crate::core::effect::{Effect, Refusal};
 
 /// The facts that a node's first message is checked against.
 pub(in crate::core) struct Admission {
@@ -13,6 +17,8 @@ pub(in crate::core) struct Admission {
     /// The cluster of the node that is already connected.
     pub(in crate::core) connected: Option<ClusterId>,
     pub(in crate::core) commit: OperationPosition,
+    /// The replicator seals its history into chunks, so it may have the only copy.
+    pub(in crate::core) seals_history: bool,
 }
 
 impl Admission {
@@ -49,11 +55,10 @@ impl Admission {
         })
     }
 
-    /// The reason to quarantine the data directory: the replicator's own node now belongs to a cluster that was
-    /// recovered from this cluster with fewer operations than are committed here. The executed operations
-    /// beyond that cannot be undone, so the replicator starts empty. While a node of the old cluster is
-    /// connected, that cluster still exists, and the other node is refused.
-    pub(in crate::core) fn quarantine_reason(&self, hello: &Hello) -> Option<(ClusterId, String)> {
+    /// The data directory is quarantined if the replicator's own node now belongs to a cluster that was recovered from this cluster with
+    /// fewer operations than are committed here. The replicator then starts empty, or with the shared part of a sealed history. While a
+    /// node of the old cluster is connected, that cluster still exists, and the other node is refused.
+    pub(in crate::core) fn quarantine(&self, hello: &Hello, config: &Config) -> Option<Effect> {
         let theirs = hello.cluster_id;
         let node = hello.node;
         let parent = hello.parent;
@@ -63,12 +68,29 @@ impl Admission {
         }
         let commit = self.commit.index;
         let parent = parent.filter(|parent| parent.cluster == ours && commit > parent.operation_index)?;
+        // The running hash does not cover headers, so it does not show every erasure.
+        let keeps_shared = self.seals_history && !is_after_erasure(theirs, ours);
+        plant!(config.log.planted, SharedHistoryDiscarded, let keeps_shared = false);
+        let fork = keeps_shared.then_some(Fork {
+            cluster: theirs,
+            index: parent.operation_index,
+            running_hash: parent.running_hash,
+        });
+        let then = if keeps_shared {
+            "keeps the operations that both clusters share"
+        } else {
+            "receives and executes the operations of the cluster"
+        };
         let why = format!(
             "node {node} now belongs to cluster {theirs}, which was recovered from cluster {ours} with operations up to index {}: \
              everything that this replicator has beyond that, up to index {commit}, is lost to the cluster; start it again, and it \
-             moves its data into removed-{ours}, and receives and executes the operations of the cluster",
+             moves its data into removed-{ours}, and {then}",
             parent.operation_index
         );
-        Some((ours, why))
+        Some(Effect::Quarantine {
+            cluster: ours,
+            why,
+            fork,
+        })
     }
 }

@@ -18,7 +18,8 @@ use bytes::Bytes;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::{Core as _, Executor, Query};
-use raftlog_replicator_log::{Compressed, LogNotice};
+use raftlog_replicator_log::{Compressed, Fork, LogNotice, fork};
+use raftlog_storage::retain_all::Warning;
 use raftlog_storage::{Completion, Op, OpId, quarantine};
 use raftlog_telemetry::story::Story;
 use replicate_log::{FromReplicator, OperationPosition, Progress, ToReplicator};
@@ -82,6 +83,8 @@ pub(super) struct Driver {
     wake_set: bool,
     /// Ticks for the age of operations, if there is a limit for it.
     ticks: Option<AgeClock>,
+    /// Only the promise to the node makes the replicator keep every operation.
+    is_bound_by_promise: bool,
     end: Option<anyhow::Result<()>>,
 }
 
@@ -97,7 +100,9 @@ impl Driver {
         stories: Stories,
         metrics: Metrics,
     ) -> Self {
+        let position = core.position();
         Self {
+            is_bound_by_promise: position.has_promised && !position.retain_all,
             core,
             inbox,
             disk,
@@ -128,6 +133,7 @@ impl Driver {
         let mut stopping = false;
         loop {
             self.carry_out();
+            self.warn_when_promise_ends();
             if let Some(end) = self.end.take() {
                 self.stories.replicate_log.flush();
                 self.stories.commit.flush();
@@ -162,6 +168,13 @@ impl Driver {
                 }
             }
             self.take_more();
+        }
+    }
+
+    fn warn_when_promise_ends(&mut self) {
+        if self.is_bound_by_promise && !self.core.position().has_promised {
+            self.is_bound_by_promise = false;
+            warn!("Node {}: its replicator {}", self.node, Warning::Ended);
         }
     }
 
@@ -454,16 +467,22 @@ impl Driver {
             }
             Effect::Notice(notice) => self.note(&notice),
             Effect::Fatal(why) => self.end = Some(Err(anyhow!(why))),
-            Effect::Quarantine { cluster, why } => self.end = Some(Err(self.begin_quarantine(cluster, why))),
+            Effect::Quarantine { cluster, why, fork } => {
+                self.end = Some(Err(self.begin_quarantine(cluster, fork, why)));
+            }
             Effect::Stopped => self.end = Some(Ok(())),
         }
     }
 
     /// Marks the data directory for quarantine at the next start, since its files are still open. Returns the
     /// error.
-    fn begin_quarantine(&self, cluster: ClusterId, why: String) -> anyhow::Error {
-        match quarantine::begin(&self.data_dir, &cluster) {
-            Ok(_) => anyhow!(why),
+    fn begin_quarantine(&self, cluster: ClusterId, fork: Option<Fork>, why: String) -> anyhow::Error {
+        let marked = match fork {
+            Some(fork) => fork::record(&self.data_dir, cluster, fork),
+            None => quarantine::begin(&self.data_dir, &cluster).map(drop),
+        };
+        match marked {
+            Ok(()) => anyhow!(why),
             Err(error) => anyhow!(
                 "{why}; its data in {} could not be marked for that: {error}; they may be the only copy of some operations, so delete \
                  nothing, and move the data away by hand",

@@ -1,6 +1,9 @@
 //! Reads and writes the directory of a replicator that does not run, for restores and recoveries. Every call waits for the disk.
 
-use raftlog_chunk::{ChunkBuilder, Damage};
+mod inspection;
+mod shared;
+
+use raftlog_chunk::{Block, ChunkBuilder, Damage};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Append, Disk, DiskError, Fatal, OpenError, Wal, WalOptions, retain_all};
@@ -16,6 +19,8 @@ use super::durable_state::{DurableState, Sealed};
 use super::record::OperationRecord;
 use super::request::{Purpose, Read};
 use crate::effect::LogEvent;
+pub use inspection::OfflineHistory;
+pub use shared::{Executions, Fork, Kept, keep_shared};
 
 /// [`Log::read_now`] returns about this many bytes at most.
 const READ_BYTES: usize = 1 << 20;
@@ -54,10 +59,19 @@ impl Log {
         disk: &mut dyn Disk,
         first: OperationIndex,
     ) -> Result<Vec<Operation>, OfflineError> {
+        self.read_range_now(disk, first, self.commit.index)
+    }
+
+    fn read_range_now(
+        &mut self,
+        disk: &mut dyn Disk,
+        first: OperationIndex,
+        last: OperationIndex,
+    ) -> Result<Vec<Operation>, OfflineError> {
         let read = Read {
             purpose: Some(Purpose::Fetch(1)),
             first,
-            last: self.commit.index,
+            last,
             bytes_max: READ_BYTES,
         };
         self.run_now(disk)?;
@@ -83,11 +97,12 @@ impl Log {
     }
 }
 
-/// Writes a directory in which all operations are sealed and none is executed. No replicator starts from its chunks until it is finished.
+/// Writes a directory in which all operations are sealed. No replicator starts from its chunks until it is finished.
 #[derive(Debug)]
 pub struct DirectoryWriter {
     owner: MemberId,
     base: OperationPosition,
+    executed: OperationPosition,
     builder: ChunkBuilder,
     attributes_from: OperationIndex,
     last_time: UnixMicros,
@@ -99,6 +114,7 @@ impl DirectoryWriter {
         Self {
             owner,
             base,
+            executed: base,
             builder: ChunkBuilder::after(base),
             attributes_from: OperationIndex(0),
             last_time: UnixMicros(0),
@@ -112,6 +128,42 @@ impl DirectoryWriter {
         }
         self.last_time = TimedPosition::of(&operation).time;
         self.builder.push(operation)?;
+        self.store_if_full(disk)
+    }
+
+    /// Adds the next `operations` as a block of another chunk, which is known to expand to them.
+    pub fn push_block(
+        &mut self,
+        disk: &mut dyn Disk,
+        operations: &[Operation],
+        block: Block,
+        stored: &[u8],
+    ) -> Result<(), OfflineError> {
+        if block.before.attributes_hash == 0
+            && let Some(first) = operations.iter().find(|it| it.attributes.is_some())
+        {
+            self.attributes_from = first.index;
+        }
+        if let Some(last) = operations.last() {
+            self.last_time = TimedPosition::of(last).time;
+        }
+        self.builder.end_block()?;
+        self.store_if_full(disk)?;
+        self.builder.push_block(block, stored);
+        self.store_if_full(disk)
+    }
+
+    /// The position that the next operation follows.
+    pub fn last(&self) -> OperationPosition {
+        self.builder.last()
+    }
+
+    /// The operations so far count as executed. Without this call, the replicator executes them all.
+    pub fn count_as_executed(&mut self) {
+        self.executed = self.last();
+    }
+
+    fn store_if_full(&mut self, disk: &mut dyn Disk) -> Result<(), OfflineError> {
         if self.builder.is_full() {
             self.store_chunk(disk)?;
         }
@@ -120,20 +172,23 @@ impl DirectoryWriter {
 
     /// Completes the directory for the replicator of that node. It has promised to keep all operations.
     pub fn finish(
-        mut self,
+        self,
         disk: &mut dyn Disk,
         node: NodeNumber,
         cluster: ClusterId,
     ) -> Result<(), OfflineError> {
-        if !self.builder.is_empty() {
-            self.store_chunk(disk)?;
-        }
+        retain_all::remember(disk)?;
+        let state = self.state(cluster);
+        self.finish_with(disk, node, &state)
+    }
+
+    fn state(&self, cluster: ClusterId) -> DurableState {
         let last = self.builder.last();
-        let state = DurableState {
+        DurableState {
             cluster: Some(cluster),
             base: self.base,
             commit: last,
-            executed: self.base,
+            executed: self.executed,
             attributes_from: self.attributes_from,
             commit_time: self.last_time,
             sealed: Some(Sealed {
@@ -141,8 +196,18 @@ impl DirectoryWriter {
                 ..Sealed::through(last)
             }),
             ..DurableState::default()
-        };
-        retain_all::remember(disk)?;
+        }
+    }
+
+    fn finish_with(
+        mut self,
+        disk: &mut dyn Disk,
+        node: NodeNumber,
+        state: &DurableState,
+    ) -> Result<(), OfflineError> {
+        if !self.builder.is_empty() {
+            self.store_chunk(disk)?;
+        }
         let (mut wal, _) =
             Wal::<OperationRecord>::open(disk, WalOptions::new(self.owner.get()), &mut |_| Ok(()))?;
         wal.append(Append {
@@ -153,7 +218,7 @@ impl DirectoryWriter {
             wal.complete(id, Ok(disk.execute(&op)?))?;
         }
         let identity = Identity {
-            cluster: Some(cluster),
+            cluster: state.cluster,
             ..Identity::new(Binary::Replicator, node, self.owner)
         };
         disk.execute(&identity.store())?;
