@@ -5,13 +5,16 @@
 //! start appends the first entry of the new cluster. Whenever the process ends, the directory is therefore either the old member's or
 //! the new member's.
 
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
+use raftlog_application::consensus::Log;
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
+use raftlog_raft::log::Base;
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::identity::{Binary, Identity, RecoveredFrom};
 use raftlog_storage::{Disk, OpenError};
 
 use super::api::SnapshotPolicy;
+use super::history_file::HistoryFile;
 use super::log_budget::LogBudget;
 use super::recovery;
 
@@ -20,6 +23,11 @@ use super::recovery;
 pub struct OfflineMember {
     identity: Identity,
     cluster: ClusterId,
+    log: Log,
+    /// Its log on disk begins after this entry.
+    pub before_log: Base,
+    /// Its history begins after this operation, if that history has moved to its replicator.
+    pub moved_after: Option<OperationIndex>,
     /// The last configuration in its log.
     pub members: Configuration,
     /// Its last entry.
@@ -58,7 +66,7 @@ impl OfflineMember {
             )
         })?;
         let log_budget = LogBudget::of_disk(SnapshotPolicy::default(), disk)?;
-        let (_, recovered) = recovery::read(disk, &identity, recovery::Settings::default(), &log_budget)?;
+        let (store, recovered) = recovery::read(disk, &identity, recovery::Settings::default(), &log_budget)?;
         let replicated_state = recovered.log.replicated_state();
         if recovery::single_voter(&identity, replicated_state, recovered.log.last().index + 1).is_none() {
             return Err(refused(
@@ -73,8 +81,45 @@ impl OfflineMember {
             committed: recovered.log.operation_index_at(recovered.log.committed()),
             sessions: replicated_state.sessions.len(),
             suspect: recovered.suspect,
+            before_log: recovered.history_start,
+            moved_after: store.history.stored().map(|start| start.position.index),
+            log: recovered.log,
             identity,
         })
+    }
+
+    /// Lets [`OfflineMember::force_new_cluster`] give it the number and the addresses of another member, to run beside that member's
+    /// replicator.
+    pub fn take_place_of(&mut self, node: NodeNumber) -> Result<(), OpenError> {
+        if node != self.node() && (self.is_recovered() || self.members.node(node).is_none()) {
+            return Err(OpenError::Identity(format!(
+                "the cluster of node {} has no node {node}: give the --id of a member, and a directory that was not recovered yet",
+                self.node()
+            )));
+        }
+        self.identity.node = node;
+        Ok(())
+    }
+
+    /// The term of an operation in its log; `None` if a snapshot covers the operation.
+    pub fn term_of(&self, operation: OperationIndex) -> Option<Term> {
+        self.log.term_at(self.log.log_index_of(operation)?)
+    }
+
+    /// The cluster that the recovery leaves, or has just left.
+    pub fn old_cluster(&self) -> ClusterId {
+        let recovered = self.identity.recovered.filter(|_| self.is_recovered());
+        recovered.map_or(self.cluster, |from| from.cluster)
+    }
+
+    /// Like [`Input::AcceptHistoryLoss`](crate::Input::AcceptHistoryLoss), for a node that does not run.
+    pub fn accept_history_loss(disk: &mut dyn Disk) -> Result<(), OpenError> {
+        let mut file = HistoryFile::open(disk)?;
+        file.set(None);
+        if let Some((_, op)) = file.next_op() {
+            disk.execute(&op)?;
+        }
+        Ok(())
     }
 
     /// The version of the configuration that removed the member, if a voter has reported it.

@@ -223,10 +223,23 @@ pub(crate) enum Command {
 
 /// The flags of `recover`.
 #[derive(Debug, Clone, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct RecoverFlags {
     /// Data directory of the node, which must be stopped
     #[arg(long, env = "RAFT_DATA_DIR", value_name = "DIRECTORY")]
     pub(crate) data_dir: PathBuf,
+
+    /// Data directory of the replicator, which must be stopped. Checks that it has the history that the node has left to it
+    #[arg(long, env = "RAFT_REPLICATOR_DATA_DIR", value_name = "DIRECTORY")]
+    pub(crate) replicator_data_dir: Option<PathBuf>,
+
+    /// Continue as this node, to combine the log with the history of that node's replicator
+    #[arg(long, value_name = "N", requires = "replicator_data_dir")]
+    pub(crate) id: Option<u32>,
+
+    /// Recover although the history has a gap. It then begins with the node's log
+    #[arg(long, requires = "replicator_data_dir")]
+    pub(crate) accept_gap: bool,
 
     /// Make the node the only voter of a new cluster
     #[arg(long)]
@@ -236,7 +249,7 @@ pub(crate) struct RecoverFlags {
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
 
-    /// Also write the node's number, its last entry and its number of operations to this file, as JSON
+    /// Also write the node's number, its last entry, its number of operations and the state of its history to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
 

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-async fn recover(directory: &Path, more: &[&str]) -> Finished {
+pub(crate) async fn recover(directory: &Path, more: &[&str]) -> Finished {
     let directory = directory.display().to_string();
     let arguments = [&["recover", "--data-dir", &directory][..], more].concat();
     process::run(binaries::path("raft-node"), &arguments, b"").await
@@ -137,7 +137,7 @@ async fn a_survivor_recovers_the_cluster_after_the_loss_of_a_majority() {
 }
 
 /// Replaces `to` by a copy of the files in `from`.
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     fs::create_dir_all(to).expect("a directory can be made");
     for entry in fs::read_dir(from).expect("a directory can be read") {

@@ -1,6 +1,9 @@
 //! `raft-node recover`: reports the contents of a data directory and the possible losses, asks for confirmation, and makes the node the
 //! only voter of a new cluster.
 
+mod history;
+mod replicator;
+
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -9,7 +12,9 @@ use raftlog_storage::{FileDisk, OpenError, quarantine};
 
 use crate::confirm::{Confirmation, confirm};
 use crate::flags::RecoverFlags;
+use history::{Check, MovedHistory};
 use raftlog_core::{MemberIdentity, OfflineMember};
+use replicator::{Contents, ReplicatorDirectory};
 
 /// The node was not recovered.
 pub(crate) enum RecoverError {
@@ -45,48 +50,121 @@ pub(crate) fn recover(flags: &RecoverFlags) -> Result<(), RecoverError> {
         return Err(RecoverError::Failed(why));
     }
     let mut disk = FileDisk::open(directory)?;
-    let member = OfflineMember::open(&mut disk).map_err(|error| with_hint(directory, &error))?;
-    if let Some(file) = &flags.report {
-        write_report(file, &member)?;
+    let member = OfflineMember::open(&mut disk);
+    // The replicator's history may complete another node's log, so it is reported even if this node's data are lost.
+    let inspect = |path| ReplicatorDirectory::inspect(path, member.as_ref().ok());
+    let replicator = flags.replicator_data_dir.as_deref().map(inspect).transpose()?;
+    let contents = replicator.as_ref().map(|replicator| &replicator.contents);
+    let moved = member
+        .as_ref()
+        .ok()
+        .and_then(|member| MovedHistory::of(member, contents));
+    if let Some(file) = &flags.report
+        && (member.is_ok() || replicator.is_some())
+    {
+        write_report(file, member.as_ref().ok(), replicator.as_ref(), moved)?;
     }
+    if let Some(replicator) = &replicator {
+        writeln!(io::stdout(), "{replicator}")?;
+    }
+    let mut member = member.map_err(|error| with_hint(directory, &error))?;
+    if let Some(node) = flags.id {
+        member.take_place_of(node)?;
+    }
+    if let Some(Contents::Held(held)) = contents
+        && held.node != member.node()
+    {
+        return Err(RecoverError::Failed(format!(
+            "the replicator's directory belongs to node {theirs}, not to node {}: give the right directory, or --id {theirs} to \
+             continue this log as node {theirs}",
+            member.node(),
+            theirs = held.node
+        )));
+    }
+    report_and_recover(flags, &mut disk, &member, replicator.as_ref(), moved)
+}
+
+/// Each step can be repeated after an interruption.
+fn report_and_recover(
+    flags: &RecoverFlags,
+    disk: &mut FileDisk,
+    member: &OfflineMember,
+    replicator: Option<&ReplicatorDirectory>,
+    moved: Option<MovedHistory>,
+) -> Result<(), RecoverError> {
+    let directory = &flags.data_dir;
     let mut stdout = io::stdout();
     if member.is_recovered() {
-        if !flags.dry_run {
-            member.complete(&mut disk)?;
-        }
-        writeln!(
-            stdout,
-            "{} was recovered already.\n{}",
-            directory.display(),
-            next_steps(&member, member.identity())
-        )?;
-        return Ok(());
+        let steps = next_steps(member, member.identity());
+        writeln!(stdout, "{} was recovered already.\n{steps}", directory.display())?;
+    } else {
+        writeln!(stdout, "{}", report(directory, member))?;
     }
-    writeln!(stdout, "{}", report(directory, &member))?;
+    if let Some(moved) = moved {
+        writeln!(stdout, "{moved}")?;
+    }
     if flags.dry_run {
-        writeln!(
-            stdout,
-            "Nothing was changed. Give --yes instead of --dry-run to recover this directory."
-        )?;
+        if !member.is_recovered() {
+            writeln!(
+                stdout,
+                "Nothing was changed. Give --yes instead of --dry-run to recover this directory."
+            )?;
+        }
         return Ok(());
     }
-    if !flags.yes {
+    let has_gap = moved.is_some_and(|moved| matches!(moved.check, Check::Gap(_)));
+    if has_gap && !flags.accept_gap {
+        return Err(RecoverError::Failed(format!(
+            "{} was left as it is, because the history has a gap: give the directory and the --id of another member's replicator, \
+             restore the archive, or, if you can lose the operations before this node's log, add --accept-gap",
+            directory.display()
+        )));
+    }
+    if !flags.yes && (has_gap || !member.is_recovered()) {
         ask_for_confirmation(directory)?;
     }
-    let alone = member.force_new_cluster(&mut disk, &mut rand::rng())?;
-    writeln!(stdout, "Done.\n{}", next_steps(&member, alone))?;
+    let alone = if member.is_recovered() {
+        member.complete(disk)?;
+        member.identity()
+    } else {
+        member.force_new_cluster(disk, &mut rand::rng())?
+    };
+    if let Some(replicator) = replicator.filter(|_| moved.is_some()) {
+        replicator.prepare(alone)?;
+    }
+    if has_gap {
+        OfflineMember::accept_history_loss(disk)?;
+    }
+    if !member.is_recovered() {
+        writeln!(stdout, "Done.\n{}", next_steps(member, alone))?;
+    }
     Ok(())
 }
 
-/// Writes the facts by which scripts compare data directories.
-fn write_report(file: &Path, member: &OfflineMember) -> Result<(), RecoverError> {
-    let report = serde_json::json!({
-        "node": member.node(),
-        "cluster_id": member.identity().cluster.to_string(),
-        "last_term": member.last.term,
-        "last_log_index": member.last.index,
-        "operations": member.operations,
-    });
+/// Writes the facts by which scripts compare data directories. The names are unique, so that a script needs no parser for JSON.
+fn write_report(
+    file: &Path,
+    member: Option<&OfflineMember>,
+    replicator: Option<&ReplicatorDirectory>,
+    moved: Option<MovedHistory>,
+) -> Result<(), RecoverError> {
+    let mut report = match member {
+        Some(member) => serde_json::json!({
+            "node": member.node(),
+            "cluster_id": member.identity().cluster.to_string(),
+            "last_term": member.last.term,
+            "last_log_index": member.last.index,
+            "operations": member.operations,
+            "history": "not_moved",
+        }),
+        None => serde_json::json!({}),
+    };
+    if let Some(replicator) = replicator {
+        replicator.add_to(&mut report);
+    }
+    if let Some(moved) = moved {
+        moved.add_to(&mut report);
+    }
     std::fs::write(file, format!("{report}\n")).map_err(|error| {
         RecoverError::Failed(format!(
             "cannot write {}: {error}; give another --report",
