@@ -23,12 +23,16 @@ spec:
       image: raft-node:0.4.0-dev
       # Without --yes, it reports what it would do, changes nothing, and exits with code 2.
       args: [recover, --data-dir=/var/lib/raftlog, --as-single-voter]
+      # Images before version 0.4 ignore the variable, and would refuse the flag.
+      env:
+        - {name: RAFT_REPLICATOR_DATA_DIR, value: /var/lib/replicator}
       securityContext:
         allowPrivilegeEscalation: false
         capabilities: {drop: [ALL]}
         readOnlyRootFilesystem: true
       volumeMounts:
         - {name: data, mountPath: /var/lib/raftlog, subPath: node}
+        - {name: data, mountPath: /var/lib/replicator, subPath: replicator}
   volumes:
     - name: data
       persistentVolumeClaim: {claimName: data-demo-0}
