@@ -395,7 +395,7 @@ impl Files {
         anyhow!(
             "the copy of parked operation {index} in the file {} of the data directory is corrupt: check the disk; if you can lose the \
              history and parked operations that only this replicator has, and repeat its executions, move its data directory away and \
-             start it empty",
+             start it empty; keep the old directory, which may be the only copy of the history",
             self.current.name
         )
     }

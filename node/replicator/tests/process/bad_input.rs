@@ -163,8 +163,7 @@ async fn a_directory_without_its_log_is_refused() {
     let kept = fs::read(&log).unwrap();
     fs::remove_file(&log).unwrap();
     for _ in 0..2 {
-        let expected =
-            "empty the directory so that the replicator receives and executes all operations again";
+        let expected = "move the directory away, and keep it, because it may be the only copy of the history";
         refused("no log", &output(command(&used)), 1, expected);
     }
     fs::write(&log, kept).unwrap();

@@ -173,8 +173,8 @@ impl Identity {
             ),
             Some(_) if is(Binary::Replicator) && belongs && recovery.batches == 0 => (
                 "the identity of a replicator that has executed but no log",
-                "restore the log, or, if you can lose its parked operations and dead letters, empty the directory so that the replicator \
-                 receives and executes all operations again",
+                "restore the log, or, if you can lose its parked operations and dead letters, move the directory away, and keep it, \
+                 because it may be the only copy of the history; the replicator then receives and executes all operations again",
             ),
             _ => return Ok(()),
         };

@@ -118,7 +118,7 @@ async fn verify_reports_the_first_different_operation() {
     .await;
     different.expect(
         1,
-        &["from index 17 on", "minority: 3", "replicator of node 3, delete"],
+        &["from index 17 on", "minority: 3", "replicator of node 3, move"],
     );
     for part in ["on 2 of 3 replicators", "3 of 3 nodes agree", "number 17"] {
         assert!(different.text().contains(part), "{part}: {different:?}");

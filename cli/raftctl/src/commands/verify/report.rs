@@ -286,7 +286,8 @@ impl Report {
             let node = self.nodes.iter().find(|node| node.node == number);
             if node.is_some_and(|node| node.agrees == Some(true)) {
                 format!("if you can lose the history and parked operations that only it has, and repeat its executions, stop the \
-                    replicator of node {number}, delete its data directory and start it again")
+                    replicator of node {number}, move its data directory away and start it again; keep that directory, which may be the \
+                    only copy of the history")
             } else {
                 format!("if you can lose the operations that no other member has, stop node {number} and its replicator and run raftctl \
                     member replace {number}")
@@ -439,7 +440,7 @@ mod tests {
             (
                 [Some(true); 3],
                 true,
-                &["index 7", "minority: 3", "replicator of node 3, delete"][..],
+                &["index 7", "minority: 3", "replicator of node 3, move"][..],
             ),
             ([Some(true), Some(true), Some(false)], true, &["member replace 3"]),
             ([Some(true); 3], false, &["no majority"]),

@@ -98,12 +98,12 @@ impl Results {
         let remedy = match self.0.minority().as_deref() {
             Some([node]) => format!(
                 "run the same version of the state machine on every node; if you can lose its state and any history that only it has, stop \
-                 node {node} with its replicator and state machine, empty their data directories, start them again and run raftctl member \
-                 replace {node}"
+                 node {node} with its replicator and state machine, move their data directories away and keep them, start them again and \
+                 run raftctl member replace {node}"
             ),
             Some(_) => "run the same version of the state machine on every node; if you can lose their states and any history that only \
                 they have, replace the nodes in the minority, each with an empty replicator and state machine (raftctl member replace \
-                NODE)"
+                NODE), one at a time, and keep their old directories"
                 .to_owned(),
             None => "no majority agrees, so the right state is unknown: run the same version of the state machine on every node, \
                      compare their states (raftctl query --stale QUERY), and, if you can lose their states and any history that only they \

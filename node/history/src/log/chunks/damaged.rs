@@ -15,7 +15,7 @@ pub fn file_of(chunk: ChunkRange) -> FileName {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "the replicator's file {} with the operations {} to {} is corrupt: {problem}; read at another member, and replace this one with \
-     'raftctl member replace NODE'",
+     'raftctl member replace NODE' and an empty replicator, if 'raftctl status' shows another member with the whole history",
     file_of(*.chunk), .chunk.first, .chunk.last
 )]
 pub struct DamagedChunk {

@@ -11,6 +11,9 @@ use super::incoming::{IncomingSnapshot, check_position};
 use crate::core::config::Config;
 use crate::core::effect::Effect;
 
+/// Follows all advice to start with an empty directory.
+const KEEP: &str = "keep the old directory, which may be the only copy of the history";
+
 /// Why a message was rejected.
 pub(in crate::core) enum Rejected {
     /// The node violated the protocol. Only the stream has to end.
@@ -53,7 +56,7 @@ pub(super) fn agree(
             Err(Rejected::Protocol(anyhow!(
                 "it offers a snapshot at index {} instead of the operations after {commit}, which this replicator keeps \
                  (--retain-all): if you can lose its history, which may be the only copy, replace this member, or start the replicator \
-                 with an empty data directory",
+                 with an empty data directory, and keep the old one",
                 position.index
             )))
         }
@@ -81,7 +84,7 @@ pub(super) fn agree(
             "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
              the node or of the replicator has the log of another cluster, or a different history; nothing was \
              dropped. Compare both with GetStatus of the other nodes; if you can lose the operations that only it has, restart the \
-             process that has the wrong data with an empty data directory",
+             process that has the wrong data with an empty data directory; {KEEP}",
             to + 1
         ))),
         StartAction::CutTo(to) if to > last => Err(Rejected::Protocol(anyhow!(
@@ -135,7 +138,7 @@ fn take(
         return Err(Rejected::Fatal(format!(
             "node {node} sent an operation for index {index}, which is committed here (commit index {}): a committed \
              operation is never replaced; find out whether the node or the replicator has the wrong data; if you can lose the operations \
-             that only it has, restart that process with an empty data directory",
+             that only it has, restart that process with an empty data directory; {KEEP}",
             log.commit().index
         )));
     }
@@ -154,7 +157,7 @@ fn take(
             "operation {index} of node {node} has running hash {:016x}, but this replicator computes {expected:016x}: \
              the logs of node and replicator differ at or before index {index}; if the node's log is correct, and if you can lose the \
              history and parked operations that only this replicator has, and repeat its executions, start this replicator with an empty \
-             data directory",
+             data directory; {KEEP}",
             operation.running_hash
         )));
     }
@@ -162,7 +165,7 @@ fn take(
         return Err(Rejected::Fatal(format!(
             "node {node} sent an operation that does not continue this replicator's log: {problem}; if the node's log is correct, and if \
              you can lose the history and parked operations that only this replicator has, and repeat its executions, start this \
-             replicator with an empty data directory"
+             replicator with an empty data directory; {KEEP}"
         )));
     }
     if log.position(index) == Some(operation.position()) {
