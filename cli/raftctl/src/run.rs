@@ -9,7 +9,7 @@ use crate::{
     binary,
     commands::{
         Arguments, Command, archive, bench, cert, client, completions, consumer, context, deliver, demo, dev,
-        executor, explain, feature_level, get, health,
+        executor, explain, feature_level, get, health, history,
         leader::{self, LeaderCommand},
         member, parked, query,
         snapshot::{self, SnapshotCommand},
@@ -125,6 +125,7 @@ async fn run(common: &Common, command: Command) -> Result<(), Failure> {
         Command::Consumer(consumer) => consumer::run(common, &consumer).await,
         Command::Deliver(deliver) => deliver::run(common, &deliver).await,
         Command::FeatureLevel(level) => feature_level::run(common, &level).await,
+        Command::History(command) => history::run(common, &command).await,
         Command::Snapshot(command) => snapshot::run(common, command).await,
         Command::Archive(archive) => archive::run(common, *archive).await,
         Command::StateMachine(command) => state_machine::run(common.output, &command).await,
@@ -161,6 +162,7 @@ fn wait(common: &Common, command: &Command) -> Option<Wait> {
         | Command::Parked(_)
         | Command::Executor(_)
         | Command::FeatureLevel(_)
+        | Command::History(_)
         | Command::Snapshot(_)
         | Command::Archive(_)
         | Command::StateMachine(_)

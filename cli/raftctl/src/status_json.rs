@@ -1,6 +1,6 @@
 //! The status of nodes as scripts get it, with the field names of the gRPC API. Released fields keep their names and their order.
 
-use raftlog_health::{Observation, member};
+use raftlog_health::{Observation, Situation, history::Report, member};
 use raftlog_proto::v1::{ExecutorStatus, FeatureLevelWait, FeatureLevelWaitKind, NodeStatus, Role};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -142,6 +142,20 @@ fn with_status(object: Object, status: &NodeStatus) -> Object {
         .with("git_commit", status.git_commit.as_str())
         .with("disk_bytes", status.disk_bytes)
         .with("disk_free_bytes", status.disk_free_bytes)
+        .with("history", serde_json::json!(status.history.map(Report::from)))
+}
+
+/// The copies of the history; `None` if no member that answers keeps all operations.
+pub(crate) fn copies(situation: &Situation<'_>) -> Option<Object> {
+    let copies = situation.copies();
+    let whole = copies.whole();
+    let object = Object::default()
+        .with("first_index", copies.first_index()?)
+        .with("members", situation.configuration.len())
+        .with("whole_copies", whole.len())
+        .with("whole_nodes", whole)
+        .with("unknown_nodes", copies.unknown());
+    Some(object)
 }
 
 fn executor(executor: &ExecutorStatus) -> Object {

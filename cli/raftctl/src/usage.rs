@@ -84,11 +84,12 @@ const HARMLESS: [&str; 41] = [
 ];
 
 /// Flags that are never suggested for a similar one: they turn a check off, widen a command, or delete.
-const DRASTIC_FLAGS: [&str; 6] = [
+const DRASTIC_FLAGS: [&str; 7] = [
     "--all",
     "--all-subjects",
     "--force",
     "--keep",
+    "--lost",
     "--update",
     "--yes",
 ];

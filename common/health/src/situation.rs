@@ -7,6 +7,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use raftlog_proto::v1::{FeatureLevelWait, Member, NodeStatus, ParkingStatus};
 
 use crate::{
+    copies::Copies,
     member::{self, Lack},
     observation::{Hidden, Observation},
     raft_status_view::{newest_configuration, progress},
@@ -130,6 +131,11 @@ impl<'a> Situation<'a> {
     pub fn leading(&self) -> Option<&'a NodeStatus> {
         let leads = |status: &&NodeStatus| member::leads(status) && Some(status.node) == self.leader;
         self.members.iter().copied().find(leads)
+    }
+
+    /// The copies of the history.
+    pub fn copies(&self) -> Copies<'a> {
+        Copies::new(self.configuration, self.members.iter().copied())
     }
 
     /// The numbers of the members for which this holds.

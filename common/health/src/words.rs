@@ -57,3 +57,18 @@ pub fn time(milliseconds: u64) -> String {
 pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
+
+/// A size in its largest unit of which it has at least ten, rounded down.
+pub(crate) fn bytes(bytes: u64) -> String {
+    let units = [
+        (1 << 40, "TiB"),
+        (1 << 30, "GiB"),
+        (1 << 20, "MiB"),
+        (1 << 10, "KiB"),
+    ];
+    let (size, unit) = units
+        .into_iter()
+        .find(|(size, _)| bytes >= 10 * size)
+        .unwrap_or((1, "bytes"));
+    format!("{} {unit}", bytes / size)
+}

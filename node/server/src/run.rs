@@ -563,6 +563,7 @@ fn services(
         connections_max,
     );
     let cluster = ClusterService {
+        members: Arc::clone(&operations.members),
         config,
         core: core.clone(),
         addresses: Arc::clone(&addresses),

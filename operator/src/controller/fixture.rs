@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 
 use raftlog_proto::v1::{
-    Configuration, ExecutorStatus, Leader, Member, MemberProgress, NodeStatus, ReplicatorStatus, Role,
-    membership_change::Change,
+    Configuration, ExecutorStatus, HistoryState, HistoryStatus, KeptHistory, Leader, Member, MemberProgress,
+    NodeStatus, ReplicatorStatus, Role, membership_change::Change,
 };
 use serde_json::Value;
 
@@ -208,6 +208,22 @@ impl World {
                 retain_all: true,
                 first_index,
                 ..ReplicatorStatus::default()
+            });
+        });
+    }
+
+    /// The member's history has moved to its replicator, and is in this state.
+    pub(crate) fn move_history(&mut self, node: u32, state: HistoryState) {
+        self.retain_from(node, 1);
+        let kept = KeptHistory {
+            damaged_first: (state == HistoryState::Damaged).into(),
+            ..KeptHistory::default()
+        };
+        self.status(node, |status| {
+            status.history = Some(HistoryStatus {
+                state: state.into(),
+                kept: Some(kept),
+                ..HistoryStatus::default()
             });
         });
     }

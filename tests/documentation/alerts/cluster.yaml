@@ -478,6 +478,38 @@ tests:
                 Repair the time synchronization of the hosts.
               runbook_url: docs/runbooks.md#raftclocksdiffer
 
+  - name: a member loses history, and later the last copy is gone
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_history_incomplete{raftcluster="demo", pod="demo-0"}', values: '1x20'}
+      - {series: 'raftlog_node_history_intact{raftcluster="demo", pod="demo-0"}', values: '0x20'}
+      - {series: 'raftlog_node_history_intact{raftcluster="demo", pod="demo-1"}', values: '1x11 0x8'}
+      - {series: 'raftlog_node_history_incomplete{raftcluster="drops"}', values: '0x20'}
+      - {series: 'raftlog_node_history_intact{raftcluster="drops"}', values: '0x20'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: RaftHistoryIncomplete, exp_alerts: []}
+      - eval_time: 11m
+        alertname: RaftHistoryIncomplete
+        exp_alerts:
+          - exp_labels: {raftcluster: demo, pod: demo-0, severity: warning}
+            exp_annotations:
+              summary: Node demo-0 has lost a part of the history
+              description: >-
+                Node demo-0 of cluster demo has a damaged chunk, or lacks history that it cannot copy. Replace the member only while
+                another has the whole history.
+              runbook_url: docs/runbooks.md#rafthistoryincomplete
+      - {eval_time: 15m, alertname: RaftHistoryLost, exp_alerts: []}
+      - eval_time: 18m
+        alertname: RaftHistoryLost
+        exp_alerts:
+          - exp_labels: {raftcluster: demo, severity: critical}
+            exp_annotations:
+              summary: No member of cluster demo has the whole history
+              description: >-
+                No running member of cluster demo has the whole history. Delete no data. Bring back the members that are down, or restore
+                the archive.
+              runbook_url: docs/runbooks.md#rafthistorylost
+
   # Leadership moves in the cluster that is ahead.
   - name: the time of the log is off
     interval: 1m

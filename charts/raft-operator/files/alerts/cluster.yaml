@@ -380,6 +380,33 @@ groups:
             {{ $labels.reason }}. Run raftctl explain, which has the commands that let it continue.
           runbook_url: docs/runbooks.md#raftconsumerstalled
 
+      - alert: RaftHistoryIncomplete
+        expr: max by (namespace, raftcluster, pod, instance) (raftlog_node_history_incomplete) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ or $labels.pod $labels.instance }} has lost a part of the history
+          description: >-
+            Node {{ or $labels.pod $labels.instance }} of cluster
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} has a damaged chunk, or lacks history that
+            it cannot copy. Replace the member only while another has the whole history.
+          runbook_url: docs/runbooks.md#rafthistoryincomplete
+
+      - alert: RaftHistoryLost
+        expr: |
+          max by (namespace, raftcluster) (raftlog_node_history_incomplete) == 1
+          unless max by (namespace, raftcluster) (raftlog_node_history_intact) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No member of cluster {{ $labels.raftcluster }} has the whole history
+          description: >-
+            No running member of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} has the whole
+            history. Delete no data. Bring back the members that are down, or restore the archive.
+          runbook_url: docs/runbooks.md#rafthistorylost
+
       # Only the leader has a series for each other member.
       - alert: RaftClocksDiffer
         expr: max by (namespace, raftcluster, node) (abs(raftlog_node_clock_offset_seconds)) > 1

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, Subcommand};
 use raftlog_client::Options;
-use raftlog_health::{Situation, member};
+use raftlog_health::{Situation, history::CHUNKS_LEVEL, member};
 use serde::Serialize;
 
 use crate::{
@@ -21,6 +21,14 @@ use crate::{
 /// Time limit for the status of each node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The effects of [`CHUNKS_LEVEL`] on a cluster that keeps all operations.
+const HISTORY_MOVES: [&str; 3] = [
+    "at level 5, the history moves to the replicators' data directories as compressed chunks, and the nodes drop their copies; \
+     `raftctl status` shows the progress",
+    "a replicator's directory is then its member's only copy: keep it on a persistent disk, never empty it, and back up both directories",
+    "there is no rollback afterwards: version 0.3.0 cannot read these directories",
+];
+
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FeatureLevelArgs {
     #[command(subcommand)]
@@ -31,8 +39,12 @@ pub(crate) struct FeatureLevelArgs {
 enum FeatureLevelCommand {
     /// Raise the level now, without waiting for --feature-level-delay
     ///
-    /// A cluster with --retain-all goes beyond level 4 only by this command. Afterwards the upgrade cannot be undone. Exits with 3 if a member or its replicator does not support the level.
+    /// A cluster with --retain-all goes beyond level 4 only by this command, because its history then moves to the replicators'
+    /// directories. Afterwards the upgrade cannot be undone. Exits with 3 if a member or its replicator does not support the level.
     Raise {
+        /// Change nothing, and print the levels and what a raise changes for the history
+        #[arg(long)]
+        dry_run: bool,
         /// Time limit
         #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
         timeout: Duration,
@@ -47,6 +59,8 @@ struct Levels {
     /// The same from the leader, for scripts.
     feature_level_wait: Option<Object>,
     members: Vec<MemberLevels>,
+    /// What a raise would now change for the history; one line each.
+    changes: &'static [&'static str],
 }
 
 #[derive(Serialize)]
@@ -62,11 +76,13 @@ struct MemberLevels {
 struct Raised {
     previous_level: u32,
     feature_level: u32,
+    /// What the raise changes for the history; one line each.
+    changes: &'static [&'static str],
 }
 
 pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result<(), Failure> {
     match arguments.command {
-        None => {
+        None | Some(FeatureLevelCommand::Raise { dry_run: true, .. }) => {
             crate::listening::wait_for_names(&common.endpoints, Options::default().timeout).await;
             let levels = fetch(&Survey::new(common, ANSWER_TIMEOUT)?)
                 .await
@@ -75,6 +91,9 @@ pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result
                         "no member of a cluster answered: check --endpoints, and see `raftctl status`",
                     )
                 })?;
+            if arguments.command.is_some() {
+                announce(levels.changes);
+            }
             Output::stdout().result(
                 common.output,
                 &levels,
@@ -82,7 +101,7 @@ pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result
                 || levels.feature_level.to_string(),
             )
         }
-        Some(FeatureLevelCommand::Raise { timeout }) => raise(common, timeout).await,
+        Some(FeatureLevelCommand::Raise { timeout, .. }) => raise(common, timeout).await,
     }
 }
 
@@ -124,6 +143,11 @@ async fn fetch(survey: &Survey) -> Option<Levels> {
             replicator_feature_level: replicator,
         });
     let feature_level = situation.feature_level()?;
+    let members: Vec<MemberLevels> = members.collect();
+    let supports_chunks = |member: &MemberLevels| member.feature_level_max >= CHUNKS_LEVEL;
+    let moves_history = feature_level < CHUNKS_LEVEL
+        && members.iter().all(supports_chunks)
+        && situation.members.iter().any(|status| status.retain_all);
     Some(Levels {
         feature_level,
         held_back: situation
@@ -131,8 +155,16 @@ async fn fetch(survey: &Survey) -> Option<Levels> {
             .map(|holdback| holdback.to_string()),
         feature_level_wait: leader
             .and_then(|leader| leader.feature_level_wait.as_ref().map(status_json::level_wait)),
-        members: members.collect(),
+        members,
+        changes: if moves_history { &HISTORY_MOVES } else { &[] },
     })
+}
+
+/// Prints to stderr, because scripts read stdout.
+fn announce(changes: &[&str]) {
+    for change in changes {
+        eprintln!("raftctl: {change}");
+    }
 }
 
 fn render(levels: &Levels) -> String {
@@ -156,11 +188,10 @@ fn render(levels: &Levels) -> String {
 
 async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
     let client = common.client_within(timeout)?;
+    let levels = fetch(&Survey::new(common, ANSWER_TIMEOUT)?).await;
+    let changes = levels.as_ref().map(|levels| levels.changes).unwrap_or_default();
+    let members = levels.map(|levels| levels.members).unwrap_or_default();
     // Such a node does not know the call.
-    let members = fetch(&Survey::new(common, ANSWER_TIMEOUT)?)
-        .await
-        .map(|levels| levels.members)
-        .unwrap_or_default();
     if let Some(old) = members
         .iter()
         .find(|member| (1..EVENT_STORE_LEVEL).contains(&member.feature_level_max))
@@ -174,7 +205,13 @@ async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
     let raised = Raised {
         previous_level: answer.previous_level,
         feature_level: answer.level,
+        changes: if answer.level >= CHUNKS_LEVEL {
+            changes
+        } else {
+            &[]
+        },
     };
+    announce(raised.changes);
     let sentence = || match (raised.previous_level, raised.feature_level) {
         (previous, level) if previous == level => format!("The feature level is already {level}"),
         (previous, level) => format!("Raised the feature level from {previous} to {level}"),

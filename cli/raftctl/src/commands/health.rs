@@ -206,6 +206,8 @@ fn evaluate_locally(nodes: &[Observation]) -> Health {
         Impact::Unavailable => true,
         // This must not get the node restarted, because it would then use the certificate that it has refused.
         _ if finding.problem == Problem::SecurityFiles => false,
+        // A restart brings back no history.
+        _ if matches!(finding.problem, Problem::ChunkDamaged | Problem::HistoryLost) => false,
         Impact::Degraded => finding.nodes.is_empty() || finding.nodes.iter().any(|node| own.contains(node)),
         Impact::Execution | Impact::Notice => false,
     })

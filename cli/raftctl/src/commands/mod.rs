@@ -17,6 +17,7 @@ pub(crate) mod explain;
 pub(crate) mod feature_level;
 pub(crate) mod get;
 pub(crate) mod health;
+pub(crate) mod history;
 mod http_access;
 pub(crate) mod leader;
 pub(crate) mod member;
@@ -136,6 +137,9 @@ pub(crate) enum Command {
     /// Subjects, conditions and atomic appends need level 3. An upgraded cluster raises its level by itself, once all members have
     /// supported it for --feature-level-delay.
     FeatureLevel(feature_level::FeatureLevelArgs),
+    /// Give up history that no member has; `status` shows the copies and their size
+    #[command(subcommand)]
+    History(history::HistoryCommand),
     /// Save, inspect and restore snapshots, which hold the state of the cluster and no operations
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::BinaryBytes;
 use raftlog_client::Endpoint;
-use raftlog_health::{Hidden, Observation, Situation, member, words};
+use raftlog_health::{Hidden, Observation, Problem, Situation, member, words};
 use raftlog_proto::v1::NodeStatus;
 use serde::Serialize;
 
@@ -32,6 +32,7 @@ struct Status {
     nodes: Vec<Object>,
     /// About the feature level, the history and the clocks of the cluster; one line each.
     notes: Vec<String>,
+    history: Option<Object>,
 }
 
 /// Prints the status of each node. Fails only if no node answers.
@@ -41,6 +42,7 @@ pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), F
     let status = Status {
         nodes: nodes.iter().map(status_json::node).collect(),
         notes: notes(&nodes),
+        history: status_json::copies(&Situation::new(&nodes)),
     };
     Output::stdout().result(
         common.output,
@@ -67,9 +69,12 @@ pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), F
 
 fn notes(nodes: &[Observation]) -> Vec<String> {
     let situation = Situation::new(nodes);
-    let findings = raftlog_health::feature_findings(&situation).into_iter();
+    let findings = raftlog_health::feature_findings(&situation, crate::advice::IN_FINDINGS).into_iter();
     let sentences = findings
-        .map(|finding| finding.cause)
+        .map(|finding| match finding.problem {
+            Problem::HistoryLost => format!("{}: {}", finding.cause, finding.next),
+            _ => finding.cause,
+        })
         .chain(raftlog_health::notes(&situation));
     sentences.map(|sentence| words::continued(&sentence)).collect()
 }

@@ -29,6 +29,7 @@ Commands, with the arguments of raftctl:
   executor Continue an execution that has stopped, as in `kubectl raft executor NAME resume`
   consumer Create, show and manage consumers, as in `kubectl raft consumer NAME list`
   feature-level  Show the feature level, or raise it as in `kubectl raft feature-level NAME raise`
+  history  Give up history that no member has, as in `kubectl raft history NAME accept-loss`
 With the arguments of kubectl logs:
   logs     Print the log lines of all pods
 
@@ -36,7 +37,7 @@ For a RaftConsumer, NAME is raftconsumer/billing, and these commands need permis
   consumer Show and manage its consumer from one of its pods, as in `kubectl raft consumer raftconsumer/billing queues`
   logs     Print the log lines of its pods";
 
-const COMMANDS: [&str; 18] = [
+const COMMANDS: [&str; 19] = [
     "status",
     "explain",
     "health",
@@ -54,22 +55,35 @@ const COMMANDS: [&str; 18] = [
     "executor",
     "consumer",
     "feature-level",
+    "history",
     "logs",
 ];
 /// Commands that need the port of nodes for each other, which only pods reach by the addresses that nodes report.
-const IN_A_POD: [&str; 6] = [
+const IN_A_POD: [&str; 7] = [
     "member",
     "leader",
     "snapshot",
     "parked",
     "executor",
     "feature-level",
+    "history",
 ];
 
 /// Their subcommands, which may come before or after the name.
-const SUBCOMMANDS: [&str; 12] = [
-    "raise", "list", "add", "promote", "remove", "replace", "transfer", "save", "retry", "drop", "resume",
+const SUBCOMMANDS: [&str; 13] = [
+    "raise",
+    "list",
+    "add",
+    "promote",
+    "remove",
+    "replace",
+    "transfer",
+    "save",
+    "retry",
+    "drop",
+    "resume",
     "skip",
+    "accept-loss",
 ];
 /// The same for `consumer`.
 pub(super) const OF_CONSUMER: [&str; 8] = [
@@ -433,6 +447,7 @@ mod tests {
     #[test]
     fn only_subcommands_that_change_something_run_in_a_pod() {
         for (line, in_a_pod) in [
+            ("history accept-loss demo", true),
             ("feature-level demo", false),
             ("feature-level demo raise", true),
             ("feature-level raise demo", true),

@@ -6,6 +6,7 @@ use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, No
 
 use super::{Finding, Impact, Problem};
 use crate::{
+    history,
     member::{self, Lag, has_old_replicator, waiting},
     situation::Situation,
     words,
@@ -30,10 +31,9 @@ pub(super) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
 
 fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
     let views = || {
-        situation
-            .members
-            .iter()
-            .filter(|view| member::executed_index(view).is_none() && !has_old_replicator(view))
+        situation.members.iter().filter(|view| {
+            member::executed_index(view).is_none() && !has_old_replicator(view) && !history::is_copying(view)
+        })
     };
     let nodes: Vec<u32> = views().map(|view| view.node).collect();
     let first = views().next()?;

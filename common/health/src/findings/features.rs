@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Finding, Impact, Problem};
 use crate::{
+    history,
     member::{self, has_old_replicator},
     situation::Situation,
     words,
@@ -41,7 +42,10 @@ fn level_note(situation: &Situation<'_>) -> Option<String> {
 fn history_note(situation: &Situation<'_>) -> Option<String> {
     let mut starts: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
     for view in &situation.members {
-        if let Some(first) = member::history_from(view) {
+        if let Some(first) = member::history_from(view)
+            && !history::is_in_doubt(view)
+            && !history::is_damaged(view)
+        {
             starts.entry(first).or_default().push(view.node);
         }
     }
@@ -53,7 +57,7 @@ fn history_note(situation: &Situation<'_>) -> Option<String> {
     let starts = starts
         .iter()
         .map(|(first, nodes)| format!("from index {first} on {}", words::nodes(nodes)));
-    // Only nodes pass operations on, and they may have dropped more than their replicators before the flag was set.
+    // A new member begins where the history of a node begins, which may have dropped more than its replicator before the flag was set.
     let passed_on = situation.members.iter().map(|view| view.first_index).min()?;
     let future = if !is_kept {
         "old operations are dropped".to_owned()

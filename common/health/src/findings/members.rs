@@ -4,6 +4,7 @@ use raftlog_proto::v1::{NodeStatus, NotReadyKind, UnreachableMember};
 
 use super::{Advice, Finding, Impact, Problem};
 use crate::{
+    history,
     member::{self, has_old_replicator, hears_leader, reasons_except},
     observation::{Observation, Silence},
     situation::Situation,
@@ -158,10 +159,11 @@ fn not_ready(view: &NodeStatus, advice: Advice) -> Option<Finding> {
         view,
         &[NotReadyKind::NoLeader, NotReadyKind::ReplicatorDisconnected],
     );
-    if others.is_empty() || has_old_replicator(view) {
+    let was_removed = member::is_removed(view);
+    let waits_for_history = !was_removed && (history::is_copying(view) || history::is_lacking(view));
+    if others.is_empty() || has_old_replicator(view) || waits_for_history {
         return None;
     }
-    let was_removed = member::is_removed(view);
     let next = if was_removed {
         (advice.of_the_operator)(&view.client_address).unwrap_or_else(|| {
             format!(

@@ -6,6 +6,7 @@ mod consumers;
 mod execution;
 mod features;
 mod finding;
+mod history;
 mod leadership;
 mod log_time;
 mod members;
@@ -29,15 +30,21 @@ pub struct Advice {
 }
 
 /// The findings about the feature level, the history and the clocks.
-pub fn feature_findings(situation: &Situation<'_>) -> Vec<Finding> {
-    let mut findings = features::findings(situation);
+pub fn feature_findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
+    let mut findings = history::findings(situation, advice);
+    findings.extend(features::findings(situation));
     findings.extend(log_time::finding(situation));
     findings
 }
 
 /// Facts that are worth knowing although nothing is wrong. Each is a sentence without its period.
 pub fn notes(situation: &Situation<'_>) -> Vec<String> {
-    [sight::notes(situation), features::notes(situation)].concat()
+    [
+        sight::notes(situation),
+        features::notes(situation),
+        history::notes(situation),
+    ]
+    .concat()
 }
 
 /// All problems of the cluster, the most important first.
@@ -51,9 +58,14 @@ pub fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
         findings.extend(execution::findings(situation));
         findings.extend(parking::findings(situation));
         findings.extend(security::findings(situation));
-        findings.extend(feature_findings(situation));
+        findings.extend(feature_findings(situation, advice));
     }
     space::put_full_disks_first(&mut findings);
-    findings.sort_by_key(|finding| finding.impact != Impact::Unavailable);
+    findings.sort_by_key(|finding| {
+        (
+            finding.impact != Impact::Unavailable,
+            finding.problem != Problem::HistoryLost,
+        )
+    });
     findings
 }

@@ -1,4 +1,5 @@
 mod consumers;
 mod findings;
 pub(crate) mod fixture;
+mod history;
 mod situation;

@@ -47,7 +47,7 @@ impl Feed {
         if !self.is_own_cluster(&position, view) {
             let why = format!(
                 "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right folder or, if you can lose the \
-                 other cluster's history, an empty folder",
+                 other cluster's history, an empty folder; keep the old one, which may be the only copy of that history",
                 position.cluster_id.map_or_else(String::new, |id| id.to_string()),
                 self.cluster
             );
@@ -90,7 +90,7 @@ impl Feed {
                 let why = format!(
                     "its replicator keeps all operations and has those up to index {}, but this node's log begins with index {}: \
                      they may be the only copy; if you can lose them, start the replicator with an empty directory, or replace this member \
-                     with 'raftctl member replace NODE'",
+                     with 'raftctl member replace NODE'; keep the old directory",
                     position.commit.index,
                     view.start.operation_index + 1
                 );
@@ -298,7 +298,7 @@ fn difference(position: OperationPosition, view: View<'_>, read_back: &ReadBack)
     format!(
         "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \
          {name} hash there is {theirs:016x}, this node's {own:016x}; 'raftctl verify' names the first operation \
-         that differs; if you can lose the history and parked operations that only this replicator has, and repeat its executions, empty \
-         its data folder so that it receives the operations again"
+         that differs; if you can lose the history and parked operations that only this replicator has, and repeat its executions, move \
+         its data folder away so that it receives the operations again; keep that folder, which may be the only copy of the history"
     )
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{STATUS_OF_MEMBER, error, reason};
 use raftlog_raft::ids::MemberId;
+use raftlog_raft::membership::Member;
 use raftlog_text::root_cause;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
@@ -56,6 +57,16 @@ impl MemberStatuses {
         let _call = InFlight::within(&self.calls, CALLS_MAX).ok_or_else(refusal::backpressure)?;
         let limit =
             deadline::of(metadata).map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / TIMEOUT_DIVISOR));
+        self.of(member, limit).await
+    }
+
+    /// The status of another member; `None` if its version does not serve the call.
+    pub(crate) async fn of(
+        &self,
+        member: &Member,
+        limit: Duration,
+    ) -> Result<Option<v1::NodeStatus>, Status> {
+        let own = self.core.published();
         let request = forward::request(v1::GetStatusRequest {}, own.node, member.id, None);
         let failed = |why: &str| {
             let message = format!(

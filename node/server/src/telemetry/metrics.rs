@@ -17,7 +17,7 @@ use raftlog_raft::ids::NodeNumber;
 use raftlog_storage::Op;
 use raftlog_time::UnixMicros;
 
-use raftlog_core::{Role, Status};
+use raftlog_core::{HistoryState, Role, Status};
 
 /// An unsigned gauge.
 pub(crate) type Level = Gauge<u64, AtomicU64>;
@@ -116,6 +116,14 @@ raftlog_metrics::declare! {
         log_first_index: Level = "raftlog_node_log_first_index",
         /// 1 with `--retain-all`
         retain_all: Level = "raftlog_node_retain_all",
+        /// First operation index of the member's history, whose older part may be only in the replicator
+        history_first_index: Level = "raftlog_node_history_first_index",
+        /// With `--retain-all`: 1 while this member is known to have every operation from the beginning of its history to its commit index
+        history_intact: Level = "raftlog_node_history_intact",
+        /// 1 while this member lacks history that it cannot copy, or a chunk of its replicator is damaged
+        history_incomplete: Level = "raftlog_node_history_incomplete",
+        /// Operations that this member has yet to copy from other members
+        history_copy_remaining: Level = "raftlog_node_history_copy_remaining_operations",
         /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
         unverified_bytes: Level = "raftlog_node_log_unverified_bytes",
         /// Last operation index in the newest snapshot
@@ -290,6 +298,28 @@ impl Metrics {
         self.consumer_checkpoints_paused.set(consumers.is_full.into());
         self.condition_subjects.set(status.conditions.subjects);
         self.subject_lookups_waiting.set(status.conditions.lookups);
+        self.observe_history(status);
+    }
+
+    fn observe_history(&self, status: &Status) {
+        let state = status.kept.history;
+        let is_intact = status.is_member && matches!(state, HistoryState::InLog | HistoryState::InReplicator);
+        let is_damaged = status
+            .replicator
+            .progress
+            .history
+            .is_some_and(|kept| kept.damaged.is_some());
+        let is_lacking = matches!(
+            state,
+            HistoryState::Lacking | HistoryState::Copying { is_stalled: true, .. }
+        );
+        self.history_first_index.set(status.kept.first_index.0);
+        self.history_intact.set(is_intact.into());
+        self.history_incomplete.set((is_damaged || is_lacking).into());
+        self.history_copy_remaining.set(match state {
+            HistoryState::Copying { reached, target, .. } => target.since(reached),
+            _ => 0,
+        });
     }
 
     /// Counts the outcomes of an `Append`.
@@ -322,7 +352,9 @@ impl Metrics {
         self.has_live_leader.set(u64::from(now.leader_is_live));
         let unreachable = u64::try_from(now.unreachable.len()).unwrap_or(u64::MAX);
         self.unreachable_members.set(unreachable);
-        self.replicator_connected.set(u64::from(now.replicator.connected));
+        let is_copying = matches!(now.kept.history, HistoryState::Copying { .. });
+        self.replicator_connected
+            .set(u64::from(now.replicator.connected || is_copying));
         self.commit_index.set(now.commit_index.0);
         self.progress_mark_index.set(now.execution_mark.0);
         self.last_index.set(now.last_index.0);
@@ -335,7 +367,7 @@ impl Metrics {
         self.pending_bytes.set(now.pending_bytes);
         self.log_bytes.set(now.kept.log_bytes);
         self.log_full.set(u64::from(now.kept.log_full));
-        self.log_first_index.set(now.kept.first_index.0);
+        self.log_first_index.set(now.kept.log_first_index.0);
         self.retain_all.set(u64::from(now.kept.retain_all));
         self.unverified_bytes.set(now.kept.unverified_bytes);
         self.snapshot_index.set(now.kept.snapshot_index.0);

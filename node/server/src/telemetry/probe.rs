@@ -9,13 +9,14 @@
 //! log_kept_entries, retain_all, replicator_feature_level, clock_offset_micros}`, of which the levels and the offset are `null`
 //! until the member has reported them), `unreachable` (members that this node fails to reach, a list of
 //! `{node, member_id, peer_address, message}`), `replicator` (`{name, connected, last_index,
-//! commit_index, executed_index, first_index, retain_all, feature_level_max}`), `first_index` (in the log; earlier operations are in a snapshot), `snapshot_index`,
+//! commit_index, executed_index, first_index, retain_all, feature_level_max}`), `first_index` (of the log, or with `retain_all` of the member's history), `snapshot_index`,
 //! `snapshot_bytes`, `snapshot_failure` (`{message, attempts}`, or `null` while snapshots succeed), `log_bytes` (on disk, approximate), `sessions`, `session_bytes` (in memory, approximate), `ready`, `reason`,
 //! `disk_full`, `disk_stalled`, `disk_bytes` and `disk_free_bytes` (of the volume with the data directory), `log_full`, `feature_level`
 //! (of the cluster, `null` while unformed), `feature_level_min` and `feature_level_max` (the range that this node supports), `version`,
 //! `feature_level_wait` (on a leader that supports a higher level, `{kind, node, remaining_milliseconds, message}`; else `null`),
 //! `attributes_from`, `attributes_hash` (16 hex digits), `idempotency_keys`, `retain_all`, `unverified_bytes` (of the log),
 //! `log_time_offset_micros` (on a leader, how far the time of the log is ahead of the members' clocks; else `null`),
+//! `history` (a [`Report`], or `null` if the member drops old operations),
 //! `security` (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, access_sha256, problem}`).
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use raftlog_access::status::{HIDDEN, hide_hashes};
 use raftlog_access::{Guard, Identity};
+use raftlog_health::history::Report;
 use raftlog_process::clock;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
@@ -204,6 +206,7 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &ProbeR
     value["attributes_hash"] = format!("{:016x}", status.attributes_hash).into();
     value["idempotency_keys"] = status.keys.count.into();
     value["log_time_offset_micros"] = status.log_time_offset_micros.into();
+    value["history"] = json!(wire::history_to_wire(status).map(Report::from));
     value["retain_all"] = status.kept.retain_all.into();
     value["unverified_bytes"] = status.kept.unverified_bytes.into();
     value

@@ -1,12 +1,12 @@
 //! Decides whether a node is ready: it hears from an elected leader or leads itself, is in the applied configuration, and is connected to
-//! its replicator. The progress of execution does not count.
+//! its replicator. A member that copies or lacks history is not ready. The progress of execution does not count.
 
 use std::fmt::Write as _;
 
 use raftlog_proto::v1::{NotReadyKind, NotReadyReason};
 use raftlog_telemetry::http::ProbeResult;
 
-use raftlog_core::{MemberProgress, Role, SnapshotFailure, Status, Unreachable};
+use raftlog_core::{HistoryState, MemberProgress, Role, SnapshotFailure, Status, Unreachable};
 
 /// Maximum number of unreachable members in the reason.
 const UNREACHABLE_SHOWN_MAX: usize = 8;
@@ -176,7 +176,8 @@ pub(crate) fn not_ready_reasons(
     if !status.leader_is_live {
         add(NotReadyKind::NoLeader, &no_leader(status));
     }
-    if !status.replicator.connected {
+    // During a copy the replicator is there, and `waiting` has the reason.
+    if !status.replicator.connected && !matches!(status.kept.history, HistoryState::Copying { .. }) {
         add(
             NotReadyKind::ReplicatorDisconnected,
             &format!("its replicator {replicator_name} is not connected"),

@@ -23,7 +23,7 @@ pub(crate) use snapshot::{
     download_from_wire, install_snapshot_from_wire, install_snapshot_to_wire, manifest_to_wire,
     snapshot_response_from_wire, snapshot_response_to_wire,
 };
-pub(crate) use status::{holdback_to_wire, peer_report, status_to_wire};
+pub(crate) use status::{history_to_wire, holdback_to_wire, peer_report, status_to_wire};
 
 use raftlog_proto::v1;
 use raftlog_proto::{error, reason};

@@ -79,12 +79,15 @@ fn after_removal(
     if !is_unused(node, claim, desired, observed, raft) {
         return None;
     }
+    let copies = observed.copies(raft);
     Some(match desired.cluster.spec.storage.retention.when_scaled {
         Retention::Retain => Step::KeepClaim {
             claim: name,
             uid,
             kept: true,
         },
+        // The volume may have the last copy of the history by now.
+        Retention::Delete if copies.has_moved() && copies.whole().is_empty() => return None,
         Retention::Delete => Step::DeleteClaim { claim: name, uid },
     })
 }

@@ -109,7 +109,7 @@ impl Desired<'_> {
     ) -> Option<u64> {
         observed
             .history_only_on(raft, nodes)
-            .filter(|_| self.retains_all())
+            .filter(|_| self.retains_all() || observed.copies(raft).has_moved())
     }
 
     /// Whether the spec with these pinned settings gives a template that is in use. That is the template of the StatefulSet, or of its pods

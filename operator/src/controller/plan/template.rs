@@ -1,7 +1,7 @@
 //! Chooses the template of pods: that of the spec, unless its rollout failed or has to wait for the rollout lock. An earlier
 //! template is used only if its images support the cluster's feature level.
 
-use raftlog_health::RaftStatusView;
+use raftlog_health::{RaftStatusView, history};
 use raftlog_proto::v1::NodeStatus;
 use serde_json::{Value, json};
 
@@ -205,7 +205,7 @@ fn stuck<'a>(
             (None, None) if pod.started && pod.unready_seconds >= UNREADY_SECONDS => {
                 Some((pod, "its node does not respond".to_owned()))
             }
-            (None, Some(status)) if copies_log(status, raft) => None,
+            (None, Some(status)) if copies_log(status, raft) || history::is_copying(status) => None,
             (None, Some(status)) if raft.leader.is_some() && pod.unready_seconds >= UNREADY_SECONDS => {
                 let why = if pod.waits_for_state_machine_only() {
                     "its container state-machine is not ready".to_owned()

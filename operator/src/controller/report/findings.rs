@@ -74,7 +74,11 @@ fn shown_by(problem: Problem) -> ShownBy {
         | Problem::ResultsDiffer
         | Problem::OutputsDiffer
         | Problem::ValuesDropped => ShownBy::StateDiverged,
-        Problem::RetentionDiffers => ShownBy::HistoryIncomplete,
+        Problem::RetentionDiffers
+        | Problem::ChunkDamaged
+        | Problem::HistoryCopying
+        | Problem::HistoryLacking
+        | Problem::HistoryLost => ShownBy::HistoryIncomplete,
         Problem::ConsumerOutOfRange
         | Problem::ConsumerTooManyQueues
         | Problem::ConsumerNearRetention

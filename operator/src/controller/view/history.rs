@@ -1,6 +1,6 @@
 //! Finds the first operation in the history of each member, and the volumes with operations that no other volume has.
 
-use raftlog_health::{RaftStatusView, member::history_from};
+use raftlog_health::{Copies, RaftStatusView, history, member::history_from};
 use raftlog_proto::v1::{Member, NodeStatus};
 
 use super::Observed;
@@ -16,6 +16,19 @@ impl Observed {
         })
     }
 
+    /// The copies of the history among the leader's members.
+    pub fn copies<'a>(&'a self, raft: &RaftStatusView<'a>) -> Copies<'a> {
+        Copies::new(raft.members(), self.statuses())
+    }
+
+    /// Whether a member's history counts as a copy. Once history has moved, the last status proves nothing: a replicator may have lost it.
+    fn counts_as_copy(&self, member: &Member) -> bool {
+        match self.status_of(member) {
+            Some(status) => !history::is_in_doubt(status),
+            None => !self.statuses().any(history::has_moved),
+        }
+    }
+
     fn status_at(&self, member: &Member) -> Option<&NodeStatus> {
         self.pods.get(&member.node)?.node.as_ref()
     }
@@ -27,7 +40,7 @@ impl Observed {
     }
 
     /// The first operation for whose sake a member is worth keeping. That is 1 for a complete history. Otherwise it is the first operation
-    /// that the member's node can pass on, because earlier operations in its replicator can reach no other member. A voter that has never
+    /// of the history that its node reports, because earlier operations in its replicator can reach no other member. A voter that has never
     /// reported its history may have all of it.
     fn valuable_from(&self, member: &Member) -> Option<u64> {
         match self.first_index(member).or(member.voter.then_some(1))? {
@@ -43,7 +56,8 @@ impl Observed {
         let leaving = members.clone().filter(|member| leaves(member.node));
         let first = leaving.filter_map(|member| self.valuable_from(member)).min()?;
         let mut staying = members
-            .filter(|member| !leaves(member.node) && member.voter && raft.is_caught_up(member.member_id));
+            .filter(|member| !leaves(member.node) && member.voter && raft.is_caught_up(member.member_id))
+            .filter(|member| self.counts_as_copy(member));
         let is_kept = staying.any(|member| {
             let of_node = self.status_at(member).map(|status| status.first_index);
             let mut firsts = self

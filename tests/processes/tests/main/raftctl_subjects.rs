@@ -110,11 +110,12 @@ async fn raftctl_reports_the_history_and_members_that_differ_in_keeping_it() {
             .await
             .expect(0, &["is complete from index 1 on node 1; --retain-all keeps it"]);
     }
-    cluster.replicator(1).terminate().await;
+    // A replicator would keep its promise despite other flags, so the node is the one to differ.
+    cluster.node(1).terminate().await;
     cluster
-        .replicator(1)
-        .change_arguments(|argument| argument.replace("--retain-all", "--retain-operations=9"));
-    cluster.replicator(1).start();
+        .node(1)
+        .change_arguments(|argument| argument.replace("--retain-all", "--retain-all=false"));
+    cluster.node(1).start();
     eventually("the difference to be found", async || {
         let problems = run(&cluster, "explain -o raw", "").await.text();
         (problems == "retention-differs\n").then_some(()).ok_or(problems)
@@ -122,5 +123,5 @@ async fn raftctl_reports_the_history_and_members_that_differ_in_keeping_it() {
     .await;
     run(&cluster, "health", "")
         .await
-        .expect(0, &["not on the replicator of node 1"]);
+        .expect(0, &["on the replicator of node 1, but not on node 1"]);
 }

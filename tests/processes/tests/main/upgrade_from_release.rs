@@ -142,10 +142,14 @@ async fn event_store_of_0_3_can_go_back_until_a_command_raises_its_level() {
     })
     .await;
     cluster.raftctl(&["health", "--wait"]).await.expect(0, &[]);
-    cluster
-        .raftctl(&["feature-level", "raise"])
-        .await
-        .expect(0, &["from 4 to 5"]);
+    let changes = ["history moves", "back up both", "no rollback"];
+    let planned = cluster.raftctl(&["feature-level", "raise", "--dry-run"]).await;
+    planned.expect(0, &changes);
+    let raised = cluster.raftctl(&["feature-level", "raise"]).await;
+    assert_eq!(
+        raised.expect(0, &changes).text(),
+        "Raised the feature level from 4 to 5\n"
+    );
 
     let leader = cluster.leader().await;
     let mut node = ClusterClient::new(api::channel(cluster.address(leader)));

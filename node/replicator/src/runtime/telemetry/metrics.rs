@@ -71,6 +71,12 @@ raftlog_metrics::declare! {
         retain_all: Gauge = "raftlog_replicator_retain_all",
         /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
         unverified_bytes: Gauge = "raftlog_replicator_log_unverified_bytes",
+        /// Size of the chunks, which hold the sealed history
+        chunk_bytes: Gauge = "raftlog_replicator_chunk_bytes",
+        /// With `--retain-all`: last operation index in a chunk
+        sealed: Gauge = "raftlog_replicator_sealed_index",
+        /// With `--retain-all`: 1 while a chunk is known to be damaged or missing
+        chunk_damaged: Gauge = "raftlog_replicator_chunk_damaged",
         /// Size of the volume with the data directory
         disk_bytes: Gauge = "raft_replicator_disk_bytes",
         /// Bytes on the volume with the data directory that processes can still use
@@ -129,6 +135,10 @@ impl Metrics {
         self.history_cut_short.set(i64::from(status.history_cut_short));
         self.retain_all.set(i64::from(status.retain_all));
         self.unverified_bytes.set(number(status.unverified_bytes));
+        let history = status.history.unwrap_or_default();
+        self.chunk_bytes.set(number(status.chunk_bytes));
+        self.sealed.set(number(history.sealed_through.0));
+        self.chunk_damaged.set(i64::from(history.damaged.is_some()));
         self.node_connected.set(i64::from(status.connected.is_some()));
         self.node_disconnected.set(disconnected.as_secs_f64());
         self.disk_bytes.set(number(space.bytes));

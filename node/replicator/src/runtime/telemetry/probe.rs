@@ -95,6 +95,16 @@ struct HistoryBody {
     retain_all: bool,
     /// The part of the log that the start has skipped, and that is not checked yet.
     unverified_bytes: u64,
+    /// The size of the chunks.
+    chunk_bytes: u64,
+    /// The node may give up the operations up to here; `null` unless the replicator has promised to keep all operations.
+    kept_through: Option<OperationIndex>,
+    /// The operations up to here are in chunks; `null` without that promise.
+    sealed_through: Option<OperationIndex>,
+    /// The first operation of the oldest damaged or missing chunk; `null` if none is known.
+    damaged_first: Option<OperationIndex>,
+    /// The last operation of that chunk.
+    damaged_last: Option<OperationIndex>,
 }
 
 /// See [`Probe`].
@@ -138,6 +148,7 @@ impl Probe for ReplicatorProbe {
         let disconnected = self.handle.disconnected();
         let space = self.volume.space();
         let hash = |position: OperationPosition| format!("{:016x}", position.running_hash);
+        let damaged = status.history.and_then(|kept| kept.damaged);
         let body = StatusBody {
             node: self.node,
             name: self.name.clone(),
@@ -171,6 +182,11 @@ impl Probe for ReplicatorProbe {
                 cut_short: status.history_cut_short,
                 retain_all: status.retain_all,
                 unverified_bytes: status.unverified_bytes,
+                chunk_bytes: status.chunk_bytes,
+                kept_through: status.history.map(|kept| kept.kept_through),
+                sealed_through: status.history.map(|kept| kept.sealed_through),
+                damaged_first: damaged.map(|chunk| chunk.first),
+                damaged_last: damaged.map(|chunk| chunk.last),
             },
             watches,
             slowest_watches,

@@ -3,6 +3,7 @@
 mod caught_up;
 pub(crate) mod download;
 mod export;
+mod history;
 mod status_watch;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::config::Config;
 use crate::grpc::deadline;
 use crate::grpc::forward::{self, Forwarder, Hop, Needed};
+use crate::grpc::member_status::MemberStatuses;
 use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
 use crate::handle::{Handle, PLACEHOLDER_ID};
@@ -45,6 +47,7 @@ pub(crate) struct ClusterService {
     /// One permit for each download in progress.
     pub(crate) downloads: Arc<Semaphore>,
     pub(crate) forwarder: Arc<Forwarder>,
+    pub(crate) members: Arc<MemberStatuses>,
     pub(crate) guard: Guard,
     pub(crate) replicator: watch::Receiver<Connected>,
 }
@@ -89,6 +92,7 @@ impl ClusterService {
             (_, Role::Leader) => {
                 let change = wire::membership_change_from_wire(PLACEHOLDER_ID, request)
                     .map_err(refusal::invalid_change)?;
+                self.check_removals(&change).await?;
                 let changed = self.core.change_membership(change).await;
                 let configuration = changed.map_err(refusal::membership)?;
                 Ok(v1::ChangeMembershipResponse {
@@ -230,6 +234,17 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::RaiseFeatureLevelResponse>, Status> {
         let origin = Origin::of(&request, self.core.published().member_id)?;
         self.raise(&origin, deadline::of(request.metadata()))
+            .await
+            .map(Response::new)
+    }
+
+    async fn accept_history_loss(
+        &self,
+        request: Request<v1::AcceptHistoryLossRequest>,
+    ) -> Result<Response<v1::AcceptHistoryLossResponse>, Status> {
+        let origin = Origin::of(&request, self.core.published().member_id)?;
+        let timeout = deadline::of(request.metadata());
+        self.accept_loss(request.into_inner(), &origin, timeout)
             .await
             .map(Response::new)
     }

@@ -1,5 +1,7 @@
 //! Tests the protection of a retained history.
 
+use raftlog_proto::v1::HistoryState;
+
 use super::*;
 
 #[test]
@@ -57,4 +59,34 @@ fn a_new_member_that_copies_the_history_does_not_stop_a_rollout() {
     assert_eq!(world.next_step(), "waits until node 4 has caught up");
     world.leader().unwrap().progress[2].last_contact_milliseconds = 60_000;
     assert_eq!(world.plan().trouble.unwrap().reason, "RolloutStopped");
+    world.move_history(4, HistoryState::Copying);
+    assert_eq!(
+        world.plan().trouble,
+        None,
+        "it holds no entry until its copy ends"
+    );
+}
+
+#[test]
+fn only_an_intact_history_counts_as_a_copy() {
+    let mut world = World::formed(3);
+    // The volumes remember the setting.
+    world.set_spec("replicas: 1");
+    world.move_history(2, HistoryState::InReplicator);
+    world.move_history(3, HistoryState::Damaged);
+    for state in [
+        HistoryState::Copying,
+        HistoryState::Lacking,
+        HistoryState::Damaged,
+        HistoryState::Unknown,
+    ] {
+        world.move_history(1, state);
+        let waits = world.next_step();
+        assert!(
+            waits.contains("has the history from operation 1:"),
+            "{state:?}: {waits}"
+        );
+    }
+    world.move_history(1, HistoryState::InReplicator);
+    assert_eq!(world.next_step(), "remove 102, remove 103");
 }

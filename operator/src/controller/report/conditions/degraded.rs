@@ -40,6 +40,10 @@ impl Context<'_> {
             .or_else(|| self.overdue_pod())
             .or_else(|| self.lost_volume())
             .or_else(|| self.failing_pod())
+            .or_else(|| {
+                self.harmed_history()
+                    .map(|(reason, message)| degraded_by(reason, message))
+            })
             .or_else(|| self.missing_node())
             .or_else(|| self.lack_of_space())
             .or_else(|| self.failing_snapshots())

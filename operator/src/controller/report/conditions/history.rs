@@ -1,7 +1,7 @@
 //! Condition `HistoryIncomplete`: the cluster is meant to keep every operation, and a member does not, or lacks early operations.
 
 use kube::ResourceExt as _;
-use raftlog_health::member;
+use raftlog_health::{history, member};
 
 use super::Context;
 use crate::controller::report::condition::{ConditionState, HISTORY_INCOMPLETE};
@@ -17,6 +17,9 @@ impl Context<'_> {
             let message = "spec.replicator.retention.all is not true: old operations are dropped";
             return state(false, "NotRetained", message);
         }
+        if let Some((reason, message)) = self.harmed_history() {
+            return state(true, reason, &message);
+        }
         let dropping = self.pods_with(|status| !member::retains_all(status));
         if !dropping.is_empty() {
             let message = format!(
@@ -24,6 +27,16 @@ impl Context<'_> {
                  wait for its rollout"
             );
             return state(true, "SettingsDiffer", &message);
+        }
+        let copying = self.pods_with(history::is_copying);
+        if !copying.is_empty() {
+            let message =
+                format!("the history is being copied to {copying}: kubectl raft status shows the progress");
+            return state(true, "Copying", &message);
+        }
+        if self.observed.statuses().any(history::is_in_doubt) {
+            let message = "a replicator that has its member's history does not report";
+            return ConditionState::unknown(HISTORY_INCOMPLETE, "NotReported", message);
         }
         let Some(beginnings) = self.beginnings() else {
             let message = "the beginning of the history is not known for every voter";
@@ -43,6 +56,30 @@ impl Context<'_> {
             late.join(", ")
         );
         state(true, "OperationsDropped", &message)
+    }
+
+    /// The reason and the message if a member has lost history that it does not get back by itself.
+    pub(super) fn harmed_history(&self) -> Option<(&'static str, String)> {
+        let cluster = self.desired.cluster.name_any();
+        if self.observed.copies(self.raft).is_lost() {
+            let message = format!(
+                "no member is known to have the whole history: delete no PVC, and bring back all pods; otherwise restore the archive into \
+                 a new cluster with spec.bootstrap, or let the history begin later with kubectl raft history {cluster} accept-loss"
+            );
+            return Some(("HistoryLost", message));
+        }
+        let next = format!("run kubectl raft explain {cluster}, which says whether the PVC can be replaced");
+        let damaged = self.pods_with(history::is_damaged);
+        if !damaged.is_empty() {
+            return Some((
+                "ChunkDamaged",
+                format!("a chunk of the history is damaged in {damaged}: {next}"),
+            ));
+        }
+        let lacking = self.pods_with(history::is_lacking);
+        let message =
+            format!("a part of the history is missing, and is not being copied, in {lacking}: {next}");
+        (!lacking.is_empty()).then_some(("HistoryLacking", message))
     }
 
     /// Node number and first operation of each voter that still has its volume; none unless all are known.

@@ -1164,6 +1164,31 @@ fn members_that_lack_history_or_drop_it_are_reported() {
 }
 
 #[test]
+fn history_that_does_not_come_back_by_itself_degrades_the_cluster() {
+    use raftlog_proto::v1::HistoryState::{CopyStalled, Copying, Damaged, InReplicator, Unknown};
+    for (states, incomplete, degraded) in [
+        ([InReplicator; 3], "Complete", "Fine"),
+        ([InReplicator, InReplicator, Unknown], "NotReported", "Fine"),
+        ([InReplicator, InReplicator, Copying], "Copying", "Fine"),
+        ([InReplicator, Damaged, Copying], "ChunkDamaged", "ChunkDamaged"),
+        (
+            [InReplicator, CopyStalled, Copying],
+            "HistoryLacking",
+            "HistoryLacking",
+        ),
+        ([Damaged, CopyStalled, Unknown], "HistoryLost", "HistoryLost"),
+    ] {
+        let mut world = ready_world(3);
+        for (node, state) in (1..).zip(states) {
+            world.move_history(node, state);
+        }
+        let reason = |kind| find(&world, &Failures::default(), kind).reason;
+        assert_eq!(reason("HistoryIncomplete"), incomplete);
+        assert_eq!(reason("Degraded"), degraded);
+    }
+}
+
+#[test]
 fn parked_operations_are_reported_with_the_worst_state() {
     use raftlog_proto::v1::{ExecutorStatus, ParkingStatus};
     for (parked, is, reason) in [

@@ -1,0 +1,156 @@
+//! Counts the copies of a cluster's history, and decides whether a member may leave or give history up.
+//!
+//! A member has the *whole* history if its own is intact, begins no later than that of any other member, and reaches the logs of all
+//! nodes. Without the last rule, an empty new member would count as a copy.
+
+use raftlog_proto::v1::{HistoryState, Member, NodeStatus};
+
+use crate::history;
+
+/// The members of a configuration, each with its status if it has answered.
+#[derive(Debug)]
+pub struct Copies<'a> {
+    members: Vec<(&'a Member, Option<&'a NodeStatus>)>,
+}
+
+/// Why a member must not give up the history that it lacks. The numbers are those of nodes.
+#[derive(Debug, PartialEq, Eq)]
+pub enum NotLost {
+    /// It lacks nothing before its node's log, or its copy advances.
+    NotLacking,
+    /// These members have that history.
+    HeldBy(Vec<u32>),
+    /// These members may have it, or have most of it.
+    MaybeHeldBy(Vec<u32>),
+}
+
+impl<'a> Copies<'a> {
+    /// Statuses of nodes that the configuration does not list are ignored.
+    pub fn new(configuration: &'a [Member], statuses: impl IntoIterator<Item = &'a NodeStatus>) -> Self {
+        let statuses: Vec<&NodeStatus> = statuses.into_iter().collect();
+        let members = configuration.iter().map(|member| {
+            let status = statuses
+                .iter()
+                .find(|status| status.member_id == member.member_id);
+            (member, status.copied())
+        });
+        Self {
+            members: members.collect(),
+        }
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = &'a NodeStatus> {
+        self.members.iter().filter_map(|(_, status)| *status)
+    }
+
+    /// The statuses of the members that keep all operations.
+    fn keepers(&self) -> impl Iterator<Item = &'a NodeStatus> {
+        self.statuses().filter(|status| history::state(status).is_some())
+    }
+
+    /// Whether a member that answers relies on its replicator for old operations.
+    pub fn has_moved(&self) -> bool {
+        self.statuses().any(history::has_moved)
+    }
+
+    /// The first operation of the whole history; `None` if no member that answers keeps all operations.
+    pub fn first_index(&self) -> Option<u64> {
+        let counts = |status: &&NodeStatus| {
+            self.reaches_all_logs(status) || history::has_moved(status) && status.commit_index > 0
+        };
+        self.keepers()
+            .filter(counts)
+            .map(|status| status.first_index)
+            .min()
+    }
+
+    fn reaches_all_logs(&self, status: &NodeStatus) -> bool {
+        self.keepers().all(|other| reaches_log_of(status, other))
+    }
+
+    fn holders(&self) -> impl Iterator<Item = &'a NodeStatus> {
+        let first = self.first_index();
+        self.keepers().filter(move |status| {
+            history::is_intact(status) && Some(status.first_index) == first && self.reaches_all_logs(status)
+        })
+    }
+
+    /// The node numbers of the members that are known to have the whole history.
+    pub fn whole(&self) -> Vec<u32> {
+        self.holders().map(|status| status.node).collect()
+    }
+
+    /// The node numbers of the members that do not answer, or whose replicators do not.
+    pub fn unknown(&self) -> Vec<u32> {
+        let unknown = self
+            .members
+            .iter()
+            .filter(|(_, status)| status.is_none_or(is_unknown));
+        unknown.map(|(member, _)| member.node).collect()
+    }
+
+    /// Whether a member lacks history or has a damaged chunk, and no member is known to have the whole history.
+    pub fn is_lost(&self) -> bool {
+        let is_harmed = |status| history::is_lacking(status) || history::is_damaged(status);
+        self.statuses().any(is_harmed) && self.holders().next().is_none()
+    }
+
+    /// Whether the members with these IDs may be removed. A whole copy has to remain, unless they have nothing that the others need.
+    pub fn can_spare(&self, leaving: &[u64]) -> bool {
+        let mut removed = self
+            .members
+            .iter()
+            .filter(|(member, _)| leaving.contains(&member.member_id));
+        let have_nothing = removed.all(|(member, status)| match status {
+            Some(status) => {
+                history::state(status).is_none() || history::is_copying(status) || status.last_index == 0
+            }
+            // Otherwise a failed attempt to add a member could not be undone.
+            None => !member.voter,
+        });
+        !self.has_moved() || have_nothing || self.holders().any(|status| !leaving.contains(&status.member_id))
+    }
+
+    /// Checks that no member can give `own` the history that it lacks. The administrator has declared the members with the IDs `lost` to
+    /// be without it, which counts unless they are known to have it.
+    pub fn check_loss(&self, own: &NodeStatus, lost: &[u64]) -> Result<(), NotLost> {
+        if !history::can_begin_later(own) {
+            return Err(NotLost::NotLacking);
+        }
+        // Members that have accepted the loss begin later.
+        let begins_in_time = |status: &NodeStatus| status.first_index <= own.first_index;
+        let holders = self.statuses().filter(|status| {
+            history::is_intact(status) && begins_in_time(status) && reaches_log_of(status, own)
+        });
+        let holders: Vec<u32> = holders.map(|status| status.node).collect();
+        if !holders.is_empty() {
+            return Err(NotLost::HeldBy(holders));
+        }
+        let may_hold = |status: &NodeStatus| {
+            begins_in_time(status) && history::is_in_doubt(status) && !history::is_lacking(status)
+        };
+        let doubtful = self
+            .members
+            .iter()
+            .filter(|(member, status)| !lost.contains(&member.member_id) && status.is_none_or(may_hold));
+        let doubtful: Vec<u32> = doubtful.map(|(member, _)| member.node).collect();
+        if doubtful.is_empty() {
+            Ok(())
+        } else {
+            Err(NotLost::MaybeHeldBy(doubtful))
+        }
+    }
+}
+
+fn is_unknown(status: &NodeStatus) -> bool {
+    matches!(
+        history::state(status),
+        Some(HistoryState::Unknown | HistoryState::Unspecified)
+    )
+}
+
+/// Whether the log of the other node continues the member's operations. After a restart, the replicator may know a later commit.
+fn reaches_log_of(status: &NodeStatus, other: &NodeStatus) -> bool {
+    let kept_through = history::kept(status).map_or(0, |kept| kept.kept_through);
+    status.commit_index.max(kept_through) >= history::node_first_index(other).saturating_sub(1)
+}

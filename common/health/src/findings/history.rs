@@ -1,0 +1,179 @@
+//! Members that lack history or have a damaged chunk, and the number and size of the copies.
+
+use raftlog_proto::v1::{HistoryState, KeptHistory, NodeStatus};
+
+use super::{Advice, Finding, Impact, Problem};
+use crate::{Copies, history, member, situation::Situation, words};
+
+pub(super) fn findings(situation: &Situation<'_>, advice: Advice) -> Vec<Finding> {
+    let copies = situation.copies();
+    let mut findings = Vec::from_iter(lost(&copies));
+    for status in situation
+        .members
+        .iter()
+        .filter(|status| !member::is_removed(status))
+    {
+        let replacement = replacement(status, &copies, advice);
+        findings.extend(damaged(status, &replacement));
+        findings.extend(incomplete(status, &replacement));
+    }
+    findings
+}
+
+fn lost(copies: &Copies<'_>) -> Option<Finding> {
+    if !copies.is_lost() {
+        return None;
+    }
+    let unknown = copies.unknown();
+    let (cause, first_step) = if unknown.is_empty() {
+        (
+            "No member has the whole history",
+            "put back a replicator's directory that has the history".to_owned(),
+        )
+    } else {
+        (
+            "No member is known to have the whole history",
+            format!(
+                "bring back node and replicator of {}, which may have it",
+                words::nodes(&unknown)
+            ),
+        )
+    };
+    Some(Finding {
+        problem: Problem::HistoryLost,
+        impact: Impact::Degraded,
+        nodes: Vec::new(),
+        cause: cause.to_owned(),
+        consequence: "Reads of the missing operations fail, and members that lack them are not ready"
+            .to_owned(),
+        next: format!(
+            "delete nothing, and {first_step}; otherwise restore the cluster from its archive with `raftctl archive restore --from URL \
+             --data-dir DIRECTORY --id 1`, or let the history begin later with `raftctl history accept-loss`"
+        ),
+    })
+}
+
+/// How to give a member the history again. A replicator that keeps its directory would also keep its damage.
+fn replacement(status: &NodeStatus, copies: &Copies<'_>, advice: Advice) -> String {
+    let node = status.node;
+    if copies.whole().iter().all(|whole| *whole == node) {
+        return format!(
+            "keep the data of node {node}, because `raftctl status` shows no other member with the whole history; see \
+             docs/operating/history.md"
+        );
+    }
+    match (advice.of_the_operator)(&status.client_address) {
+        Some(operator) => {
+            format!(
+                "while all other pods are ready, delete the PVC of node {node} and then its pod; {operator}"
+            )
+        }
+        None => format!(
+            "start a new node and a new replicator, both with --retain-all and an empty directory, and run `raftctl member replace {node} \
+             HOST:PORT`"
+        ),
+    }
+}
+
+fn damaged(status: &NodeStatus, replacement: &str) -> Option<Finding> {
+    let kept = history::kept(status).filter(|_| history::is_damaged(status))?;
+    let first = kept.damaged_first;
+    let last = kept.damaged_last;
+    Some(Finding {
+        problem: Problem::ChunkDamaged,
+        impact: Impact::Degraded,
+        nodes: vec![status.node],
+        cause: format!(
+            "The replicator of node {} has a damaged or missing chunk: chunk-{first:016x}-{last:016x}, with the operations {first} to {last}",
+            status.node
+        ),
+        consequence: "Reads of these operations fail there".to_owned(),
+        next: format!("check the disk; {replacement}"),
+    })
+}
+
+fn incomplete(status: &NodeStatus, replacement: &str) -> Option<Finding> {
+    let history = status.history?;
+    let node = status.node;
+    let reached = history.copied_through;
+    let (problem, cause, next) = match history.state() {
+        HistoryState::Copying => (
+            Problem::HistoryCopying,
+            format!(
+                "Node {node} copies the history, and has reached operation {reached} of {}",
+                history.copy_target
+            ),
+            "wait with `raftctl health --wait`".to_owned(),
+        ),
+        HistoryState::CopyStalled => (
+            Problem::HistoryLacking,
+            format!("Node {node} lacks the history after operation {reached}, and no other member sends it"),
+            format!(
+                "check that node {node} reaches a member that has it; if the copy does not continue, {replacement}"
+            ),
+        ),
+        HistoryState::Lacking => (
+            Problem::HistoryLacking,
+            format!("The replicator of node {node} lacks a part of the history, or does not keep it"),
+            format!(
+                "start that replicator with --retain-all and its own directory; if that does not help, {replacement}"
+            ),
+        ),
+        _ => return None,
+    };
+    Some(Finding {
+        problem,
+        impact: Impact::Degraded,
+        nodes: vec![node],
+        cause,
+        consequence: "The member is not ready, and counts as no copy of the history".to_owned(),
+        next,
+    })
+}
+
+/// The number of copies and their size, from the feature level on at which history moves.
+pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
+    let copies = situation.copies();
+    if situation.feature_level() < Some(history::CHUNKS_LEVEL) || copies.first_index().is_none() {
+        return Vec::new();
+    }
+    let whole = copies.whole().len();
+    let unknown = match copies.unknown().as_slice() {
+        [] => String::new(),
+        nodes => format!(", and that of {} was not checked", words::nodes(nodes)),
+    };
+    let count = format!(
+        "{whole} of {} {} the whole history{unknown}",
+        words::count(situation.configuration.len() as u64, "member"),
+        words::either(whole, "has", "have"),
+    );
+    std::iter::once(count).chain(size_note(situation)).collect()
+}
+
+/// Describes the member whose history takes most space. During a migration, that member has most left to do.
+fn size_note(situation: &Situation<'_>) -> Option<String> {
+    let sizes = situation.members.iter().filter_map(|status| {
+        let kept = history::kept(status)?;
+        let logs = kept.log_bytes.saturating_add(status.history?.node_log_bytes);
+        Some((logs.saturating_add(kept.chunk_bytes), status.node, kept))
+    });
+    let (bytes, node, kept) = sizes.clone().max_by_key(|(bytes, ..)| *bytes)?;
+    let KeptHistory {
+        sealed_through,
+        kept_through,
+        chunk_bytes,
+        ..
+    } = kept;
+    let unverified = sizes.filter(|(.., kept)| kept.unverified_bytes > 0);
+    let unverified: Vec<u32> = unverified.map(|(_, node, _)| node).collect();
+    let check = match unverified.as_slice() {
+        [] => String::new(),
+        nodes => format!("; the check for damage still runs on {}", words::nodes(nodes)),
+    };
+    Some(format!(
+        "History takes up to {} on a member: node {node} has sealed the operations up to {sealed_through} of {kept_through} into {} of \
+         chunks, and the rest is in logs{check}",
+        words::bytes(bytes),
+        words::bytes(chunk_bytes)
+    ))
+}

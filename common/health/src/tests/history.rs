@@ -1,0 +1,134 @@
+//! Copies of a history that has moved to the replicators.
+
+use raftlog_proto::v1::HistoryState::{
+    self, CopyStalled, Copying, Damaged, InLog, InReplicator, Lacking, Unknown,
+};
+use raftlog_proto::v1::{HistoryStatus, KeptHistory, NodeStatus};
+
+use super::fixture::{ADVICE, changed, replicator};
+use crate::{Advice, NotLost, Observation, Problem, Situation, findings, history, notes};
+
+/// Three members whose nodes have given up the operations before 8. Those without a state do not answer.
+fn cluster(states: &[HistoryState]) -> Vec<Observation> {
+    let member = |(node, &state): (u32, &HistoryState)| {
+        changed(node, |status| {
+            let kept = KeptHistory {
+                kept_through: 10,
+                sealed_through: 6,
+                chunk_bytes: 30 << 20,
+                damaged_first: (state == Damaged).into(),
+                damaged_last: 6,
+                ..KeptHistory::default()
+            };
+            status.configuration.as_mut().unwrap().members.truncate(3);
+            status.feature_level = history::CHUNKS_LEVEL;
+            status.retain_all = true;
+            status.history = Some(HistoryStatus {
+                state: state.into(),
+                kept: Some(kept),
+                node_first_index: 8,
+                node_log_bytes: 2 << 20,
+                ..HistoryStatus::default()
+            });
+            replicator(status).first_index = 1;
+            replicator(status).connected = !history::is_copying(status);
+        })
+    };
+    (1..).zip(states).map(member).collect()
+}
+
+fn status(nodes: &mut [Observation], node: usize) -> &mut NodeStatus {
+    nodes[node - 1].status.as_mut().unwrap()
+}
+
+#[test]
+fn a_whole_copy_has_to_remain() {
+    for (states, leaving, is_allowed) in [
+        (&[InReplicator, InReplicator, Copying][..], &[1][..], true),
+        (&[InReplicator, InReplicator, Copying], &[1, 2], false),
+        (&[InReplicator, Unknown, Damaged], &[1], false),
+        (&[InReplicator, Lacking], &[1], false),
+        (&[InReplicator, Unknown, Damaged], &[3], true),
+        (&[InLog, Lacking], &[3], true),
+        (&[CopyStalled, CopyStalled], &[3], false),
+        (&[Damaged, CopyStalled, CopyStalled], &[1], false),
+        (&[Damaged, CopyStalled, CopyStalled], &[2], true),
+        (&[InLog], &[1], true),
+    ] {
+        let nodes = cluster(states);
+        let copies = Situation::new(&nodes).copies();
+        assert_eq!(copies.can_spare(leaving), is_allowed, "{leaving:?} of {states:?}");
+    }
+}
+
+#[test]
+fn members_that_are_empty_or_begin_later_are_no_copies() {
+    let mut nodes = cluster(&[InReplicator, InReplicator, InLog]);
+    status(&mut nodes, 1).first_index = 3;
+    status(&mut nodes, 2).first_index = 5;
+    status(&mut nodes, 3).commit_index = 0;
+    status(&mut nodes, 3).history = None;
+    let copies = Situation::new(&nodes).copies();
+    assert_eq!(copies.first_index(), Some(3));
+    assert_eq!(copies.whole(), [1]);
+}
+
+#[test]
+fn a_loss_is_accepted_only_if_no_member_may_have_the_history() {
+    let check = |nodes: &[Observation], lost: &[u64]| {
+        let situation = Situation::new(nodes);
+        situation.copies().check_loss(situation.members[0], lost)
+    };
+    for (states, lost, expected) in [
+        (&[CopyStalled, Lacking, CopyStalled][..], &[][..], Ok(())),
+        (&[Copying, Lacking, Lacking], &[], Err(NotLost::NotLacking)),
+        (&[Lacking, Lacking, InLog], &[3], Err(NotLost::HeldBy(vec![3]))),
+        (&[Lacking, Unknown], &[], Err(NotLost::MaybeHeldBy(vec![2, 3]))),
+        (
+            &[Lacking, Damaged, Copying],
+            &[],
+            Err(NotLost::MaybeHeldBy(vec![2, 3])),
+        ),
+        (&[Lacking, Lacking], &[3], Ok(())),
+    ] {
+        assert_eq!(check(&cluster(states), lost), expected, "{states:?}");
+    }
+    let mut interrupted = cluster(&[CopyStalled, InLog, CopyStalled]);
+    status(&mut interrupted, 2).first_index = 8;
+    assert_eq!(check(&interrupted, &[]), Ok(()));
+}
+
+#[test]
+fn each_member_gets_one_finding_and_advice_for_its_platform() {
+    let nodes = cluster(&[InReplicator, Damaged, Copying]);
+    let situation = Situation::new(&nodes);
+    let found = findings(&situation, ADVICE);
+    let problems: Vec<_> = found.iter().map(|finding| finding.problem).collect();
+    assert_eq!(problems, [Problem::ChunkDamaged, Problem::HistoryCopying]);
+    assert!(found[0].next.contains("a new replicator"));
+    let in_pods = Advice {
+        of_the_operator: |_| Some(String::new()),
+        ..ADVICE
+    };
+    assert!(findings(&situation, in_pods)[0].next.contains("delete the PVC"));
+    assert_eq!(
+        notes(&situation),
+        [
+            "History is complete from index 1 on node 1; --retain-all keeps it",
+            "1 of 3 members has the whole history",
+            "History takes up to 32 MiB on a member: node 3 has sealed the operations up to 6 of 10 into 30 MiB of chunks, and the rest \
+             is in logs"
+        ]
+    );
+}
+
+#[test]
+fn no_replacement_is_advised_without_a_whole_copy() {
+    let nodes = cluster(&[Damaged, CopyStalled]);
+    let found = findings(&Situation::new(&nodes), ADVICE);
+    assert_eq!(found[0].problem, Problem::HistoryLost);
+    for step in ["node 3, which may have it", "archive restore", "accept-loss"] {
+        assert!(found[0].next.contains(step), "{found:?}");
+    }
+    assert!(found.iter().all(|finding| !finding.next.contains("replace")));
+}

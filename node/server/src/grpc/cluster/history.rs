@@ -1,0 +1,201 @@
+//! Guards the two calls that can lose history: the removal of a member, and `AcceptHistoryLoss`. Both ask all members for their status
+//! first, and [`Copies`] decides.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use raftlog_access::Permission;
+use raftlog_core::{HistoryState, Input, Leader, MembershipChange};
+use raftlog_health::{Copies, NotLost, history, member, words};
+use raftlog_proto::{error, reason, v1};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::MemberId;
+use raftlog_raft::membership::change::Change;
+use tokio::time::Instant;
+use tonic::{Code, Response, Status};
+
+use super::{ClusterService, stopping};
+use crate::grpc::forward::{self, Hop, Needed};
+use crate::grpc::origin::Origin;
+use crate::grpc::refusal;
+use crate::wire;
+
+/// A member that gives no status within this time is not known to have the history.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// A removal waits this long for a whole copy, because a member that has just copied the history reconnects to its replicator.
+const SETTLE_MAX: Duration = Duration::from_secs(1);
+/// The pause before the members are asked again.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Maximum time for `AcceptHistoryLoss`, and the default if the caller sets no deadline.
+const ACCEPT_MAX: Duration = Duration::from_secs(30);
+
+/// The status of this node, and those of the other members that have answered.
+struct Statuses {
+    own: v1::NodeStatus,
+    others: Vec<v1::NodeStatus>,
+}
+
+impl Statuses {
+    fn copies(&self) -> Copies<'_> {
+        Copies::new(
+            member::configuration(&self.own),
+            self.others.iter().chain([&self.own]),
+        )
+    }
+}
+
+impl ClusterService {
+    async fn statuses(&self) -> Statuses {
+        let before = self.core.status().await;
+        let others = before
+            .configuration
+            .members()
+            .iter()
+            .filter(|member| member.id != before.member_id);
+        let answers = join_all(others.map(|member| self.members.of(member, ANSWER_MAX))).await;
+        // This status is not newer than the answers. After the wait for a silent member, all others would seem to be behind.
+        let own = wire::status_to_wire(
+            &before,
+            &self.core,
+            &self.config,
+            self.lifecycle.is_stopping(),
+            &self.guard,
+        );
+        Statuses {
+            own,
+            others: answers.into_iter().flatten().flatten().collect(),
+        }
+    }
+
+    /// Refuses a change that may remove the last copy of the history.
+    pub(super) async fn check_removals(&self, change: &MembershipChange) -> Result<(), Status> {
+        let leaving = change.changes.iter().filter_map(|change| match change {
+            Change::Remove(id) => Some(id.get()),
+            _ => None,
+        });
+        let leaving: Vec<u64> = leaving.collect();
+        // A replacement is first checked as a whole. Its new member copies the history before the removal is requested.
+        let plans_replacement = change.dry_run
+            && change
+                .changes
+                .iter()
+                .any(|change| matches!(change, Change::AddLearner(_)));
+        if leaving.is_empty() || plans_replacement || !may_have_moved_history(&self.core.published()) {
+            return Ok(());
+        }
+        let until = Instant::now() + SETTLE_MAX;
+        loop {
+            let statuses = self.statuses().await;
+            let copies = statuses.copies();
+            if copies.can_spare(&leaving) {
+                return Ok(());
+            }
+            if Instant::now() >= until {
+                return Err(last_copy(&copies));
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Accepts the loss, or forwards the call to the member that it names.
+    pub(super) async fn accept_loss(
+        &self,
+        request: v1::AcceptHistoryLossRequest,
+        origin: &Origin,
+        timeout: Option<Duration>,
+    ) -> Result<v1::AcceptHistoryLossResponse, Status> {
+        let timeout = timeout.map_or(ACCEPT_MAX, |timeout| timeout.min(ACCEPT_MAX));
+        let status = self.core.published();
+        if request.member_id == status.member_id.get() {
+            let accepted = tokio::time::timeout(timeout, self.accept_own_loss(&request)).await;
+            return accepted.unwrap_or_else(|_| {
+                let message = "the loss was not accepted within the deadline: the outcome is unknown; see 'raftctl status'";
+                Err(error::status(Code::DeadlineExceeded, reason::TIMED_OUT, message))
+            });
+        }
+        let listed = MemberId::new(request.member_id).and_then(|id| status.configuration.member(id));
+        let Some(member) = listed.filter(|_| !origin.is_forwarded) else {
+            let message = format!(
+                "node {} knows no member {:016x}: see 'raftctl member list'",
+                status.node, request.member_id
+            );
+            return Err(error::status(
+                Code::InvalidArgument,
+                reason::INVALID_REQUEST,
+                message,
+            ));
+        };
+        let receiver = Leader {
+            member_id: member.id,
+            node: member.node,
+            client_address: member.client_address.clone(),
+        };
+        let hop = Hop {
+            leader: &receiver,
+            origin,
+            needed: Needed::Permission(Permission::Admin),
+            timeout: Some(timeout),
+        };
+        let (address, mut client, request) = self.to_member(request, hop).await?;
+        let answer = client.accept_history_loss(request).await;
+        answer
+            .map(Response::into_inner)
+            .map_err(|status| forward::failure(&address, &status))
+    }
+
+    async fn accept_own_loss(
+        &self,
+        request: &v1::AcceptHistoryLossRequest,
+    ) -> Result<v1::AcceptHistoryLossResponse, Status> {
+        let statuses = self.statuses().await;
+        let own = &statuses.own;
+        let checked = statuses.copies().check_loss(own, &request.lost_members);
+        checked.map_err(|why| not_lost(own.node, &why))?;
+        let mut response = v1::AcceptHistoryLossResponse {
+            previous_first_index: own.first_index,
+            first_index: history::node_first_index(own),
+        };
+        if !request.dry_run {
+            let mut watch = self.core.watch();
+            self.core.input(Input::AcceptHistoryLoss).await;
+            let changed = watch
+                .wait_for(|status| status.kept.first_index.0 > own.first_index)
+                .await;
+            response.first_index = changed.map_err(|_| stopping())?.kept.first_index.0;
+        }
+        Ok(response)
+    }
+}
+
+fn may_have_moved_history(leader: &raftlog_core::Status) -> bool {
+    let is_kept = leader.kept.history != HistoryState::NotKept
+        || leader.progress.iter().any(|member| member.retain_all);
+    is_kept && leader.feature_level >= Some(FeatureLevel::CHUNKS)
+}
+
+fn last_copy(copies: &Copies<'_>) -> Status {
+    refusal::invalid_change(match copies.whole().as_slice() {
+        [] => "no member is known to have the whole history, so the change may remove its last copy: see 'raftctl explain'".to_owned(),
+        whole => format!(
+            "the change would remove the last known copy of the whole history, on {}: wait until 'raftctl status' shows another member \
+             with the whole history, or add a member first",
+            words::nodes(whole)
+        ),
+    })
+}
+
+fn not_lost(node: u32, why: &NotLost) -> Status {
+    let message = match why {
+        NotLost::NotLacking => format!("node {node} has no lost history to give up: see 'raftctl explain'"),
+        NotLost::HeldBy(nodes) => format!(
+            "the history that node {node} lacks is still on {}: let node {node} copy it, and see 'raftctl explain'",
+            words::nodes(nodes)
+        ),
+        NotLost::MaybeHeldBy(nodes) => format!(
+            "the history that node {node} lacks may still be on {}: see 'raftctl explain'; if the history of a node is lost for good, \
+             say so with --lost NODE",
+            words::nodes(nodes)
+        ),
+    };
+    error::status(Code::FailedPrecondition, reason::NOT_APPLICABLE, message)
+}
