@@ -111,7 +111,7 @@ impl TestReplicator {
     fn handle(&mut self, message: ToReplicator) -> Vec<FromReplicator> {
         match message {
             // This replicator makes no promise, so the node keeps its whole log.
-            ToReplicator::SealHistory { .. } => {}
+            ToReplicator::SealHistory { .. } => Vec::new(),
             ToReplicator::Copied(_) => panic!("a replicator without a promise gets no copy"),
             ToReplicator::Start {
                 action,

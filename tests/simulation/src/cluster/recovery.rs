@@ -75,7 +75,7 @@ impl Cluster {
             // The replicator was emptied since, for a new member or for an accepted loss.
             return Ok(());
         }
-        OfflineMember::open(&mut node_disk)?.force_new_cluster(&mut node_disk, &mut random)?;
+        let voter = OfflineMember::open(&mut node_disk)?.force_new_cluster(&mut node_disk, &mut random)?;
         let node_config = NodeConfig {
             supports: Supports::default(),
             ..self.node_config(number)
@@ -97,6 +97,20 @@ impl Cluster {
             random,
         };
         let last = contents.log.last();
+        let common = last.min(before.last());
+        let differs = contents
+            .log
+            .get(common)
+            .is_some_and(|own| Some(own) != before.get(common));
+        if differs {
+            // The old cluster has replaced the end of this log. `raft-node recover` then records a fork where the log begins.
+            let fork = before.get(contents.log.after).map(|joint| Fork {
+                cluster: voter.cluster,
+                index: joint.index,
+                running_hash: joint.running_hash,
+            });
+            pair.quarantine(fork)?;
+        }
         pair.run_until_kept(last)?;
         let after = DurableLog::of_replicator(number, &mut pair.replicator_disk, &mut pair.random)?;
         for index in (contents.history_after + 1).through(last) {
