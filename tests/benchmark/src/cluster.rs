@@ -173,16 +173,26 @@ impl Cluster {
         payload: usize,
         subject: impl Fn(u64) -> Option<String>,
     ) -> Result<()> {
-        let client = self.client()?;
         let data = operation(payload);
         let new = |number| match subject(number) {
             Some(subject) => NewOperation::new(data.clone()).subject(subject),
             None => NewOperation::new(data.clone()),
         };
+        self.fill_with(operations, payload, new).await
+    }
+
+    /// Like [`Cluster::fill`], with the operations that `new` returns, of about `payload` bytes.
+    pub(crate) async fn fill_with(
+        &self,
+        operations: u64,
+        payload: usize,
+        new: impl Fn(u64) -> NewOperation,
+    ) -> Result<()> {
+        let client = self.client()?;
         // A submission has at most 1 MiB.
         let together = ((512 << 10) / payload).clamp(1, APPEND_OPERATIONS_MAX);
         stream::iter((0..operations).step_by(together))
-            .map(|first| client.append(Append::new((first..operations).take(together).map(new))))
+            .map(|first| client.append(Append::new((first..operations).take(together).map(&new))))
             .buffer_unordered(SUBMISSIONS)
             .try_for_each(async |_| Ok(()))
             .await

@@ -24,7 +24,7 @@ use processes::stateless::Stateless;
 use raftlog_process::signals::Signals;
 use state_machine::InMemory;
 
-use crate::cases::{consumers, delivery, events, failover, history, outputs, speed, subjects};
+use crate::cases::{consumers, delivery, events, failover, history, outputs, speed, storage, subjects};
 
 /// Measure this build next to another build, etcd and NATS.
 #[derive(Debug, Parser)]
@@ -34,6 +34,8 @@ enum Command {
     Speed(speed::Flags),
     /// How reads by subject, memory and restarts depend on the length of a log with --retain-all
     History(history::Flags),
+    /// The disk space of JSON orders with --retain-all, and the cost of writing, reading, copying and restoring them
+    Storage(storage::Flags),
     /// How a page of the list of subjects depends on the number of subjects and of their operations
     Subjects(subjects::Flags),
     /// The delay of many streams of server-sent events, and their effect on commits
@@ -60,6 +62,7 @@ fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::Speed(flags) => until_interrupted(speed::run(&flags)),
         Command::History(flags) => until_interrupted(history::run(&flags)),
+        Command::Storage(flags) => until_interrupted(storage::run(&flags)),
         Command::Subjects(flags) => until_interrupted(subjects::run(&flags)),
         Command::Events(flags) => until_interrupted(events::run(&flags)),
         Command::Delivery(flags) => until_interrupted(delivery::run(&flags)),

@@ -13,6 +13,7 @@ pub(crate) struct Usage {
     pub(crate) cpu: Duration,
     /// Sum of the peaks of resident memory.
     peak_bytes: u64,
+    pub(crate) open_files: u64,
 }
 
 impl Usage {
@@ -23,6 +24,7 @@ impl Usage {
         Ok(Self {
             cpu: cpu.with_context(|| format!("/proc/{id}/stat contains no CPU time: {stat}"))?,
             peak_bytes: peak_in(&status).with_context(|| format!("/proc/{id}/status contains no VmHWM"))?,
+            open_files: fs::read_dir(format!("/proc/{id}/fd"))?.count() as u64,
         })
     }
 
@@ -36,6 +38,7 @@ impl Sum for Usage {
         each.fold(Self::default(), |sum, usage| Self {
             cpu: sum.cpu + usage.cpu,
             peak_bytes: sum.peak_bytes + usage.peak_bytes,
+            open_files: sum.open_files + usage.open_files,
         })
     }
 }

@@ -160,6 +160,19 @@ async fn history_compares_lengths() {
 }
 
 #[test_support::test]
+async fn storage_is_compared_with_jetstream() {
+    for binary in ["go", "nats-server"] {
+        requirements::binary(binary);
+    }
+    let rows = [
+        "store / nats | bytes of all files per byte",
+        "store | bytes of archive per byte",
+        "commits | CPU s per GiB to add a member",
+    ];
+    expect_rows("storage --mebibytes 1 --duration 1s", &rows).await;
+}
+
+#[test_support::test]
 async fn subjects_compares_pages() {
     let rows = [
         "11000 subjects / 10000 subjects | ms for a page",

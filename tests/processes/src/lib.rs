@@ -42,6 +42,7 @@ pub mod machines;
 pub mod manual;
 pub mod namespace;
 pub mod network;
+pub mod orders;
 pub mod ports;
 pub mod process;
 pub mod python;

@@ -1,10 +1,13 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -132,14 +135,65 @@ func publish(streams jetstream.JetStream, operation []byte, count int) error {
 			}
 			pending = append(pending, answer)
 		}
-		for _, answer := range pending {
-			select {
-			case <-answer.Ok():
-			case err := <-answer.Err():
+		if err := await(pending); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// store publishes the lines of a file to a compressed stream of one server.
+func store(members []string, path string) error {
+	streams, err := eventually("JetStream to have a stream", members, compressedStream)
+	if err != nil {
+		return err
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	var pending []jetstream.PubAckFuture
+	lines := bufio.NewScanner(file)
+	for lines.Scan() {
+		subject, data, _ := strings.Cut(lines.Text(), " ")
+		answer, err := streams.PublishAsync(subject, []byte(data))
+		if err != nil {
+			return err
+		}
+		pending = append(pending, answer)
+		if len(pending) == publishedAtATime {
+			if err := await(pending); err != nil {
 				return err
-			case <-time.After(patience):
-				return errors.New("a message was not acknowledged")
 			}
+			pending = nil
+		}
+	}
+	return errors.Join(lines.Err(), await(pending))
+}
+
+func compressedStream(ctx context.Context, members []string) (jetstream.JetStream, error) {
+	streams, err := natsConnect(members[0])
+	if err != nil {
+		return nil, err
+	}
+	_, err = streams.CreateStream(ctx, jetstream.StreamConfig{
+		Name:        streamName,
+		Subjects:    []string{"orders.*"},
+		Storage:     jetstream.FileStorage,
+		Compression: jetstream.S2Compression,
+	})
+	return streams, err
+}
+
+func await(pending []jetstream.PubAckFuture) error {
+	for _, answer := range pending {
+		select {
+		case <-answer.Ok():
+		case err := <-answer.Err():
+			return err
+		case <-time.After(patience):
+			return errors.New("a message was not acknowledged")
 		}
 	}
 	return nil

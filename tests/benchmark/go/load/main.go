@@ -31,7 +31,7 @@ type result struct {
 }
 
 var (
-	client          = flag.String("client", "raftlog", "raftlog-consumer, raftlog-delay, raftlog-downloads, nats-consumer, or a writer of clients.go")
+	client          = flag.String("client", "raftlog", "raftlog-consumer, raftlog-delay, raftlog-downloads, nats-consumer, nats-store, or a writer of clients.go")
 	addresses       = flag.String("addresses", "", "HOST:PORT of each member, separated by commas; for raftlog, of the leader")
 	callers         = flag.Int("callers", 256, "number of goroutines")
 	payload         = flag.Int("payload", 256, "bytes of an operation")
@@ -42,6 +42,7 @@ var (
 	concurrency     = flag.Int("concurrency", 16, "number of queues that raftlog-consumer handles at a time")
 	leaseOperations = flag.Int("lease-operations", 64, "maximum number of operations in a lease of raftlog-consumer")
 	prefix          = flag.String("prefix", "", "the filter of raftlog-consumer")
+	file            = flag.String("file", "", "the messages of nats-store: in each line a subject, a space and the data")
 )
 
 func main() {
@@ -66,6 +67,8 @@ func run(members []string) (result, error) {
 		operation[at] = byte('a' + rand.N(26))
 	}
 	switch *client {
+	case "nats-store":
+		return result{}, store(members, *file)
 	case "nats-consumer":
 		return consume(members, operation, *operations)
 	case "raftlog-consumer":

@@ -102,43 +102,57 @@ impl Benchmark for Flags {
         )];
         flush_disks().await;
         if has_subjects {
-            sample.push(("ms to read a subject", read_milliseconds(&cluster).await?));
+            sample.push((
+                "ms to read a subject",
+                read_milliseconds(&cluster, (0..PROBES).map(probe), PROBE_OPERATIONS).await?,
+            ));
         }
         sample.push((
             "peak MiB of node and replicator",
             cluster.servers.usage("")?.peak_mebibytes(),
         ));
         if has_subjects {
-            sample.push(("ms to restart", restart_milliseconds(&mut cluster).await?));
+            sample.push((
+                "ms to restart",
+                restart_milliseconds(&mut cluster, &probe(0), PROBE_OPERATIONS).await?,
+            ));
         }
         Ok(sample)
     }
 }
 
 /// The median time to read a subject through the node's port.
-async fn read_milliseconds(cluster: &Cluster) -> Result<f64> {
+pub(super) async fn read_milliseconds(
+    cluster: &Cluster,
+    subjects: impl Iterator<Item = String>,
+    operations: u64,
+) -> Result<f64> {
     let client = cluster.client()?;
     // Opens the connections.
     read(&client, "unused", 0).await?;
     let mut times = Vec::new();
-    for number in 0..PROBES {
+    for subject in subjects {
         let began = Instant::now();
-        read(&client, &probe(number), PROBE_OPERATIONS).await?;
+        read(&client, &subject, operations).await?;
         times.push(began.elapsed().as_secs_f64() * 1e3);
     }
     Ok(Quantiles::of(&times).p50)
 }
 
 /// The median time from the start of node and replicator after SIGKILL until both are ready and a subject was read.
-async fn restart_milliseconds(cluster: &mut Cluster) -> Result<f64> {
+pub(super) async fn restart_milliseconds(
+    cluster: &mut Cluster,
+    subject: &str,
+    operations: u64,
+) -> Result<f64> {
     cluster.flags.node.extend(RESTART_FLAGS.map(Into::into));
     let mut times = Vec::new();
-    for number in 0..RESTARTS {
+    for _ in 0..RESTARTS {
         cluster.kill_member(1);
         let began = Instant::now();
         cluster.start_member(1)?;
         cluster.wait_until_ready().await?;
-        read(&cluster.client()?, &probe(number), PROBE_OPERATIONS).await?;
+        read(&cluster.client()?, subject, operations).await?;
         times.push(began.elapsed().as_secs_f64() * 1e3);
     }
     Ok(Quantiles::of(&times).p50)

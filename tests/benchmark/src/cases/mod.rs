@@ -7,4 +7,5 @@ pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod outputs;
 pub(crate) mod speed;
+pub(crate) mod storage;
 pub(crate) mod subjects;
