@@ -3,7 +3,7 @@
 
 use raftlog_storage::sealed_segment_bytes;
 
-/// The replicator needs two segments, and a chunk is shorter than a third.
+/// The replicator needs two segments and a chunk, which is shorter than a segment.
 const SEGMENTS: u64 = 3;
 /// The headroom is at most a quarter of the volume, however large the snapshots are.
 const HEADROOMS_PER_VOLUME: u64 = 4;

@@ -144,7 +144,8 @@ impl fmt::Display for LogNotice {
             Self::PromiseHolds { node } => write!(
                 f,
                 "Node {node}: its replicator keeps every operation despite its flags, because the node has --retain-all and no other \
-                 copy: give the replicator --retain-all, or give both --retain-all=false to drop old operations"
+                 copy; it compresses no more, and has no reserve for a full disk: give the replicator --retain-all, or give both \
+                 --retain-all=false to drop old operations"
             ),
             Self::DiskFull { node, full: true } => {
                 write!(

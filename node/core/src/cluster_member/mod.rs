@@ -286,8 +286,9 @@ impl ClusterMember {
         while self.flush_once(now, store, outputs)? {}
         let replicator = &mut self.replicator;
         let execution_fails_since = replicator.health.observe(now, &replicator.feed, &self.raft);
-        let is_unfit =
-            replicator.machine.is_unfit_to_lead(now, &replicator.feed) || replicator.feed.copying().is_some();
+        // Consumers and conditions read the history at the leader.
+        let lacks_history = replicator.feed.copying().is_some() || self.history == HistoryState::Damaged;
+        let is_unfit = replicator.machine.is_unfit_to_lead(now, &replicator.feed) || lacks_history;
         self.raft
             .set_execution_failure(execution_fails_since.or(is_unfit.then_some(now)));
         self.raft.set_unfit_to_lead(now, is_unfit);

@@ -108,6 +108,8 @@ impl Feed {
         if level >= FeatureLevel::CHUNKS || moved_after.is_some() || offer.is_some() {
             self.has_permitted_sealing = true;
             if self.retain_all || self.has_promised {
+                // Without the setting, the node still relies on a replicator that has it, and needs the promise of an emptied one.
+                let retain_all = retain_all || moved_after.is_some() && self.retain_all;
                 steps.push(Step::Send(ToReplicator::SealHistory { retain_all }));
             }
         }

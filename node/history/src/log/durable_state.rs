@@ -49,6 +49,8 @@ pub struct Sealed {
     pub is_promised: bool,
     /// The verification of a long history has yet to check the chunks up to here. With index 0, the next start checks all chunks.
     pub unverified: OperationPosition,
+    /// An operation of the newest chunk that is known to be damaged, or 0. Without it, a restart would make the history look whole.
+    pub damaged: OperationIndex,
 }
 
 impl Sealed {
@@ -58,6 +60,7 @@ impl Sealed {
             last,
             is_promised: false,
             unverified: OperationPosition::default(),
+            damaged: OperationIndex(0),
         }
     }
 }
@@ -96,7 +99,7 @@ impl DurableState {
     /// `index u64, term u64, running_hash u64`; little-endian. Then the ages, if there are any or there is a mark.
     ///
     /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each position, and
-    /// always the ages. Version 6 has the two positions of [`Sealed`] before the ages.
+    /// always the ages. Version 6 has the two positions and the index of [`Sealed`] before the ages.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(163);
         let version = match (self.mark, self.ages.is_empty()) {
@@ -133,6 +136,9 @@ impl DurableState {
             if version >= VERSION_WITHOUT_CHUNKS {
                 out.put_u64_le(position.attributes_hash);
             }
+        }
+        if let Some(sealed) = self.sealed {
+            out.put_u64_le(sealed.damaged.0);
         }
         if version >= VERSION_WITHOUT_MARK {
             self.ages.encode(&mut out);
@@ -191,6 +197,7 @@ impl DurableState {
                 last: position()?,
                 is_promised: flags & IS_PROMISED != 0,
                 unverified: position()?,
+                damaged: OperationIndex(next()?),
             }),
             _ => None,
         };

@@ -54,7 +54,7 @@ pub struct Log {
     config: LogConfig,
     wal: Wal<OperationRecord>,
     chunks: Chunks,
-    /// Present once sealing is permitted. Its bookmark is outdated: `chunks` has the current one.
+    /// Present once sealing is permitted. Its bookmark and its damage are outdated: `chunks` has the current ones.
     sealed: Option<Sealed>,
     sealing: Sealing,
     /// The last attempt to write a chunk has found the disk full.
@@ -199,6 +199,10 @@ impl Log {
             base_continues: self.base_continues,
             sealed: self.sealed.map(|sealed| Sealed {
                 unverified: self.chunks.bookmark(),
+                damaged: self
+                    .chunks
+                    .last_damaged()
+                    .map_or(OperationIndex(0), |chunk| chunk.first),
                 ..sealed
             }),
         }
@@ -550,8 +554,9 @@ impl Log {
         }
     }
 
-    /// Takes the free space of the volume.
+    /// Takes the free space of the volume. That changes if a chunk is deleted, so this also looks for some chunks.
     pub fn free_space_changed(&mut self, free_bytes: u64) {
+        self.chunks.probe();
         self.compaction
             .free_space_changed(self.wal.used_bytes() + self.chunk_bytes(), free_bytes);
     }

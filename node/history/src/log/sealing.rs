@@ -110,7 +110,7 @@ impl Log {
             sealed_through,
             chunk_bytes: self.chunk_bytes(),
             log_bytes: self.wal.used_bytes(),
-            damaged: self.chunks.first_damaged(),
+            damaged: self.chunks.last_damaged(),
             unverified_bytes: self.unverified_bytes(),
         })
     }

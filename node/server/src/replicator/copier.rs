@@ -1,14 +1,17 @@
 //! Carries out the core's requests for operations of other members. The core bounds their number, and chooses the member.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use raftlog_core::{CopyRequest, Input};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, history_answer, history_question, raft_client::RaftClient};
+use raftlog_raft::ids::MemberId;
 use replicate_log::{Operation, decode_operations};
 use tokio::time::timeout;
+use tonic::Status;
 
 use crate::handle::Handle;
 use crate::peers::connect::Dialer;
@@ -18,12 +21,15 @@ use crate::peers::connections::Connections;
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// The time for an answer, which may come from a cold disk and over a slow link.
 pub(super) const COPY_ANSWER_MAX: Duration = Duration::from_secs(30);
+/// The failures of one member are logged at most this often.
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Clone)]
 pub(crate) struct Copier {
     core: Handle,
     /// These are not the connections of consensus, whose heartbeats would wait behind the answers.
     connections: Arc<Connections>,
+    warned: Arc<Mutex<BTreeMap<MemberId, Instant>>>,
 }
 
 impl Copier {
@@ -31,6 +37,7 @@ impl Copier {
         Self {
             core,
             connections: Arc::new(Connections::new(dialer, CONNECT_MAX)),
+            warned: Arc::default(),
         }
     }
 
@@ -39,11 +46,9 @@ impl Copier {
         let copier = self.clone();
         tokio::spawn(async move {
             let operations = copier.fetch(&request).await.unwrap_or_else(|error| {
-tracing::debug!(%error, "Node {} does not send operation {}", request.source.node, request.first);
-// Another node may answer at its old address, and only a new connection resolves the name again.
-copier.connections.forget(request.source.id);
-Vec::new()
-});
+                copier.failed(&request, &error);
+                Vec::new()
+            });
             copier
                 .core
                 .input(Input::HistoryCopied {
@@ -52,6 +57,26 @@ Vec::new()
                 })
                 .await;
         });
+    }
+
+    fn failed(&self, request: &CopyRequest, error: &anyhow::Error) {
+        let CopyRequest { source, first, .. } = request;
+        // Another node may answer at its old address, and only a new connection resolves the name again.
+        self.connections.forget(source.id);
+        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        warned.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
+        if let Entry::Vacant(entry) = warned.entry(source.id) {
+            entry.insert(Instant::now());
+            let node = self.core.published().node;
+            let peer = source.node;
+            let why = error
+                .downcast_ref::<Status>()
+                .map_or_else(|| error.to_string(), |status| status.message().to_owned());
+            tracing::warn!(
+                peer,
+                "Node {node} cannot copy operation {first} from Node {peer}, and asks the next member: {why}"
+            );
+        }
     }
 
     async fn fetch(&self, request: &CopyRequest) -> anyhow::Result<Vec<Operation>> {

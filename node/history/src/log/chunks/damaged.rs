@@ -38,6 +38,8 @@ pub(super) enum Problem {
     OtherRange,
     #[error("it belongs to another history than the operations after it")]
     OtherHistory,
+    #[error("it was damaged before this start, and is not checked again yet")]
+    Remembered,
 }
 
 impl From<DiskError> for Problem {
@@ -58,4 +60,11 @@ pub(super) fn check_head(head: &Head, owner: MemberId, chunk: ChunkRange) -> Res
         return Err(Problem::OtherRange);
     }
     Ok(())
+}
+
+/// Checks every byte of a file, and that it is the expected chunk.
+pub(super) fn check_whole(bytes: &[u8], owner: MemberId, chunk: ChunkRange) -> Result<Head, Problem> {
+    let (head, _) = raftlog_chunk::verify(bytes)?;
+    check_head(&head, owner, chunk)?;
+    Ok(head)
 }

@@ -15,21 +15,28 @@ use replicate_log::{ChunkRange, Operation, OperationPosition};
 
 use super::durable_state::DurableState;
 use super::request::Read;
-use damaged::Problem;
 pub use damaged::{DamagedChunk, file_of};
+use damaged::{Problem, check_whole};
 use row::Row;
 pub use row::StoredChunk;
+pub(super) use row::head_of;
 use tables::{Found, Part, Tables};
 use verification::Verification;
 
 /// The IDs of operations on chunks follow this number, which those of the segments never reach.
 const OPS_AFTER: u64 = 1 << 62;
+/// This many chunks are looked for at a time, in turn.
+const PROBES: usize = 16;
 
-/// The purpose of an operation in flight. Each read has one, and there is at most one of each other kind.
+/// The purpose of an operation in flight. Each read has one. There are at most [`PROBES`] probes, and one of each other kind.
 #[derive(Debug)]
 enum Task {
     Read(Read, ChunkRange, Part),
     Verify(StoredChunk),
+    /// Checks a chunk that has become readable again.
+    Recheck(ChunkRange),
+    /// Checks that the file exists.
+    Probe(ChunkRange),
     Remove,
 }
 
@@ -51,6 +58,8 @@ pub(super) struct Chunks {
     /// Operations that are yet to be passed to the disk.
     pub(super) ops: Vec<(OpId, Op)>,
     last_op: u64,
+    /// The last operation of the chunk that was probed last.
+    probed: OperationIndex,
 }
 
 impl Chunks {
@@ -59,7 +68,7 @@ impl Chunks {
         owner: MemberId,
         state: &DurableState,
     ) -> Result<Self, OpenError> {
-        let row = Row::open(disk, state)?;
+        let row = Row::open(disk, owner, state)?;
         let missing: Vec<_> = row.iter().filter(|chunk| chunk.bytes == 0).collect();
         let mut chunks = Self {
             owner,
@@ -75,7 +84,11 @@ impl Chunks {
             in_flight: BTreeMap::new(),
             ops: Vec::new(),
             last_op: OPS_AFTER,
+            probed: OperationIndex(0),
         };
+        if let Some(chunk) = state.sealed.and_then(|sealed| chunks.row.find(sealed.damaged)) {
+            chunks.damaged.insert(chunk.range, Problem::Remembered);
+        }
         for chunk in missing {
             chunks.found_damaged(chunk.range, Problem::Missing);
         }
@@ -87,8 +100,8 @@ impl Chunks {
         &self.row
     }
 
-    pub(super) fn first_damaged(&self) -> Option<ChunkRange> {
-        self.damaged.keys().next().copied()
+    pub(super) fn last_damaged(&self) -> Option<ChunkRange> {
+        self.damaged.keys().next_back().copied()
     }
 
     pub(super) fn unverified_bytes(&self) -> u64 {
@@ -138,6 +151,25 @@ impl Chunks {
         self.read_part(read, chunk, self.tables.first_part(read));
     }
 
+    /// Looks for the files of the next few chunks, because a deleted file would go unnoticed until someone reads it.
+    pub(super) fn probe(&mut self) {
+        if self.in_flight.values().any(|task| matches!(task, Task::Probe(_))) {
+            return;
+        }
+        let turn: Vec<_> = self.row.in_turn_after(self.probed).take(PROBES).collect();
+        for chunk in turn {
+            self.probed = chunk.last;
+            self.start(
+                Task::Probe(chunk),
+                Op::Read {
+                    file: file_of(chunk),
+                    offset: 0,
+                    length: 0,
+                },
+            );
+        }
+    }
+
     /// Whether the result of this operation belongs to [`Chunks::complete`].
     pub(super) fn awaits(&self, id: OpId) -> bool {
         self.in_flight.contains_key(&id)
@@ -153,12 +185,17 @@ impl Chunks {
             Task::Read(read, chunk, part) => return Ok(self.part_read(read, chunk, part, data_of(result))),
             Task::Verify(chunk) => {
                 let checked = self.verification.check(self.owner, chunk, data_of(result));
-                if let Err(problem) = checked
-                    && !self.was_dropped(chunk.range)
-                {
-                    self.found_damaged(chunk.range, problem);
-                }
+                self.checked(chunk.range, checked);
                 self.verify_next();
+            }
+            Task::Recheck(chunk) => {
+                let checked = data_of(result).and_then(|bytes| check_whole(&bytes, self.owner, chunk));
+                self.checked(chunk, checked.map(drop));
+            }
+            Task::Probe(chunk) => {
+                if let Err(Problem::Missing) = data_of(result) {
+                    self.checked(chunk, Err(Problem::Missing));
+                }
             }
             Task::Remove => {
                 result?;
@@ -199,7 +236,10 @@ impl Chunks {
                 self.read_part(read, chunk, part);
                 None
             }
-            Ok(Found::Operations(operations)) => Some((read, Ok(operations))),
+            Ok(Found::Operations(operations)) => {
+                self.recheck_if_unreadable(chunk);
+                Some((read, Ok(operations)))
+            }
             Err(problem) => Some((read, Err(self.found_damaged(chunk, problem)))),
         }
     }
@@ -208,10 +248,39 @@ impl Chunks {
         self.row.find(chunk.first).is_none()
     }
 
-    /// Records damage until the next start, which checks again.
+    /// Takes the verdict about a whole chunk.
+    fn checked(&mut self, chunk: ChunkRange, verdict: Result<(), Problem>) {
+        match verdict {
+            Ok(()) => _ = self.damaged.remove(&chunk),
+            Err(_) if self.was_dropped(chunk) => {}
+            Err(problem) => _ = self.found_damaged(chunk, problem),
+        }
+    }
+
+    /// A read can fail for a passing reason, such as too many open files, and that must not condemn the member.
+    fn recheck_if_unreadable(&mut self, chunk: ChunkRange) {
+        let was_unreadable = matches!(self.damaged.get(&chunk), Some(Problem::Unreadable(_)));
+        if was_unreadable
+            && !self
+                .in_flight
+                .values()
+                .any(|task| matches!(task, Task::Recheck(_)))
+        {
+            self.start(
+                Task::Recheck(chunk),
+                Op::Scan {
+                    file: file_of(chunk),
+                    offset: 0,
+                    length: CHUNK_BYTES_MAX,
+                },
+            );
+        }
+    }
+
+    /// Records damage until a check of the whole chunk passes.
     fn found_damaged(&mut self, chunk: ChunkRange, problem: Problem) -> DamagedChunk {
         let damaged = DamagedChunk { chunk, problem };
-        if self.damaged.insert(chunk, damaged.problem.clone()).is_none() {
+        if let None | Some(Problem::Remembered) = self.damaged.insert(chunk, damaged.problem.clone()) {
             self.findings.push(damaged.clone());
         }
         damaged

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_chunk::{HEAD_BYTES_MAX, Head};
+use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_storage::{Disk, FileName, Op, OpenError, Outcome};
 use replicate_log::ChunkRange;
 
@@ -27,7 +28,11 @@ pub(in crate::log) struct Row {
 
 impl Row {
     /// Compares the files with the state, and removes those that a crash has left over.
-    pub(super) fn open(disk: &mut dyn Disk, state: &DurableState) -> Result<Self, OpenError> {
+    pub(super) fn open(
+        disk: &mut dyn Disk,
+        owner: MemberId,
+        state: &DurableState,
+    ) -> Result<Self, OpenError> {
         let sealed = state.before_segments().index;
         let mut row = Self::default();
         let mut reached = state.base.index;
@@ -37,7 +42,9 @@ impl Row {
             let was_dropped = last <= state.base.index;
             // A chunk is written only once the state with its predecessor is on disk.
             let is_unrecorded = first - 1 == sealed;
-            if state.sealed.is_some() && (was_dropped || is_unrecorded) {
+            let is_needless = state.sealed.is_some() && (was_dropped || is_unrecorded);
+            // A chunk of another directory was put here by hand, and may be the last copy of its operations.
+            if is_needless && head_of(disk, chunk.range).is_none_or(|head| head.owner == owner.get()) {
                 left_over.push(chunk.range);
             } else if first > reached && last <= sealed {
                 row.push_missing(reached, first - 1);
@@ -96,6 +103,15 @@ impl Row {
         self.chunks.iter().copied()
     }
 
+    /// The chunks after this operation, and then the others.
+    pub(super) fn in_turn_after(&self, index: OperationIndex) -> impl Iterator<Item = ChunkRange> {
+        let at = self.chunks.partition_point(|chunk| chunk.range.last <= index);
+        self.chunks
+            .range(at..)
+            .chain(self.chunks.range(..at))
+            .map(|chunk| chunk.range)
+    }
+
     pub(in crate::log) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -118,4 +134,17 @@ fn list(disk: &mut dyn Disk) -> Result<Vec<StoredChunk>, OpenError> {
     }
     chunks.sort_unstable_by_key(|chunk| chunk.range);
     Ok(chunks)
+}
+
+/// The head of a chunk, if it can be read.
+pub(in crate::log) fn head_of(disk: &mut dyn Disk, chunk: ChunkRange) -> Option<Head> {
+    let read = Op::Read {
+        file: file_of(chunk),
+        offset: 0,
+        length: HEAD_BYTES_MAX,
+    };
+    let Ok(Outcome::Data(bytes)) = disk.execute(&read) else {
+        return None;
+    };
+    Head::decode(&bytes).ok()
 }

@@ -4,7 +4,7 @@
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use replicate_log::OperationPosition;
 
-use super::damaged::{Problem, check_head};
+use super::damaged::{Problem, check_whole};
 use super::row::{Row, StoredChunk};
 use crate::log::durable_state::Sealed;
 
@@ -60,8 +60,7 @@ impl Verification {
         let expected = self.expected.take();
         self.through = chunk.range.first - 1;
         self.unverified_bytes -= chunk.bytes;
-        let (head, _) = raftlog_chunk::verify(&bytes?)?;
-        check_head(&head, owner, chunk.range)?;
+        let head = check_whole(&bytes?, owner, chunk.range)?;
         if expected.is_some_and(|expected| expected != head.last) {
             return Err(Problem::OtherHistory);
         }

@@ -1,6 +1,5 @@
 //! Reads the directory of a replicator without changing it.
 
-use raftlog_chunk::{HEAD_BYTES_MAX, Head};
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Disk, DiskError, Op, Outcome};
@@ -11,7 +10,7 @@ use replicate_log::{ChunkRange, Operation, OperationPosition};
 use super::OfflineError;
 use crate::config::LogConfig;
 use crate::log::chain::TimedPosition;
-use crate::log::chunks::{Chunks, file_of};
+use crate::log::chunks::{Chunks, head_of};
 use crate::log::durable_state::DurableState;
 use crate::log::{Log, recovery};
 
@@ -112,15 +111,7 @@ impl<'a> OfflineHistory<'a> {
 
     fn start_of_chunk_after(&mut self, index: OperationIndex) -> Option<OperationPosition> {
         let chunk = self.log.chunks.row().find(index.checked_add(1)?)?;
-        let read = Op::Read {
-            file: file_of(chunk.range),
-            offset: 0,
-            length: HEAD_BYTES_MAX,
-        };
-        let Ok(Outcome::Data(bytes)) = self.disk.execute(&read) else {
-            return None;
-        };
-        let head = Head::decode(&bytes).ok()?;
+        let head = head_of(&mut self.disk, chunk.range)?;
         (head.owner == self.log.owner().get()).then_some(head.before)
     }
 }

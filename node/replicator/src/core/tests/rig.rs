@@ -232,14 +232,19 @@ impl Rig {
     /// Completes one disk operation. Returns whether there was any.
     pub(super) fn disk_step(&mut self) -> bool {
         let Some((id, op)) = self.disk_queue.pop_front() else {
-            let Some(work) = self.compression.take() else {
-                return false;
-            };
-            self.handle(Event::Compressed(work.run()));
-            return true;
+            return self.compression_step();
         };
         let outcome = self.disk.execute(&op);
         self.handle(Event::Disk(id, outcome));
+        true
+    }
+
+    /// Completes the compression. Returns whether there was any.
+    pub(super) fn compression_step(&mut self) -> bool {
+        let Some(work) = self.compression.take() else {
+            return false;
+        };
+        self.handle(Event::Compressed(work.run()));
         true
     }
 

@@ -1,0 +1,240 @@
+//! Event stores whose replicators have the only copy of the history. Small volumes give them short segments, and so early chunks.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+
+use processes::cluster::{Cluster, Options};
+use processes::orders::Event;
+use processes::released::{Released, Version, upgrade_at_once};
+use processes::volume::{self, Volume};
+use processes::wait::eventually;
+use processes::{api, events, seed};
+use raftlog_client::Append;
+use raftlog_proto::v1::LoggedOperation;
+use rand::RngExt as _;
+
+const VOLUME_MEBIBYTES: u32 = 64;
+/// An operation has this many orders, so that few operations fill a segment.
+const ORDERS_PER_OPERATION: u64 = 30;
+
+pub(crate) fn event_store(volumes: &BTreeMap<u32, Volume>) -> Options {
+    let members = u32::try_from(volumes.len()).expect("a few");
+    let mut options = Options::quick()
+        .of(members)
+        .with_node_flags(&["--retain-all", "--snapshot-every-operations=100"]);
+    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    options.volumes = volume::directories(volumes);
+    options
+}
+
+/// Appends about this many MiB of orders.
+pub(crate) async fn fill(cluster: &Cluster, mebibytes: u64) {
+    let client = cluster.client(raftlog_client::Options::default());
+    let orders = |number| {
+        (0..ORDERS_PER_OPERATION)
+            .map(|part| Event::new(number * ORDERS_PER_OPERATION + part).data)
+            .collect()
+    };
+    let quarter: Vec<String> = (0..25).map(orders).collect();
+    // The check of a history takes equal data for a duplicate.
+    let unique = |orders: &String| {
+        let mut event = Event::new(rand::random::<u32>().into());
+        event.data.push_str(orders);
+        event.into_operation()
+    };
+    for _ in 0..4 * mebibytes {
+        client
+            .append(Append::new(quarter.iter().map(unique)))
+            .await
+            .expect("there is space");
+    }
+}
+
+async fn history(cluster: &Cluster, node: u32) -> Vec<LoggedOperation> {
+    let mut log = events::log(cluster.replicator_address(node)).await;
+    // Only the last operation of each message has a token.
+    log.iter_mut()
+        .for_each(|operation| operation.resume_token.clear());
+    log
+}
+
+pub(crate) fn chunks(cluster: &mut Cluster, node: u32) -> Vec<PathBuf> {
+    let files = volume::files(cluster.replicator(node).directory()).into_keys();
+    files
+        .filter(|file| {
+            file.file_name()
+                .is_some_and(|name| name.to_string_lossy().starts_with("chunk-"))
+        })
+        .collect()
+}
+
+/// Waits until neither process has its first segments.
+async fn wait_until_moved(cluster: &mut Cluster, node: u32) {
+    for directory in [
+        cluster.node(node).directory().to_owned(),
+        cluster.replicator(node).directory().to_owned(),
+    ] {
+        eventually("the log to be compacted", async || {
+            let is_compacted = directory.join("log-start").exists();
+            is_compacted
+                .then_some(())
+                .ok_or_else(|| format!("{:?}", volume::files(&directory)))
+        })
+        .await;
+    }
+}
+
+async fn start_released(cluster: &mut Cluster, released: &Released) {
+    for node in cluster.numbers() {
+        cluster.node(node).install_from(&released.path("raft-node"));
+        cluster
+            .replicator(node)
+            .install_from(&released.path("raft-replicator"));
+    }
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+}
+
+async fn migrate(version: Version, members: u32) {
+    let (seed, mut random) = seed::announce("sealed_history");
+    let released = Released::unpack(version);
+    let volumes = Volume::mount_each(members, VOLUME_MEBIBYTES);
+    let mut options = event_store(&volumes);
+    // Version 0.2.0 has only the default executor.
+    options.replicator_flags.truncate(1);
+    let mut cluster = released.start_upgraded(options).await;
+    fill(&cluster, 3).await;
+
+    // Until the raise, a rollback works.
+    cluster.kill_all().await;
+    start_released(&mut cluster, &released).await;
+    fill(&cluster, 17).await;
+    let before = history(&cluster, 1).await;
+    upgrade_at_once(&mut cluster).await;
+    for volume in volumes.values() {
+        let tenth = volume.path().join("tenth");
+        fs::write(&tenth, vec![1; ((VOLUME_MEBIBYTES as usize) << 20) / 10]).expect("a tenth is free");
+        volume.fill(0);
+        fs::remove_file(tenth).expect("it exists");
+    }
+    assert!(chunks(&mut cluster, 1).is_empty());
+
+    let load = cluster.load("migration", 2, seed);
+    cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
+    for _ in 0..4 {
+        let node = random.random_range(1..=members);
+        let victim = if random.random() {
+            cluster.node(node)
+        } else {
+            cluster.replicator(node)
+        };
+        victim.kill().await;
+        victim.start();
+        load.wait_for_acknowledgements(random.random_range(1..20)).await;
+    }
+    let acknowledged = load.stop().await;
+    for node in cluster.numbers() {
+        wait_until_moved(&mut cluster, node).await;
+    }
+    // This would not have fitted before.
+    fill(&cluster, 8).await;
+    for node in cluster.numbers() {
+        assert!(history(&cluster, node).await.starts_with(&before), "node {node}");
+    }
+    let logs = cluster.settled_logs(&cluster.numbers()).await;
+    assert_eq!(processes::history::check(&acknowledged, &logs), Ok(()));
+
+    // The released replicator refuses the chunks, instead of taking them for dropped history.
+    let replicator = cluster.replicator(1);
+    replicator.kill().await;
+    replicator.install_from(&released.path("raft-replicator"));
+    replicator.start();
+    assert_eq!(replicator.process().wait().await.code(), Some(1));
+    replicator.install("raft-replicator");
+    replicator.start();
+    assert!(history(&cluster, 1).await.starts_with(&before));
+}
+
+#[test_support::test]
+async fn a_store_of_version_0_2_migrates_with_kills_on_a_nearly_full_volume() {
+    migrate(Version::V0_2, 1).await;
+}
+
+#[test_support::test]
+async fn a_store_of_version_0_3_migrates_with_kills_on_nearly_full_volumes() {
+    migrate(Version::V0_3, 3).await;
+}
+
+#[test_support::test]
+async fn a_copy_takes_each_chunk_from_a_member_that_has_it_intact() {
+    let volumes = Volume::mount_each(3, VOLUME_MEBIBYTES);
+    let mut cluster = Cluster::start(event_store(&volumes)).await;
+    fill(&cluster, 10).await;
+    let before = history(&cluster, 3).await;
+    for (node, damaged) in [(1, 0), (2, 2)] {
+        let files = eventually("four chunks", async || {
+            Some(chunks(&mut cluster, node))
+                .filter(|files| files.len() > 3)
+                .ok_or_else(|| "fewer".to_owned())
+        })
+        .await;
+        cluster.replicator(node).kill().await;
+        fs::write(&files[damaged], "damaged").expect("it exists");
+        cluster.replicator(node).start();
+        cluster.wait_until_ready().await;
+        let error = api::read_log(cluster.replicator_port(node))
+            .await
+            .expect_err("a chunk is damaged");
+        let name = files[damaged].file_name().expect("it has one").to_string_lossy();
+        assert!(error.message().contains(&*name), "{error}");
+    }
+
+    eventually("the intact member to lead", async || {
+        let leader = cluster.leader().await;
+        (leader == 3).then_some(()).ok_or(format!("node {leader} does"))
+    })
+    .await;
+    wait_until_moved(&mut cluster, 3).await;
+    cluster.replicator(3).kill().await;
+    cluster.replicator(3).delete_directory();
+    cluster.replicator(3).start();
+    assert!(history(&cluster, 3).await == before);
+}
+
+#[test_support::test]
+async fn a_volume_holds_more_than_its_size_and_stays_readable_when_it_is_full() {
+    let volumes = Volume::mount_each(1, VOLUME_MEBIBYTES);
+    let mut cluster = Cluster::start(event_store(&volumes)).await;
+    fill(&cluster, VOLUME_MEBIBYTES.into()).await;
+
+    volumes[&1].fill(0);
+    let mut last = 0;
+    eventually("appends to stop", async || {
+        match cluster.submit(1, vec![b'.'; 100_000]).await {
+            Ok(answer) => {
+                last = answer.index;
+                Err("one was committed".to_owned())
+            }
+            Err(error) => error
+                .message()
+                .contains("disk")
+                .then_some(())
+                .ok_or(error.to_string()),
+        }
+    })
+    .await;
+    cluster.kill_all().await;
+    cluster.start_all();
+    assert!(history(&cluster, 1).await.len() as u64 >= last.max(100 * u64::from(VOLUME_MEBIBYTES)));
+
+    volumes[&1].make_room();
+    eventually("appends to resume", async || {
+        cluster
+            .submit(1, "again")
+            .await
+            .map_err(|error| error.to_string())
+    })
+    .await;
+    fill(&cluster, 3).await;
+}
