@@ -6,6 +6,7 @@ mod delivery;
 mod erasure;
 mod flags;
 mod level_3;
+mod level_5;
 mod many_headers;
 mod repairs;
 mod rewinds;
