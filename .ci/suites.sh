@@ -37,6 +37,7 @@ parts=(
   'kubernetes_operator:failover                        8 node/raft/src/raft/(election|transfer)'
   'kubernetes_storage:majority,backups,archives        7 docs/operating/(backup|recovery)\.md|cli/raftctl/src/commands/(archive|snapshot)/'
   'kubernetes_storage:copies,rewinds                   6 docs/operating/copies\.md'
+  'kubernetes_storage:chunks                           8 deploy/recover|node/(chunk|history/src/log)/|cli/archive/src/restore/'
   'kubernetes_storage:storage,deletion                 9 node/storage/src/'
   'kubernetes_security:security,rotation               8 common/(access|tls)/src/'
   'kubernetes_security:upgrades                        8 tests/released/'

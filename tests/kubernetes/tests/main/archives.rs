@@ -17,6 +17,8 @@ pub(crate) const BINARY: &str = "versitygw";
 pub(crate) const PORT: u16 = 17070;
 pub(crate) const KEY: &str = "archiver";
 pub(crate) const SECRET: &str = "the-secret-of-the-archiver";
+/// With this flag, raftctl in the pod of a node reads only from the replicator in that pod.
+pub(crate) const OWN_REPLICATOR: &str = "--replicators=localhost:6001";
 /// The data of an operation that is erased.
 const LEAKED: &str = "a-leaked-password";
 
@@ -162,13 +164,15 @@ fn a_secret_is_erased(old: &RaftCluster<'_>, archive: &Value, bucket: &Path) {
     );
     new.until_ready(REPLICAS);
     until_verified(&new);
-    let history = eventually("the restored operations", || {
-        new.raftctl(3, &["watch", "--from=1", "--output=raw"])
-    });
-    assert_eq!(
-        history.lines().collect::<Vec<_>>().join(","),
-        "saved-1,saved-2,saved-3,saved-4,saved-5,during an outage of the store,erased,erased,the last"
-    );
+    for node in 1..=REPLICAS {
+        let history = eventually("the restored operations", || {
+            new.raftctl(node, &["watch", OWN_REPLICATOR, "--from=1", "--output=raw"])
+        });
+        assert_eq!(
+            history.lines().collect::<Vec<_>>().join(","),
+            "saved-1,saved-2,saved-3,saved-4,saved-5,during an outage of the store,erased,erased,the last"
+        );
+    }
     eventually("the consumer to continue", || {
         let text = new.raftctl(2, &["--output=json", "consumer", "show", "reader"])?;
         let consumer: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
@@ -183,17 +187,30 @@ fn a_secret_is_erased(old: &RaftCluster<'_>, archive: &Value, bucket: &Path) {
     new.delete();
 }
 
-/// Searches all files on the volume of a node, in a pod next to it. `None` without the image of the ledger, the only one with a shell.
+/// Searches all files on the volume of a node. `None` without the image of the ledger, the only one with a shell. The search may miss
+/// a text in a chunk, which is compressed, so the caller also reads the operations of each replicator.
 fn is_on_volume(cluster: &RaftCluster<'_>, node: u32, text: &str) -> Option<bool> {
+    let image = cluster.installation().images().ledger.as_ref()?;
+    // The first search, for the name of a consumer, shows that the files can be read.
+    let script = format!(
+        "grep -rqF reader /data/node || exit 1; grep -rlF --exclude-dir=lost+found {text} /data; echo code $?"
+    );
+    let output = run_on_volume(cluster, node, image, &script);
+    let last = output.lines().last();
+    assert!(
+        matches!(last, Some("code 0" | "code 1")),
+        "the search of node {node} has failed: {output}"
+    );
+    Some(last == Some("code 0"))
+}
+
+/// Runs a script in a pod that has the volume of a node at `/data`, next to the node's own pod if that exists. Returns its output.
+pub(crate) fn run_on_volume(cluster: &RaftCluster<'_>, node: u32, image: &str, script: &str) -> String {
     let installed = cluster.installation();
     let member = cluster.pod(node);
-    let image = installed.images().ledger.as_ref()?;
-    let name = format!("search-{member}");
-    let beside = installed.object("pod", &member).unwrap();
-    // The first search shows that the files can be read.
-    let script = format!(
-        "grep -rqF saved-1 /data/node || exit 1; grep -rlF --exclude-dir=lost+found {text} /data; echo code $?"
-    );
+    let name = format!("script-{member}");
+    let template = |_| installed.object("statefulset", cluster.name()).unwrap()["spec"]["template"].take();
+    let beside = installed.object("pod", &member).unwrap_or_else(template);
     let resources = &limited()["resources"]["node"];
     let pod = json!({
         "apiVersion": "v1",
@@ -204,32 +221,27 @@ fn is_on_volume(cluster: &RaftCluster<'_>, node: u32, text: &str) -> Option<bool
             "restartPolicy": "Never",
             "securityContext": beside["spec"]["securityContext"],
             "containers": [{
-                "name": "search",
+                "name": "script",
                 "image": image,
                 "imagePullPolicy": "IfNotPresent",
                 "command": ["sh", "-c", script],
                 "resources": resources,
                 "securityContext": beside["spec"]["containers"][0]["securityContext"],
-                "volumeMounts": [{"name": "data", "mountPath": "/data", "readOnly": true}],
+                "volumeMounts": [{"name": "data", "mountPath": "/data"}],
             }],
             "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": format!("data-{member}")}}],
         },
     });
     installed.apply(&pod).unwrap();
-    eventually("the search to end", || {
+    let phase = eventually("the script to end", || {
         let phase = installed.object("pod", &name)?["status"]["phase"].take();
-        (phase == "Succeeded" || phase == "Failed")
-            .then_some(())
-            .ok_or_else(|| phase.to_string())
+        let has_ended = phase == "Succeeded" || phase == "Failed";
+        has_ended.then(|| phase.clone()).ok_or_else(|| phase.to_string())
     });
     let output = installed.kubectl(&["logs", &name]);
     installed.kubectl(&["delete", "pod", &name]);
-    let last = output.lines().last();
-    assert!(
-        matches!(last, Some("code 0" | "code 1")),
-        "the search of {member} has failed: {output}"
-    );
-    Some(last == Some("code 0"))
+    assert_eq!(phase, "Succeeded", "{script}: {output}");
+    output
 }
 
 /// A spec for a namespace with a quota of limits. The cluster keeps all operations.
@@ -301,9 +313,19 @@ pub(crate) struct Server(Child);
 
 impl Server {
     pub(crate) fn start(machines: &Machines, machine: &str, binary: &Path, directory: &Path) -> Self {
+        Self::start_on_port(machines, machine, binary, directory, PORT)
+    }
+
+    pub(crate) fn start_on_port(
+        machines: &Machines,
+        machine: &str,
+        binary: &Path,
+        directory: &Path,
+        port: u16,
+    ) -> Self {
         let mut command = machines.inside(machine, &binary.display().to_string());
         command
-            .args(["--port", &format!(":{PORT}"), "posix"])
+            .args(["--port", &format!(":{port}"), "posix"])
             .arg(directory);
         command.env("ROOT_ACCESS_KEY", KEY).env("ROOT_SECRET_KEY", SECRET);
         command.stdin(Stdio::null()).stdout(Stdio::null());

@@ -14,6 +14,7 @@ use test_support::harness;
 mod applications;
 mod archives;
 mod backups;
+mod chunks;
 mod consumers;
 mod copies;
 mod deletion;
@@ -59,6 +60,7 @@ const TESTS: &[Test] = &[
     test!(executors::a_python_ledger_applies_each_transfer_once_under_kills),
     test!(state_machines::queries_are_answered_through_a_good_upgrade_and_broken_ones),
     test!(state_machines::a_rollout_that_drops_stored_values_waits_for_the_annotation),
+    test!(chunks::a_history_larger_than_its_volumes_survives_replacements_recoveries_and_a_restore),
     test!(copies::a_restore_drill_leaves_the_original_alone_and_gets_a_new_id),
     test!(copies::copies_of_the_previous_release_are_stopped),
     test!(majority::a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster),

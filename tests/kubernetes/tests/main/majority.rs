@@ -13,12 +13,12 @@ use serde_json::json;
 const REPLICAS: u32 = 5;
 const LATE: &str = "late";
 
-fn recipe() -> [String; 2] {
+pub(crate) fn recipe() -> [String; 2] {
     let steps = blocks("docs/operating/recovery.md", "## Lost majority");
     steps.try_into().expect("the recipe has two steps")
 }
 
-fn refuses(terminal: &Terminal, cluster: &RaftCluster<'_>, commands: &str, why: &str) {
+pub(crate) fn refuses(terminal: &Terminal, cluster: &RaftCluster<'_>, commands: &str, why: &str) {
     let claims = cluster.claim_uids();
     let said = terminal.run(commands).unwrap_err();
     assert!(said.contains(why), "{said}");

@@ -69,7 +69,7 @@ impl OldArchive {
     }
 }
 
-fn create_secret(installed: &Installation, name: &str, secret: &str) {
+pub(crate) fn create_secret(installed: &Installation, name: &str, secret: &str) {
     let id = format!("--from-literal=AWS_ACCESS_KEY_ID={KEY}");
     let secret = format!("--from-literal=AWS_SECRET_ACCESS_KEY={secret}");
     installed.kubectl(&["create", "secret", "generic", name, &id, &secret]);
