@@ -137,7 +137,10 @@ impl Cluster {
     /// Checks the disks of the pods that have crashed or skipped operations since the last call.
     pub(super) fn inspect_disks(&mut self) {
         while let Some(number) = self.to_inspect.pop_first() {
+            // A check does not change the random choices of the run, so recorded seeds outlast changes of the check.
+            let random = self.random.clone();
             let verdict = self.inspect(number);
+            self.random = random;
             self.judge(verdict);
         }
     }
