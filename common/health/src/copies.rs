@@ -103,7 +103,11 @@ impl<'a> Copies<'a> {
             .filter(|(member, _)| leaving.contains(&member.member_id));
         let have_nothing = removed.all(|(member, status)| match status {
             Some(status) => {
-                history::state(status).is_none() || history::is_copying(status) || status.last_index == 0
+                // A voter that copies the operations which it has missed may be the only source of earlier ones.
+                let has_begun =
+                    history::kept(status).is_some_and(|kept| kept.kept_through >= status.first_index);
+                let only_receives = history::is_copying(status) && !(member.voter && has_begun);
+                history::state(status).is_none() || only_receives || status.last_index == 0
             }
             // Otherwise a failed attempt to add a member could not be undone.
             None => !member.voter,

@@ -52,13 +52,20 @@ fn a_whole_copy_has_to_remain() {
         (&[InLog, Lacking], &[3], true),
         (&[CopyStalled, CopyStalled], &[3], false),
         (&[Damaged, CopyStalled, CopyStalled], &[1], false),
-        (&[Damaged, CopyStalled, CopyStalled], &[2], true),
+        (&[Damaged, CopyStalled, CopyStalled], &[2], false),
         (&[InLog], &[1], true),
     ] {
         let nodes = cluster(states);
         let copies = Situation::new(&nodes).copies();
         assert_eq!(copies.can_spare(leaving), is_allowed, "{leaving:?} of {states:?}");
     }
+}
+
+#[test]
+fn a_voter_that_has_copied_nothing_can_leave_without_a_whole_copy() {
+    let mut nodes = cluster(&[Damaged, CopyStalled, CopyStalled]);
+    status(&mut nodes, 2).history.as_mut().unwrap().kept = Some(KeptHistory::default());
+    assert!(Situation::new(&nodes).copies().can_spare(&[2]));
 }
 
 #[test]
