@@ -7,6 +7,7 @@ pub mod archive;
 pub mod checkpoint;
 pub mod consumers;
 pub mod entry;
+pub mod history;
 pub mod http;
 pub mod identity;
 pub mod node;

@@ -1,4 +1,4 @@
-//! The seeds with named workers, and with the leases, waits and updates that they leave in the table of consumers.
+//! The seeds with chunks of history, with named workers, and with the leases, waits and updates that they leave in the table of consumers.
 
 use raftlog_application::table::Changes;
 use raftlog_consumers::Request;
@@ -7,7 +7,7 @@ use raftlog_proto::v1::{self, LeaseAction};
 
 use super::level_4::{acknowledge, call, control, next_checkpoint, operations, single_values, start};
 use crate::consumers::{self, NAME};
-use crate::{Chunk, input};
+use crate::{Chunk, history, input};
 
 /// Long enough for a wait to be stored.
 const MINUTE_MILLISECONDS: u64 = 60_000;
@@ -17,6 +17,8 @@ pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     vec![
         ("consumers", "handed-over", handed_over()),
         ("consumers", "inherited", inherited()),
+        ("history", "short", history::seed(b"paid")),
+        ("history", "compressed", history::seed(&b"paid".repeat(100))),
     ]
 }
 
