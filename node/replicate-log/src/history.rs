@@ -17,7 +17,7 @@ pub struct KeptHistory {
     pub chunk_bytes: u64,
     /// The size of the log after the chunks, which is not compressed yet.
     pub log_bytes: u64,
-    /// The oldest chunk that is known to be damaged or missing.
+    /// The newest chunk that is known to be damaged or missing.
     pub damaged: Option<ChunkRange>,
     /// The size of the chunks and segments that the replicator has yet to check.
     pub unverified_bytes: u64,

@@ -890,7 +890,7 @@ pub struct KeptHistory {
     /// The size of the log after the chunks, which is not compressed yet.
     #[prost(uint64, tag = "4")]
     pub log_bytes: u64,
-    /// The first and the last operation of the oldest chunk that is known to be damaged or missing; 0 if there is none.
+    /// The first and the last operation of the newest chunk that is known to be damaged or missing; 0 if there is none.
     #[prost(uint64, tag = "5")]
     pub damaged_first: u64,
     #[prost(uint64, tag = "6")]

@@ -956,7 +956,7 @@ type KeptHistory struct {
 	ChunkBytes uint64 `protobuf:"varint,3,opt,name=chunk_bytes,json=chunkBytes,proto3" json:"chunk_bytes,omitempty"`
 	// The size of the log after the chunks, which is not compressed yet.
 	LogBytes uint64 `protobuf:"varint,4,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`
-	// The first and the last operation of the oldest chunk that is known to be damaged or missing; 0 if there is none.
+	// The first and the last operation of the newest chunk that is known to be damaged or missing; 0 if there is none.
 	DamagedFirst uint64 `protobuf:"varint,5,opt,name=damaged_first,json=damagedFirst,proto3" json:"damaged_first,omitempty"`
 	DamagedLast  uint64 `protobuf:"varint,6,opt,name=damaged_last,json=damagedLast,proto3" json:"damaged_last,omitempty"`
 	// The size of the chunks and segments that the replicator has yet to check.

@@ -504,7 +504,7 @@ class KeptHistory(_message.Message):
     log_bytes: _builtins.int
     """The size of the log after the chunks, which is not compressed yet."""
     damaged_first: _builtins.int
-    """The first and the last operation of the oldest chunk that is known to be damaged or missing; 0 if there is none."""
+    """The first and the last operation of the newest chunk that is known to be damaged or missing; 0 if there is none."""
     damaged_last: _builtins.int
     unverified_bytes: _builtins.int
     """The size of the chunks and segments that the replicator has yet to check."""
