@@ -42,12 +42,13 @@ impl Cluster {
     pub(super) fn administrator_turn(&mut self) {
         let Some(course) = self.options.course else { return };
         self.schedule_administrator();
+        self.empty_unfit_replicators();
         match self.stage {
             Stage::Accepting => self.accept_loss(),
             Stage::Faults if course == Course::Crowd => self.follow(course),
             _ if self.has_healed() => self.stage = Stage::Faults,
             Stage::Writing if self.numbers().all(|number| self.has_compacted(number)) => {
-                self.stage = Stage::Resting
+                self.stage = Stage::Resting;
             }
             Stage::Resting if self.numbers().all(|number| self.has_caught_up(number)) => self.prepare(course),
             Stage::Writing | Stage::Resting => {}
@@ -232,11 +233,28 @@ impl Cluster {
         self.restart(number, Process::Node);
         self.wipe_node(number);
         if !self.one_in(3) {
-            self.empty_replicator(number);
-            // The new member has acknowledged nothing yet.
-            self.pod(number).kept_through = OperationIndex(0);
-            self.pod(number).is_emptied = false;
+            self.empty_for_new_member(number);
         }
+    }
+
+    /// Follows the advice of a new member that cannot join, because the replicator of its predecessor begins later than the leader's history.
+    fn empty_unfit_replicators(&mut self) {
+        for number in self.numbers() {
+            let pod = &self.pods[&number];
+            let is_new = pod
+                .member
+                .is_some_and(|member| self.invariants.acknowledged_by(member) == OperationIndex(0));
+            let begins_later = pod.replicator.is_some() && pod.history_after > OperationIndex(0);
+            if is_new && begins_later && self.history_state(number) == Some(HistoryState::Lacking) {
+                self.empty_for_new_member(number);
+            }
+        }
+    }
+
+    /// A new member has acknowledged nothing yet, so it loses nothing with its replicator.
+    fn empty_for_new_member(&mut self, number: NodeNumber) {
+        self.pod(number).kept_through = OperationIndex(0);
+        self.empty_replicator(number);
     }
 
     fn command(&mut self, number: NodeNumber, input: Input) {
