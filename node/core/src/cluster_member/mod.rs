@@ -435,6 +435,6 @@ fn view(raft: &Replica) -> View<'_> {
         planted,
         executes_in: raft.executes_in(),
         mark: raft.execution_mark(),
-        history: HistoryView::default(),
+        history: &HistoryView::NONE,
     }
 }

@@ -241,7 +241,7 @@ impl ClusterMember {
     pub(super) fn poll_feed(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
         let awaited = self.transfers.awaited.as_ref();
         let view = View {
-            history: HistoryView {
+            history: &HistoryView {
                 retain_all: self.raft.config().retain_all,
                 moved_after: store.history.stored().map(|start| start.position),
                 is_changing: store.history.is_changing(),

@@ -14,7 +14,7 @@ use super::{Feed, State, Step, View};
 use crate::api::{HistoryOffer, HistoryState, OperationPosition, Position, StartAction, ToReplicator};
 
 /// The facts about the member's history that the feed needs.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct HistoryView<'a> {
     /// The node keeps all operations.
     pub(crate) retain_all: bool,
@@ -26,6 +26,17 @@ pub(crate) struct HistoryView<'a> {
     pub(crate) awaited: Option<OperationIndex>,
     /// The facts that came with that snapshot.
     pub(crate) offer: Option<&'a HistoryOffer>,
+}
+
+impl HistoryView<'static> {
+    /// The facts about a member that drops old operations.
+    pub(crate) const NONE: Self = Self {
+        retain_all: false,
+        moved_after: None,
+        is_changing: false,
+        awaited: None,
+        offer: None,
+    };
 }
 
 impl View<'_> {
@@ -103,7 +114,7 @@ impl Feed {
             moved_after,
             offer,
             ..
-        } = view.history;
+        } = *view.history;
         let level = view.log.state().committed_feature_level();
         if level >= FeatureLevel::CHUNKS || moved_after.is_some() || offer.is_some() {
             self.has_permitted_sealing = true;

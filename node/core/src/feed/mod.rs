@@ -141,7 +141,7 @@ pub(super) struct View<'a> {
     pub(super) executes_in: Option<Term>,
     /// The committed execution mark.
     pub(super) mark: OperationIndex,
-    pub(super) history: HistoryView<'a>,
+    pub(super) history: &'a HistoryView<'a>,
 }
 
 impl View<'_> {

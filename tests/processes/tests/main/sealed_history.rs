@@ -54,8 +54,9 @@ pub(crate) async fn fill(cluster: &Cluster, mebibytes: u64) {
 async fn history(cluster: &Cluster, node: u32) -> Vec<LoggedOperation> {
     let mut log = events::log(cluster.replicator_address(node)).await;
     // Only the last operation of each message has a token.
-    log.iter_mut()
-        .for_each(|operation| operation.resume_token.clear());
+    for operation in &mut log {
+        operation.resume_token.clear();
+    }
     log
 }
 

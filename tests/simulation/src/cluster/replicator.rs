@@ -177,7 +177,7 @@ impl Cluster {
                 self.copies_missing(number, last);
             }
             Effect::Notice(Notice::Log(LogNotice::Damaged { damaged, .. })) => {
-                self.chunk_damaged(number, &damaged)
+                self.chunk_damaged(number, &damaged);
             }
             Effect::Notice(notice) => {
                 if let Notice::Execution(ExecutionNotice::ExecutesForAll { .. }) = notice {

@@ -47,11 +47,11 @@ impl Copier {
 
     /// Returns the new requests, which go to the nodes 2 and 3.
     fn poll(&mut self) -> Vec<CopyRequest> {
-        let history = HistoryView {
+        let history = &HistoryView {
             retain_all: true,
             moved_after: Some(OperationPosition::default()),
             awaited: Some(self.target),
-            ..HistoryView::default()
+            ..HistoryView::NONE
         };
         let view = View {
             history,

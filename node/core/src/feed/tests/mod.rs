@@ -45,7 +45,7 @@ fn view(log: &Log, committed: OperationIndex) -> View<'_> {
         log.log_index_of(committed).unwrap().0
     };
     View {
-        history: super::HistoryView::default(),
+        history: &super::HistoryView::NONE,
         log,
         commit: LogIndex(commit),
         persisted: log.last().index,

@@ -8,6 +8,7 @@ use crate::api::OperationPosition;
 use crate::log_size::LogSize;
 
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct Situation<'a> {
     pub(crate) log: &'a Log,
     pub(crate) log_size: &'a LogSize,

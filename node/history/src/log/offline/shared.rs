@@ -153,8 +153,8 @@ fn continued(old: &DurableState, mut new: DurableState, executions: Executions) 
     }
     if executions == Executions::Kept {
         let shared = |position: OperationPosition| std::cmp::min_by_key(position, last, |at| at.index);
-        new.executed = shared(old.executed);
         new.mark = old.mark.map(shared);
+        new.executed = shared(old.executed);
     }
     new
 }

@@ -26,7 +26,7 @@ pub(super) fn log(notice: &Notice) {
         Notice::Refused(ref error) => warn!(%error, "{notice}"),
         Notice::Log(LogNotice::Damaged { .. }) => error!("{notice}"),
         Notice::Log(LogNotice::DiskFull { full: true, .. } | LogNotice::PromiseHolds { .. }) => {
-            warn!("{notice}")
+            warn!("{notice}");
         }
         Notice::Log(LogNotice::DiskFull { full: false, .. }) => info!("{notice}"),
     }
