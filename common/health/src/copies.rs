@@ -95,6 +95,14 @@ impl<'a> Copies<'a> {
         self.statuses().any(is_harmed) && self.holders().next().is_none()
     }
 
+    /// Whether several members have damaged chunks, so that each may have the operations that another lacks.
+    pub(crate) fn may_complete_each_other(&self) -> bool {
+        self.statuses()
+            .filter(|status| history::is_damaged(status))
+            .count()
+            > 1
+    }
+
     /// Whether the members with these IDs may be removed. A whole copy has to remain, unless they have nothing that the others need.
     pub fn can_spare(&self, leaving: &[u64]) -> bool {
         let mut removed = self

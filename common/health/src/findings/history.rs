@@ -26,10 +26,12 @@ fn lost(copies: &Copies<'_>) -> Option<Finding> {
     }
     let unknown = copies.unknown();
     let (cause, first_step) = if unknown.is_empty() {
-        (
-            "No member has the whole history",
-            "put back a replicator's directory that has the history".to_owned(),
-        )
+        let step = if copies.may_complete_each_other() {
+            "add a member, which copies each operation from a member that has it intact"
+        } else {
+            "put back a replicator's directory that has the history"
+        };
+        ("No member has the whole history", step.to_owned())
     } else {
         (
             "No member is known to have the whole history",

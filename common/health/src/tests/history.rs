@@ -139,3 +139,10 @@ fn no_replacement_is_advised_without_a_whole_copy() {
     }
     assert!(found.iter().all(|finding| !finding.next.contains("replace")));
 }
+
+#[test]
+fn a_new_member_is_advised_if_several_have_damaged_chunks() {
+    let nodes = cluster(&[Damaged, Damaged, Damaged]);
+    let found = findings(&Situation::new(&nodes), ADVICE);
+    assert!(found[0].next.contains("add a member"), "{found:?}");
+}

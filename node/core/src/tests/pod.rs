@@ -110,8 +110,6 @@ impl TestReplicator {
     /// Takes a message of the node and returns the responses.
     fn handle(&mut self, message: ToReplicator) -> Vec<FromReplicator> {
         match message {
-            // This replicator makes no promise, so the node keeps its whole log.
-            ToReplicator::SealHistory { .. } => Vec::new(),
             ToReplicator::Copied(_) => panic!("a replicator without a promise gets no copy"),
             ToReplicator::Start {
                 action,
@@ -147,7 +145,9 @@ impl TestReplicator {
                 self.consumers.push(control);
                 Vec::new()
             }
-            ToReplicator::ReadAnswer { .. }
+            // This replicator makes no promise, so the node keeps its whole log.
+            ToReplicator::SealHistory { .. }
+            | ToReplicator::ReadAnswer { .. }
             | ToReplicator::Query { .. }
             | ToReplicator::ResultsWanted { .. }
             | ToReplicator::OutputsWanted { .. }

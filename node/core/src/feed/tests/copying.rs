@@ -129,10 +129,10 @@ fn short_and_overtaken_answers_reach_the_replicator_in_order() {
     copier.answer(&first, 1..=10);
     let [rest] = copier.poll().try_into().unwrap();
     assert_eq!((rest.first.0, rest.last.0), (11, 64));
-    assert_eq!(copier.fed, Vec::from_iter(1..=10));
+    assert_eq!(copier.fed, (1..=10).collect::<Vec<_>>());
     copier.answer(&rest, 11..=64);
     copier.confirm(64);
-    assert_eq!(copier.fed, Vec::from_iter(1..=100));
+    assert_eq!(copier.fed, (1..=100).collect::<Vec<_>>());
     assert!(!copier.has_ended);
     copier.confirm(100);
     assert!(copier.has_ended);

@@ -212,7 +212,7 @@ fn an_executor_waits_at_a_damaged_chunk() {
     assert!(rig.runs.is_empty());
     put(&mut rig, chunk(1, 10), &intact);
     rig.settle();
-    assert_eq!(rig.printed, Vec::from_iter(1..=10));
+    assert_eq!(rig.printed, (1..=10).collect::<Vec<_>>());
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn a_copy_may_begin_after_the_first_operation() {
     rig.settle();
     rig.restart_after_power_failure();
     assert_eq!(kept(&rig).sealed_through.0, 30);
-    assert_eq!(rig.printed, Vec::from_iter(11..=30));
+    assert_eq!(rig.printed, (11..=30).collect::<Vec<_>>());
     assert_readable(&mut rig, &log[10..]);
 }
 
