@@ -30,8 +30,10 @@ impl Context<'_> {
         }
         let copying = self.pods_with(history::is_copying);
         if !copying.is_empty() {
-            let message =
-                format!("the history is being copied to {copying}: kubectl raft status shows the progress");
+            let cluster = self.desired.cluster.name_any();
+            let message = format!(
+                "the history is being copied to {copying}: see kubectl raft status {cluster} for the progress"
+            );
             return state(true, "Copying", &message);
         }
         if self.observed.statuses().any(history::is_in_doubt) {
