@@ -38,6 +38,7 @@ parts=(
   'kubernetes_storage:majority,backups,archives        7 docs/operating/(backup|recovery)\.md|cli/raftctl/src/commands/(archive|snapshot)/'
   'kubernetes_storage:copies,rewinds                   6 docs/operating/copies\.md'
   'kubernetes_storage:chunks                           8 deploy/recover|node/(chunk|history/src/log)/|cli/archive/src/restore/'
+  'kubernetes_storage:erasure                          6 (node|cli)/.*/eras(e|ure)|deploy/samples/erasure\.yaml'
   'kubernetes_storage:storage,deletion                 9 node/storage/src/'
   'kubernetes_security:security,rotation               8 common/(access|tls)/src/'
   'kubernetes_security:upgrades                        8 tests/released/'

@@ -90,7 +90,8 @@ spec:
                 properties:
                   anonymous:
                     description: 'Permissions of clients that do not authenticate.
-                      By default they have all, and with tls.clients: Require none.'
+                      By default they have all but erase, and with tls.clients: Require
+                      none.'
                     items:
                       enum:
                       - submit
@@ -98,8 +99,9 @@ spec:
                       - consume
                       - backup
                       - admin
+                      - erase
                       type: string
-                    maxItems: 5
+                    maxItems: 6
                     type: array
                     x-kubernetes-list-type: atomic
                   prefixRules:
@@ -190,8 +192,8 @@ spec:
                           type: array
                           x-kubernetes-list-type: atomic
                         may:
-                          description: 'Its permissions: submit, read, consume, backup
-                            or admin, which contains the others.'
+                          description: 'Its permissions: submit, read, consume, backup,
+                            erase, or admin, which contains all but erase.'
                           items:
                             enum:
                             - submit
@@ -199,8 +201,9 @@ spec:
                             - consume
                             - backup
                             - admin
+                            - erase
                             type: string
-                          maxItems: 5
+                          maxItems: 6
                           type: array
                           x-kubernetes-list-type: atomic
                         prefixes:
@@ -1369,6 +1372,11 @@ spec:
                         x-kubernetes-list-type: atomic
                     type: object
                 type: object
+              allowErasure:
+                description: |-
+                  Whether clients can erase operations while the cluster runs. This needs replicator.retention.all and the executor none. With access,
+                  a client also needs the permission erase. A change restarts the pods.
+                type: boolean
               archive:
                 description: The continuous archive of operations in an object store,
                   from which clusters can be restored.
@@ -1381,6 +1389,16 @@ spec:
                     x-kubernetes-validations:
                     - message: archive.endpoint must begin with https:// or http://
                       rule: self.matches('^(https?://[^@?# ]+)?$')
+                  eraseAfter:
+                    description: |-
+                      How long the archive keeps the data of erased operations, so that a restore can undo a mistaken erasure; m is minutes. The default
+                      is 7d.
+                    maxLength: 6
+                    type: string
+                    x-kubernetes-validations:
+                    - message: archive.eraseAfter must be a whole number of s, m,
+                        h or d, such as 7d
+                      rule: self.matches('^(0|[1-9][0-9]{0,4})(s|m|h|d)$')
                   flushInterval:
                     default: 60s
                     description: The longest time until a committed operation is in
@@ -1490,6 +1508,17 @@ spec:
                             subjects or indexes, or remove it'
                           rule: (has(self.subjects) && self.subjects.size() > 0) ||
                             (has(self.indexes) && self.indexes.size() > 0)
+                      ignoreErasures:
+                        description: |-
+                          The indexes of `$erase` operations that the restore undoes. This works until archive.eraseAfter of the archived cluster has passed.
+                          Nodes before version 0.4.0 refuse it.
+                        items:
+                          format: int64
+                          minimum: 1
+                          type: integer
+                        maxItems: 1000
+                        type: array
+                        x-kubernetes-list-type: atomic
                       secretName:
                         description: The Secret with the environment variables for
                           the store.
@@ -1533,6 +1562,10 @@ spec:
                     - message: 'bootstrap.archive.erase needs the url of the archive
                         that is restored: add it'
                       rule: '!has(self.erase) || (has(self.url) && self.url != '''')'
+                    - message: 'bootstrap.archive.ignoreErasures needs the url of
+                        the archive that is restored: add it'
+                      rule: '!has(self.ignoreErasures) || self.ignoreErasures.size()
+                        == 0 || (has(self.url) && self.url != '''')'
                 type: object
               console:
                 default:
@@ -4612,6 +4645,13 @@ spec:
             Require'
           rule: '!has(self.spec.access) || !has(self.spec.access.prefixRules) || self.spec.access.prefixRules.size()
             == 0 || has(self.spec.access.anonymous) || has(self.spec.tls)'
+        - message: 'allowErasure needs a cluster that keeps every operation and executes
+            none: set replicator.retention.all to true, and replicator.executor to
+            none: {}'
+          rule: '!has(self.spec.allowErasure) || !self.spec.allowErasure || (has(self.spec.replicator)
+            && has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all)
+            && self.spec.replicator.retention.all && has(self.spec.replicator.executor)
+            && has(self.spec.replicator.executor.none))'
         - message: 'bootstrap cannot change once the cluster is formed, as it is for
             the first start: undo the change. A new restore would lose every operation
             that the archive lacks: only if you can give these up, delete the RaftCluster
@@ -4619,9 +4659,14 @@ spec:
           rule: '!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId)
             || (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap
             || (has(self.spec.bootstrap.archive) && has(oldSelf.spec.bootstrap.archive)
-            && (!has(oldSelf.spec.bootstrap.archive.erase) || (has(oldSelf.status.conditions)
-            && oldSelf.status.conditions.exists(c, c.reason == ''NotErased''))) &&
-            (has(self.spec.bootstrap.archive.url) ? has(oldSelf.spec.bootstrap.archive.url)
+            && (!has(oldSelf.spec.bootstrap.archive.erase) || (has(self.spec.bootstrap.archive.erase)
+            && self.spec.bootstrap.archive.erase == oldSelf.spec.bootstrap.archive.erase)
+            || (has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
+            c.reason == ''NotErased''))) && (!has(oldSelf.spec.bootstrap.archive.ignoreErasures)
+            || (has(self.spec.bootstrap.archive.ignoreErasures) && self.spec.bootstrap.archive.ignoreErasures
+            == oldSelf.spec.bootstrap.archive.ignoreErasures) || (has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.reason == ''ErasuresNotIgnored'')))
+            && (has(self.spec.bootstrap.archive.url) ? has(oldSelf.spec.bootstrap.archive.url)
             && self.spec.bootstrap.archive.url == oldSelf.spec.bootstrap.archive.url
             : !has(oldSelf.spec.bootstrap.archive.url)) && (has(self.spec.bootstrap.archive.endpoint)
             ? has(oldSelf.spec.bootstrap.archive.endpoint) && self.spec.bootstrap.archive.endpoint

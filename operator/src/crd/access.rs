@@ -15,7 +15,7 @@ pub const PREFIX_RULES_ARE_OPEN: &str = "access.prefixRules limit nobody while c
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessSpec {
-    /// Permissions of clients that do not authenticate. By default they have all, and with tls.clients: Require none.
+    /// Permissions of clients that do not authenticate. By default they have all but erase, and with tls.clients: Require none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "permissions")]
     pub anonymous: Option<Vec<Permission>>,
@@ -57,7 +57,7 @@ pub struct PrefixRule {
 pub struct AccessRule {
     /// The client.
     pub who: Who,
-    /// Its permissions: submit, read, consume, backup or admin, which contains the others.
+    /// Its permissions: submit, read, consume, backup, erase, or admin, which contains all but erase.
     #[schemars(schema_with = "permissions")]
     pub may: Vec<Permission>,
     /// Not supported yet.
@@ -113,8 +113,10 @@ pub enum Permission {
     Consume,
     /// Take and download snapshots.
     Backup,
-    /// Everything.
+    /// Everything but erasure.
     Admin,
+    /// Erase operations.
+    Erase,
 }
 
 fn limitable_permissions(_: &mut SchemaGenerator) -> Schema {
@@ -129,7 +131,7 @@ fn limitable_permissions(_: &mut SchemaGenerator) -> Schema {
 fn permissions(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",
-        "maxItems": 5,
-        "items": {"type": "string", "enum": ["submit", "read", "consume", "backup", "admin"]},
+        "maxItems": 6,
+        "items": {"type": "string", "enum": ["submit", "read", "consume", "backup", "admin", "erase"]},
     })
 }

@@ -69,6 +69,15 @@ pub struct ArchiveSpec {
         "archive.keep must be a whole number of m, h or d, such as 30d"
     ))]
     pub keep: String,
+    /// How long the archive keeps the data of erased operations, so that a restore can undo a mistaken erasure; m is minutes. The default
+    /// is 7d.
+    // The schema has no default, which would restart every archiver.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schemars(length(max = 6))]
+    #[x_kube(validation = Rule::new("self.matches('^(0|[1-9][0-9]{0,4})(s|m|h|d)$')").message(
+        "archive.eraseAfter must be a whole number of s, m, h or d, such as 7d"
+    ))]
+    pub erase_after: String,
 }
 
 impl ArchiveSpec {
@@ -109,6 +118,9 @@ impl BootstrapSpec {
 ))]
 #[x_kube(validation = Rule::new("!has(self.erase) || (has(self.url) && self.url != '')").message(
     "bootstrap.archive.erase needs the url of the archive that is restored: add it"
+))]
+#[x_kube(validation = Rule::new("!has(self.ignoreErasures) || self.ignoreErasures.size() == 0 || (has(self.url) && self.url != '')").message(
+    "bootstrap.archive.ignoreErasures needs the url of the archive that is restored: add it"
 ))]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapArchiveSpec {
@@ -151,6 +163,11 @@ pub struct BootstrapArchiveSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "EraseSpec")]
     pub erase: Option<EraseSpec>,
+    /// The indexes of `$erase` operations that the restore undoes. This works until archive.eraseAfter of the archived cluster has passed.
+    /// Nodes before version 0.4.0 refuse it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 1000), inner(range(min = 1)))]
+    pub ignore_erasures: Vec<i64>,
 }
 
 /// The operations to erase.

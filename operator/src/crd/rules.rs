@@ -72,6 +72,9 @@ fn valid_specs_are_accepted() {
         "podLabels: {team: blue, example.com/raftlog.io: a}\npodAnnotations: {raftlog.iota/a: b}",
         "service: {annotations: {lb: internal}}",
         "runAsUser: Assigned",
+        "allowErasure: false",
+        "allowErasure: true\nreplicator: {retention: {all: true}, executor: {none: {}}}",
+        "archive: {url: 's3://backups', eraseAfter: 0s}\nbootstrap: {archive: {url: 's3://backups', ignoreErasures: [7]}}",
         &format!("podAnnotations: {{a: {long}, b: {long}}}"),
         &format!("replicator: {{executor: {{exec: {{command: [/bin/sh, -c, {long}]}}}}}}"),
         "runAsUser: 1000680000\nenv: [{name: HTTPS_PROXY, value: 'http://proxy:3128'}, {name: REPLICATOR_DEAD_LETTERS_MAX, value: '5'}]",
@@ -385,6 +388,27 @@ fn invalid_specs_are_refused_with_advice() {
 }
 
 #[test]
+fn invalid_settings_of_erasure_are_refused_with_advice() {
+    let rules = Rules::new();
+    for (spec, part) in [
+        ("allowErasure: true", "allowErasure needs"),
+        (
+            "allowErasure: true\nreplicator: {retention: {all: true}}",
+            "replicator.executor to none",
+        ),
+        (
+            "allowErasure: true\nreplicator: {retention: {all: false}, executor: {none: {}}}",
+            "retention.all to true",
+        ),
+        ("archive: {url: 's3://backups', eraseAfter: 1w}", "such as 7d"),
+        ("bootstrap: {archive: {ignoreErasures: [7]}}", "needs the url"),
+    ] {
+        let refusal = rules.refusal(spec);
+        assert!(refusal.contains(part), "{spec}: {refusal}");
+    }
+}
+
+#[test]
 fn names_are_valid_for_services_and_do_not_collide() {
     for (name, part) in [
         ("demo", ""),
@@ -462,6 +486,7 @@ fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
     let wrong = target(99);
     let right = target(3);
     let erasing = |index: u32| right.replace("url:", &format!("erase: {{indexes: [{index}]}}, url:"));
+    let ignoring = |index: u32| erasing(1).replace("url:", &format!("ignoreErasures: [{index}], url:"));
     for (before, after, formed_with, part) in [
         (&*wrong, &*right, None, ""),
         (&wrong, "{}", None, ""),
@@ -476,6 +501,10 @@ fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
         (&erasing(1), &erasing(2), Some("Restored"), "cannot change"),
         (&erasing(1), &right, Some("Restored"), "cannot change"),
         (&erasing(2), &erasing(1), Some("NotErased"), ""),
+        (&erasing(1), &ignoring(2), Some("Restored"), ""),
+        (&ignoring(2), &ignoring(3), Some("Restored"), "cannot change"),
+        (&ignoring(2), &erasing(1), Some("Restored"), "cannot change"),
+        (&ignoring(2), &erasing(1), Some("ErasuresNotIgnored"), ""),
     ] {
         let mut old = cluster(before);
         old.status = formed_with.map(|reason| {

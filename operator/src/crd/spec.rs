@@ -59,6 +59,10 @@ use super::tls::TlsSpec;
         "bootstrap cannot be added, as it is for the first start: create a new RaftCluster"
     ),
     validation = Rule::new(PREFIX_RULES_RESTRICT).message(PREFIX_RULES_ARE_OPEN),
+    validation = Rule::new(ERASURE_IS_POSSIBLE).message(
+        "allowErasure needs a cluster that keeps every operation and executes none: set replicator.retention.all to true, and \
+         replicator.executor to none: {}"
+    ),
     validation = Rule::new(bootstrap_stays()).message(
         "bootstrap cannot change once the cluster is formed, as it is for the first start: undo the change. A new restore would lose every \
          operation that the archive lacks: only if you can give these up, delete the RaftCluster and its PVCs and create it again"
@@ -234,6 +238,12 @@ pub struct RaftClusterSpec {
     #[schemars(with = "AccessSpec")]
     pub access: Option<AccessSpec>,
 
+    /// Whether clients can erase operations while the cluster runs. This needs replicator.retention.all and the executor none. With access,
+    /// a client also needs the permission erase. A change restarts the pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub allow_erasure: Option<bool>,
+
     /// Format and level of the logs of nodes and replicators.
     #[serde(default)]
     pub log: LogSpec,
@@ -243,15 +253,27 @@ pub struct RaftClusterSpec {
     pub paused: bool,
 }
 
+impl RaftClusterSpec {
+    /// Whether clients can erase operations.
+    pub fn allows_erasure(&self) -> bool {
+        self.allow_erasure == Some(true)
+    }
+}
+
+/// Nodes would refuse every erasure in any other cluster.
+const ERASURE_IS_POSSIBLE: &str = "!has(self.spec.allowErasure) || !self.spec.allowErasure || (has(self.spec.replicator) && \
+     has(self.spec.replicator.retention) && has(self.spec.replicator.retention.all) && self.spec.replicator.retention.all && \
+     has(self.spec.replicator.executor) && has(self.spec.replicator.executor.none))";
+
 /// A size that volumes could not reach can be reverted.
 const SIZE_SUFFICES: &str = "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || \
                              quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || \
                              (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && \
                              quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)";
 
-/// A wrong target can be corrected until the cluster is formed. Later, a restore that was skipped can be given up. And `erase` can come back
-/// after an older CRD has pruned it, and be corrected if it is not the one that was applied: condition Restored compares it with
-/// the report of the restore.
+/// A wrong target can be corrected until the cluster is formed. Later, a restore that was skipped can be given up. And `erase` and
+/// `ignoreErasures` can come back after an older CRD has pruned them, and be corrected if they are not those that were applied: condition
+/// Restored compares them with the report of the restore.
 fn bootstrap_stays() -> String {
     const NEW: &str = "self.spec.bootstrap.archive";
     const OLD: &str = "oldSelf.spec.bootstrap.archive";
@@ -275,12 +297,19 @@ fn bootstrap_stays() -> String {
     ]
     .map(stays)
     .join(" && ");
-    let not_erased = has_reason("NotErased");
+    let may_return = |field: &str, reason: &str| {
+        let is_wrong = has_reason(reason);
+        format!(
+            "(!has({OLD}.{field}) || (has({NEW}.{field}) && {NEW}.{field} == {OLD}.{field}) || ({is_wrong}))"
+        )
+    };
+    let erase = may_return("erase", "NotErased");
+    let ignored = may_return("ignoreErasures", "ErasuresNotIgnored");
     let skipped = has_reason("RestoreSkipped");
     format!(
         "!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId) || \
          (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap || \
-         (has({NEW}) && has({OLD}) && (!has({OLD}.erase) || ({not_erased})) && {others_stay}) : {skipped})"
+         (has({NEW}) && has({OLD}) && {erase} && {ignored} && {others_stay}) : {skipped})"
     )
 }
 

@@ -12,6 +12,8 @@ use crate::crd::tls::ClientTls;
 /// The feature level from which files have the permission `consume`, and rules with prefixes. Earlier versions refuse such a file, and until the cluster has this
 /// level, a pod may still run one or go back to one.
 pub const CONSUME_LEVEL: u32 = 4;
+/// The same for the permission `erase`.
+pub const ERASE_LEVEL: u32 = 5;
 
 /// The file. Without `anonymous` and `rules`, every client may do everything.
 #[derive(Debug, Serialize)]
@@ -54,7 +56,16 @@ pub fn file(cluster: &RaftCluster, peers: Option<Mode>, level: u32) -> String {
 
 /// Whether the file lacks permissions of the spec at this feature level.
 pub fn is_incomplete(cluster: &RaftCluster, level: u32) -> bool {
-    file(cluster, None, level) != file(cluster, None, CONSUME_LEVEL)
+    file(cluster, None, level) != file(cluster, None, ERASE_LEVEL)
+}
+
+/// The feature level from which every pod knows a permission.
+fn first_level(permission: Permission) -> u32 {
+    match permission {
+        Permission::Submit | Permission::Read | Permission::Backup | Permission::Admin => 0,
+        Permission::Consume => CONSUME_LEVEL,
+        Permission::Erase => ERASE_LEVEL,
+    }
 }
 
 impl Restrictions {
@@ -64,7 +75,7 @@ impl Restrictions {
             .retain(|rule| rule.prefixes.is_none() || level >= CONSUME_LEVEL);
         let lists = self.rules.iter_mut().map(|rule| &mut rule.may);
         for permissions in lists.chain([&mut self.anonymous]) {
-            permissions.retain(|permission| *permission != Permission::Consume || level >= CONSUME_LEVEL);
+            permissions.retain(|permission| level >= first_level(*permission));
         }
         self
     }
@@ -113,13 +124,20 @@ pub fn prefix_warning(cluster: &RaftCluster) -> Option<String> {
     ))
 }
 
+/// Whether the file needs no rules. Such a file also lets everybody erase, which `admin` in `spec.access` must not.
+fn is_unrestricted(cluster: &RaftCluster) -> bool {
+    let anonymous = anonymous(cluster);
+    let erase_must_be_named = cluster.spec.allows_erasure() && cluster.spec.access.is_some();
+    anonymous.contains(&Permission::Admin) && (!erase_must_be_named || anonymous.contains(&Permission::Erase))
+}
+
 fn restrictions(cluster: &RaftCluster) -> Option<Restrictions> {
     let anonymous = anonymous(cluster);
     let test_client =
         test_client_needs_token(cluster).then(|| own(cluster, &cluster.name_any(), &TEST_CLIENT));
     let archiver = cluster.spec.archive.is_some() && needs_token(cluster, &ARCHIVER);
     let archiver = archiver.then(|| own(cluster, &names::archive(&cluster.name_any()), &ARCHIVER));
-    (!anonymous.contains(&Permission::Admin)).then(|| Restrictions {
+    (!is_unrestricted(cluster)).then(|| Restrictions {
         anonymous,
         rules: rules(cluster).chain(test_client).chain(archiver).collect(),
         tokens: Tokens {
@@ -327,6 +345,40 @@ mod tests {
             (&format!("{rule}\ntls: {{clients: false}}"), true),
         ] {
             assert_eq!(console_refusal(&cluster(spec)).is_some(), is_refused, "{spec}");
+        }
+    }
+
+    #[test]
+    fn the_file_has_erase_only_once_no_earlier_version_can_run() {
+        let cluster = cluster("access: {anonymous: [], rules: [{who: {commonName: a}, may: [erase, read]}]}");
+        for (level, may) in [(4, json!(["read"])), (5, json!(["erase", "read"]))] {
+            let file: Value = serde_saphyr::from_str(&file(&cluster, None, level)).unwrap();
+            assert_eq!(file["rules"][0]["may"], may);
+            assert_eq!(is_incomplete(&cluster, level), level < 5);
+        }
+    }
+
+    #[test]
+    fn with_access_only_those_erase_who_are_given_the_permission() {
+        for (spec, anonymous) in [
+            ("allowErasure: true", Value::Null),
+            ("access: {anonymous: [admin]}", Value::Null),
+            (
+                "allowErasure: true\naccess: {anonymous: [admin, erase]}",
+                Value::Null,
+            ),
+            (
+                "allowErasure: true\naccess: {anonymous: [admin]}",
+                json!(["admin"]),
+            ),
+            (
+                "allowErasure: true\naccess: {rules: [{who: {uri: a}, may: [erase]}]}",
+                json!(["admin"]),
+            ),
+            ("allowErasure: true\ntls: {clients: Require}", json!([])),
+        ] {
+            let file: Value = serde_saphyr::from_str(&file(&cluster(spec), None, 5)).unwrap();
+            assert_eq!(file["anonymous"], anonymous, "{spec}");
         }
     }
 }

@@ -4,6 +4,7 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::client_pod::Client;
+use super::container::variable;
 use super::meta::{ACCOUNT, Component, digest, metadata, selector};
 use super::names::{self, ARCHIVE_PORT};
 use super::requests::Defaults;
@@ -71,6 +72,9 @@ fn deployment(cluster: &RaftCluster, archive: &ArchiveSpec, images: &Images, nam
             "failureThreshold": failures,
         })
     };
+    // Images before 0.4.0 ignore the variable. They would refuse a flag.
+    let erase_after = (!archive.erase_after.is_empty())
+        .then(|| variable("RAFTCTL_ARCHIVE_ERASE_AFTER", &archive.erase_after));
     let client = Client {
         component: Component::Archive,
         account: name.clone(),
@@ -81,6 +85,7 @@ fn deployment(cluster: &RaftCluster, archive: &ArchiveSpec, images: &Images, nam
         container: json!({
             "name": "archive",
             "args": arguments,
+            "env": erase_after.as_slice(),
             "envFrom": credentials(&archive.secret_name),
             "ports": [{"name": "archive-http", "containerPort": ARCHIVE_PORT, "protocol": "TCP"}],
             "livenessProbe": probe("/livez", 6),
@@ -199,5 +204,14 @@ mod tests {
             let container = &deployment.body.unwrap()["spec"]["template"]["spec"]["containers"][0];
             assert_eq!(container["resources"]["limits"], expected, "{resources}");
         }
+    }
+
+    #[test]
+    fn the_archiver_gets_erase_after_as_a_variable() {
+        let cluster = cluster("archive: {url: 's3://backups', eraseAfter: 2d}");
+        let [_, _, deployment] = all(&cluster, &images()).map(|resource| resource.body.unwrap());
+        let container = &deployment["spec"]["template"]["spec"]["containers"][0];
+        let variables = container["env"].as_array().unwrap();
+        assert!(variables.contains(&variable("RAFTCTL_ARCHIVE_ERASE_AFTER", "2d")));
     }
 }

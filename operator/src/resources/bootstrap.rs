@@ -50,6 +50,12 @@ pub fn erasure(cluster: &RaftCluster) -> Option<String> {
     Some(digest(&json!(origin(cluster)?.erase.as_ref()?)))
 }
 
+/// A digest of the erasures that the restore has to undo, if any.
+pub fn ignored_erasures(cluster: &RaftCluster) -> Option<String> {
+    let indexes = &origin(cluster)?.ignore_erasures;
+    (!indexes.is_empty()).then(|| digest(&json!(indexes)))
+}
+
 /// The ServiceAccount of the cluster's pods.
 pub(super) fn account(cluster: &RaftCluster, stage: Stage) -> String {
     match origin(cluster) {
@@ -114,7 +120,8 @@ fn environment(cluster: &RaftCluster, origin: &BootstrapArchiveSpec, stage: Stag
     }
     // With this value, a later pod tells the data of this restore from older data, and from the data of a restore that erased something
     // else.
-    let owner: String = cluster.uid().into_iter().chain(erasure(cluster)).collect();
+    let parts = [cluster.uid(), ignored_erasures(cluster), erasure(cluster)];
+    let owner: String = parts.into_iter().flatten().collect();
     environment.set("RAFTCTL_RESTORE_FOR", &owner);
     environment.variables = extras::with_variables(
         environment.variables,
@@ -167,6 +174,8 @@ pub(super) fn container(
         arguments.extend(subjects.map(|subject| format!("--erase-subject={subject}")));
         arguments.extend(erase.indexes.iter().map(|index| format!("--erase-index={index}")));
     }
+    let ignored = archive.ignore_erasures.iter();
+    arguments.extend(ignored.map(|index| format!("--ignore-erasure={index}")));
     arguments.extend(["--yes", "--first-start"].map(str::to_owned));
     let environment = environment(cluster, archive, stage);
     let mut mounts = mounts.to_vec();
@@ -227,6 +236,14 @@ mod tests {
             "{flags}"
         );
         assert_ne!(erasing["env"][1], container["env"][1]);
+
+        let undoing = restored("bootstrap: {archive: {url: 's3://backups', ignoreErasures: [7, 9]}}");
+        let flags = arguments(&undoing);
+        assert!(
+            flags.contains(" --ignore-erasure=7 --ignore-erasure=9 "),
+            "{flags}"
+        );
+        assert_ne!(undoing["env"][1], container["env"][1]);
     }
 
     #[test]

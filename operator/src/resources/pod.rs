@@ -219,6 +219,10 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Pinned
         environment.extend(http_api::variables(cluster));
     }
     environment.extend(end_of_retain_all(cluster, kept, NODE_RETAIN_ALL));
+    if spec.allows_erasure() {
+        // Images before 0.4.0 ignore the variable, and cannot erase. They would refuse a flag.
+        environment.push(variable("RAFT_ALLOW_ERASURE", "true"));
+    }
     let mut volume_mounts = mounts(cluster, "node");
     if kept.certificates {
         environment.extend(tls::node_variables(cluster));
@@ -528,5 +532,14 @@ mod tests {
         let labels = &template["metadata"]["labels"];
         assert_eq!(labels["app.kubernetes.io/instance"], "demo");
         assert_eq!(labels["team"], "blue");
+    }
+
+    #[test]
+    fn pods_change_only_if_erasure_is_allowed() {
+        let of = |spec: &str| template(&cluster(spec), &images());
+        assert_eq!(of("allowErasure: false"), of("replicas: 3"));
+        let allowing = of("allowErasure: true");
+        let variables = allowing["spec"]["containers"][0]["env"].as_array().unwrap();
+        assert!(variables.contains(&variable("RAFT_ALLOW_ERASURE", "true")));
     }
 }

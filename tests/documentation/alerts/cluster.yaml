@@ -603,3 +603,37 @@ tests:
       - expr: count by (alertname, port) (ALERTS{alertstate="firing"})
         eval_time: 14m
         exp_samples: [{labels: '{alertname="RaftConnectionsRefused", port="clients"}', value: 1}]
+
+  - name: erasures do not finish
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_last_erasure_index{raftcluster="done"}', values: '0x10 7x109'}
+      - {series: 'raftlog_node_erased_through_index{raftcluster="done", pod="b"}', values: '0x20 7x99'}
+      - {series: 'raftlog_node_last_erasure_index{raftcluster="blocked"}', values: '0x10 7x109'}
+      - {series: 'raftlog_node_erased_through_index{raftcluster="blocked", pod="b"}', values: '0x120'}
+      - {series: 'raftlog_node_last_erasure_index{raftcluster="down"}', values: '0x10 7x109'}
+      - {series: 'raftlog_node_erased_through_index{raftcluster="down", pod="b"}', values: '0x5'}
+      - {series: 'raftlog_node_unreachable_members{raftcluster="down"}', values: '0x26 1x93'}
+      - {series: 'raftlog_node_last_erasure_index{raftcluster="host-down"}', values: '0x10 7x109'}
+      - {series: 'raftlog_node_erased_through_index{raftcluster="host-down", instance="b"}', values: '0x5'}
+      - {series: 'raftlog_node_unreachable_members{raftcluster="host-down"}', values: '0x26 1x93'}
+      - {series: 'raftlog_node_last_erasure_index{raftcluster="down-later"}', values: '0x10 7x109'}
+      - {series: 'raftlog_node_erased_through_index{raftcluster="down-later", pod="b"}', values: '0x20 7x5'}
+      - {series: 'raftlog_node_unreachable_members{raftcluster="down-later"}', values: '0x26 1x93'}
+      - {series: 'raftlog_node_last_erasure_index{raftcluster="silent-later"}', values: '0x10 7x109'}
+      - {series: 'raftlog_node_erased_through_index{raftcluster="silent-later", pod="b"}', values: '0x20 7x5 0x93'}
+      - {series: 'raftlog_node_last_erasure_index{raftcluster="removed"}', values: '0x10 7x109'}
+      - {series: 'raftlog_node_erased_through_index{raftcluster="removed", pod="b"}', values: '0x5'}
+      - {series: 'raftlog_node_last_erasure_index{raftcluster="steady"}', values: '10+1x120'}
+      - {series: 'raftlog_node_erased_through_index{raftcluster="steady", pod="b"}', values: '0+1x120'}
+      - {series: 'raftlog_archive_erasure_failing{raftcluster="refused"}', values: '0x40 1x10 0 1x70'}
+      - {series: 'raftlog_archive_erasure_failing{raftcluster="recovered"}', values: '0x40 1x10 0x70'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing", alertname=~".*Erasure.*"}', eval_time: 65m, exp_samples: []}
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing", alertname=~".*Erasure.*"})
+        eval_time: 80m
+        exp_samples:
+          - {labels: '{alertname="RaftErasureUnfinished", raftcluster="blocked"}', value: 1}
+          - {labels: '{alertname="RaftErasureUnfinished", raftcluster="down"}', value: 1}
+          - {labels: '{alertname="RaftErasureUnfinished", raftcluster="host-down"}', value: 1}
+          - {labels: '{alertname="RaftArchiveErasureFailing", raftcluster="refused"}', value: 1}

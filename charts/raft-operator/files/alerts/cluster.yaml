@@ -528,6 +528,45 @@ groups:
             operations before they were archived, so no restore can end at them. Let the replicators keep operations for longer.
           runbook_url: docs/runbooks.md#raftarchivegap
 
+      # Members are compared with the erasures of 20 minutes ago, so that a steady flow of them does not fire. A node reports 0 while its
+      # replicator is silent, and nothing while it is down: then its earlier reports count. A pod that restarts gets another instance.
+      - alert: RaftErasureUnfinished
+        expr: |
+          min by (namespace, raftcluster) (
+            raftlog_node_erased_through_index > 0
+            or (max_over_time(raftlog_node_erased_through_index[7d]) and raftlog_node_erased_through_index)
+            or (
+              (
+                max by (namespace, raftcluster, pod) (max_over_time(raftlog_node_erased_through_index{pod!=""}[7d]))
+                or max_over_time(raftlog_node_erased_through_index{pod=""}[7d])
+              )
+              and on (namespace, raftcluster) max_over_time(raftlog_node_unreachable_members[5m]) > 0
+            )
+          )
+          < max by (namespace, raftcluster) (raftlog_node_last_erasure_index offset 20m)
+        for: 40m
+        labels:
+          severity: warning
+        annotations:
+          summary: An erasure in cluster {{ $labels.raftcluster }} does not finish
+          description: >-
+            A member of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} may still have data
+            that was erased more than an hour ago. Run raftctl erase status, which names the member and the cause.
+          runbook_url: docs/runbooks.md#rafterasureunfinished
+
+      # An archiver that begins again reports no failure for a moment.
+      - alert: RaftArchiveErasureFailing
+        expr: max by (namespace, raftcluster) (max_over_time(raftlog_archive_erasure_failing[5m])) == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of cluster {{ $labels.raftcluster }} keeps erased data
+          description: >-
+            The archiver of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} cannot apply an
+            erasure that is due. Its log reports the error.
+          runbook_url: docs/runbooks.md#raftarchiveerasurefailing
+
       - alert: RaftCertificateExpiring
         expr: |
           min by (namespace, raftcluster) (

@@ -30,6 +30,7 @@ Commands, with the arguments of raftctl:
   consumer Create, show and manage consumers, as in `kubectl raft consumer NAME list`
   feature-level  Show the feature level, or raise it as in `kubectl raft feature-level NAME raise`
   history  Give up history that no member has, as in `kubectl raft history NAME accept-loss`
+  erase    Erase the data of operations, or wait for that as in `kubectl raft erase NAME status --wait`
 With the arguments of kubectl logs:
   logs     Print the log lines of all pods
 
@@ -37,7 +38,7 @@ For a RaftConsumer, NAME is raftconsumer/billing, and these commands need permis
   consumer Show and manage its consumer from one of its pods, as in `kubectl raft consumer raftconsumer/billing queues`
   logs     Print the log lines of its pods";
 
-const COMMANDS: [&str; 19] = [
+const COMMANDS: [&str; 20] = [
     "status",
     "explain",
     "health",
@@ -56,6 +57,7 @@ const COMMANDS: [&str; 19] = [
     "consumer",
     "feature-level",
     "history",
+    "erase",
     "logs",
 ];
 /// Commands that need the port of nodes for each other, which only pods reach by the addresses that nodes report.
@@ -263,6 +265,7 @@ impl Arguments {
             "status" | "health" | "feature-level" => None,
             "explain" if !self.has_index() => None,
             "submit" => Some("submit"),
+            "erase" => Some("erase"),
             "consumer" => match self
                 .rest
                 .iter()
@@ -297,6 +300,8 @@ impl Arguments {
 fn subcommands(command: &OsString) -> &'static [&'static str] {
     if command == "consumer" {
         &OF_CONSUMER
+    } else if command == "erase" {
+        &["status"]
     } else if is_among(command, &IN_A_POD) {
         &SUBCOMMANDS
     } else {
@@ -463,5 +468,16 @@ mod tests {
                 "{line}"
             );
         }
+    }
+
+    #[test]
+    fn erase_runs_here_with_the_terminal_and_the_archive_credentials_of_the_user() {
+        let parsed = parse("erase demo --subject customers/7").unwrap().unwrap();
+        assert!(!parsed.runs_in_a_pod() && parsed.uses_replicators());
+        assert_eq!(parsed.permission(), Some("erase"));
+        assert_eq!(
+            parse("erase status demo --wait"),
+            parse("erase demo status --wait")
+        );
     }
 }

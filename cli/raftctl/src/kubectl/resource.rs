@@ -37,7 +37,13 @@ impl Resource {
 
     /// Whether clients without an identity have this permission.
     pub(super) fn allows_anonymous(&self, permission: &str) -> bool {
-        match self.0.pointer("/spec/access/anonymous").and_then(Value::as_array) {
+        let anonymous = self.0.pointer("/spec/access/anonymous").and_then(Value::as_array);
+        if permission == "erase" && self.0.pointer("/spec/access").is_some() {
+            // `admin` does not include it. It is of no use without `read`, because the command counts what it erases.
+            let is_named = anonymous.into_iter().flatten().any(|given| given == permission);
+            return is_named && self.allows_anonymous("read");
+        }
+        match anonymous {
             Some(given) => given.iter().any(|given| given == permission || given == "admin"),
             None => !self.has_client_tls("Require"),
         }
@@ -49,5 +55,28 @@ impl Resource {
         let degraded =
             conditions.find(|condition| condition["type"] == "Degraded" && condition["status"] == "True");
         degraded?.get("message")?.as_str()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn anonymous_clients_erase_only_without_rules_or_with_the_permission() {
+        for (spec, expected) in [
+            (json!({}), true),
+            (json!({"tls": {"clients": "Off"}}), true),
+            (json!({"tls": {"clients": "Require"}}), false),
+            (json!({"access": {"rules": []}}), false),
+            (json!({"access": {"anonymous": ["admin"]}}), false),
+            (json!({"access": {"anonymous": ["erase"]}}), false),
+            (json!({"access": {"anonymous": ["erase", "read"]}}), true),
+        ] {
+            let resource = Resource(json!({"spec": spec}));
+            assert_eq!(resource.allows_anonymous("erase"), expected, "{spec}");
+        }
     }
 }

@@ -27,18 +27,23 @@ pub const FIELDS_LOST: &str = "FieldsLost";
 pub const RETAIN_ALL: &str = "replicator.retention.all";
 const RETENTION: &str = "replicator.retention";
 const EXECUTOR_NONE: &str = "replicator.executor.none";
-/// The field that erases operations in a restore. It counts only until the restore is over, and has no effect afterwards.
 const ERASE: &str = "bootstrap.archive.erase";
+const IGNORE_ERASURES: &str = "bootstrap.archive.ignoreErasures";
+/// The fields that count only until the restore is over, and have no effect afterwards.
+const OF_RESTORE: [&str; 2] = [ERASE, IGNORE_ERASURES];
 /// The annotation in which `kubectl apply` and Argo CD keep the manifest as it was sent.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// The fields that the CRD of some release lacks. Add every new field here. Two are left out: `bootstrap` could not be given again, and
 /// `console` has a default.
-pub(super) const PRUNABLE: [&str; 32] = [
+pub(super) const PRUNABLE: [&str; 35] = [
     "access",
     "access.prefixRules",
+    "allowErasure",
     "archive",
+    "archive.eraseAfter",
     ERASE,
+    IGNORE_ERASURES,
     "env",
     "httpApi",
     "replicator.executor.exec.batch",
@@ -161,14 +166,15 @@ pub fn next(
     let spec = json!(cluster.spec);
     let is_restore_due =
         matches!(observed.record.restore, None | Some(Restore::Due)) && !observed.is_formed();
-    let counts = |field: &str| field != ERASE || is_restore_due;
+    let counts = |field: &str| !OF_RESTORE.contains(&field) || is_restore_due;
     let present = PRUNABLE
         .into_iter()
         .filter(|field| is_set(field, &spec) && counts(field));
     let known = last.present.keys().filter(|field| !removed.contains(*field));
     // A restore happens when the cluster is created. If its field was pruned then, the operator has never seen it, and only the manifest
     // that was applied shows it.
-    let sent = was_applied(ERASE, cluster).then(|| ERASE.to_owned());
+    let sent = OF_RESTORE.into_iter().filter(|field| was_applied(field, cluster));
+    let sent: Vec<String> = sent.map(str::to_owned).collect();
     let lost = known.chain(&last.lost).chain(&sent);
     let lost = lost.filter(|field| is_missing(field, &spec) && counts(field));
     let mut record = FieldRecord {
@@ -249,7 +255,10 @@ pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &RaftStatus
 fn was_applied(field: &str, cluster: &RaftCluster) -> bool {
     let applied = cluster.annotations().get(LAST_APPLIED);
     let applied = applied.and_then(|text| serde_json::from_str::<Value>(text).ok());
-    applied.is_some_and(|object| value(field, &object["spec"]).is_some_and(Value::is_object))
+    // A spec leaves out a list that is empty.
+    let has_effect =
+        |given: &Value| given.is_object() || given.as_array().is_some_and(|list| !list.is_empty());
+    applied.is_some_and(|object| value(field, &object["spec"]).is_some_and(has_effect))
 }
 
 fn generation(cluster: &RaftCluster) -> i64 {

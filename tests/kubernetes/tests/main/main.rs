@@ -18,6 +18,7 @@ mod chunks;
 mod consumers;
 mod copies;
 mod deletion;
+mod erasure;
 mod executors;
 mod failover;
 mod first_steps;
@@ -61,6 +62,7 @@ const TESTS: &[Test] = &[
     test!(state_machines::queries_are_answered_through_a_good_upgrade_and_broken_ones),
     test!(state_machines::a_rollout_that_drops_stored_values_waits_for_the_annotation),
     test!(chunks::a_history_larger_than_its_volumes_survives_replacements_recoveries_and_a_restore),
+    test!(erasure::a_secret_leaves_all_volumes_and_the_archive_under_load),
     test!(copies::a_restore_drill_leaves_the_original_alone_and_gets_a_new_id),
     test!(copies::copies_of_the_previous_release_are_stopped),
     test!(majority::a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster),

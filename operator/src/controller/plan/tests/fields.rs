@@ -81,6 +81,15 @@ fn a_field_is_lost_unless_a_user_is_known_to_have_removed_it() {
         ("tls: {}\naccess: {}", "{}", 1, false, "access tls"),
         ("archive: {url: 's3://backups'}", "{}", 1, false, "archive"),
         ("replicator: {retention: {all: false}}", "{}", 1, false, ""),
+        ("allowErasure: true", "{}", 1, false, "allowErasure"),
+        ("allowErasure: true", "allowErasure: false", 7, false, ""),
+        (
+            "archive: {url: 's3://backups', eraseAfter: 1d}",
+            "archive: {url: 's3://backups'}",
+            1,
+            false,
+            "archive.eraseAfter",
+        ),
         (SIGNED, &edited, 2, true, ""),
         // The operator did not run meanwhile.
         (SIGNED, UNSIGNED, 2, false, ""),
@@ -300,5 +309,18 @@ fn nothing_is_restored_if_erase_was_pruned() {
         world.observed.record.restore = Some(Restore::Done(Restored::up_to(9)));
         see(&mut world, PRUNED, 2, true);
         assert_eq!(lost(&world), "", "the restore is over");
+    }
+}
+
+#[test]
+fn nothing_is_restored_if_ignore_erasures_was_pruned() {
+    const PRUNED: &str = "bootstrap: {archive: {url: 's3://backups'}}";
+    for (indexes, expected) in [(json!([7]), "bootstrap.archive.ignoreErasures"), (json!([]), "")] {
+        let applied = json!({"spec": {"bootstrap": {"archive": {"ignoreErasures": indexes}}}});
+        let name = "kubectl.kubernetes.io/last-applied-configuration".to_owned();
+        let mut world = World::new(PRUNED);
+        world.cluster.metadata.annotations = Some([(name, applied.to_string())].into());
+        see(&mut world, PRUNED, 1, true);
+        assert_eq!(lost(&world), expected);
     }
 }

@@ -40,8 +40,10 @@ impl Context<'_> {
                     false,
                     "Pending",
                     &format!(
-                        "the permission consume and prefixRules apply from feature level {} on, and the other permissions apply now: see FeatureLevelPending",
-                        access::CONSUME_LEVEL
+                        "the permission consume and prefixRules apply from feature level {} on, erase from level {} on, and the \
+                         other permissions apply now: see FeatureLevelPending",
+                        access::CONSUME_LEVEL,
+                        access::ERASE_LEVEL
                     ),
                 )
             }

@@ -2,7 +2,7 @@
 //! out problems that usually pass by themselves, such as a pod that waits for a new Kubernetes node.
 
 use super::degraded::START_SECONDS;
-use super::restore::{NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
+use super::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
 use super::{Context, word};
 use crate::controller::apply::error::LASTING;
 use crate::controller::observe::missing_pods::CreationError;
@@ -42,6 +42,7 @@ impl Context<'_> {
             .or_else(|| self.refused_pods())
             .or_else(|| self.not_restored(RESTORE_FAILED))
             .or_else(|| self.not_restored(NOT_ERASED))
+            .or_else(|| self.not_restored(ERASURES_NOT_IGNORED))
             .or_else(|| self.not_restored(RESTORE_SKIPPED))
             .or_else(|| self.failing_container())
             .map_or_else(

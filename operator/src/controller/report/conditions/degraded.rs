@@ -1,7 +1,7 @@
 //! Condition Degraded: the most urgent problem. It covers the other conditions, so that users need a single alert.
 
 use super::resize::is_resize_refusal;
-use super::restore::{NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
+use super::restore::{ERASURES_NOT_IGNORED, NOT_ERASED, RESTORE_FAILED, RESTORE_SKIPPED};
 use super::{Context, degraded_by, word};
 use crate::controller::observe::missing_pods::CreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
@@ -37,6 +37,7 @@ impl Context<'_> {
             .or_else(|| self.pods_not_created())
             .or_else(|| self.not_restored(RESTORE_FAILED))
             .or_else(|| self.not_restored(NOT_ERASED))
+            .or_else(|| self.not_restored(ERASURES_NOT_IGNORED))
             .or_else(|| self.overdue_pod())
             .or_else(|| self.lost_volume())
             .or_else(|| self.failing_pod())

@@ -12,6 +12,8 @@ use crate::resources::record::{Restore, Restored};
 pub const RESTORE_SKIPPED: &str = "RestoreSkipped";
 /// Reason: the restore has not erased what the spec asks for. A rule of the CRD depends on this word.
 pub const NOT_ERASED: &str = "NotErased";
+/// Reason: the restore has not undone the erasures that the spec names. A rule of the CRD depends on this word.
+pub const ERASURES_NOT_IGNORED: &str = "ErasuresNotIgnored";
 /// Reason: the latest attempt failed.
 pub const RESTORE_FAILED: &str = "RestoreFailed";
 
@@ -84,6 +86,24 @@ impl Context<'_> {
         Some(ConditionState::new(RESTORED, false, NOT_ERASED, message))
     }
 
+    /// The condition, unless the restore has undone the erasures that the spec names.
+    fn erasures_not_ignored(&self, url: &str, restored: &Restored) -> Option<ConditionState> {
+        let digest = bootstrap::ignored_erasures(self.desired.cluster)?;
+        if restored.owner.contains(&digest) {
+            return None;
+        }
+        let message = format!(
+            "the cluster began with {url}, but without the present spec.bootstrap.archive.ignoreErasures, so it may lack the data. {}",
+            self.how_to_restore_again(url)
+        );
+        Some(ConditionState::new(
+            RESTORED,
+            false,
+            ERASURES_NOT_IGNORED,
+            message,
+        ))
+    }
+
     fn done(&self, url: &str, recorded: &Restored) -> ConditionState {
         let copy = self
             .observed
@@ -93,6 +113,9 @@ impl Context<'_> {
         let restored = copy.unwrap_or(recorded);
         if let Some(unconfirmed) = self.unconfirmed_erasure(url, restored) {
             return unconfirmed;
+        }
+        if let Some(not_ignored) = self.erasures_not_ignored(url, restored) {
+            return not_ignored;
         }
         let end = restored.index.map(|index| format!(" up to operation {index}"));
         let erased = restored.erased.map(|count| match count {
@@ -137,10 +160,13 @@ impl Context<'_> {
             RestoreEnd::Restored(_) | RestoreEnd::Skipped => return None,
         };
         let name = &pod.name;
-        let image = bootstrap::erasure(self.desired.cluster).map_or(
-            "",
-            |_| ". erase needs a spec.image.node of version 0.3.0 or later",
-        );
+        let image = if bootstrap::ignored_erasures(self.desired.cluster).is_some() {
+            ". ignoreErasures needs a spec.image.node of version 0.4.0 or later"
+        } else if bootstrap::erasure(self.desired.cluster).is_some() {
+            ". erase needs a spec.image.node of version 0.3.0 or later"
+        } else {
+            ""
+        };
         Some(format!(
             "pod {name}: container restore: {line}; correct spec.bootstrap, or its Secret{image}"
         ))

@@ -1481,3 +1481,15 @@ fn an_erasure_counts_only_if_the_restore_has_reported_it() {
         );
     }
 }
+
+#[test]
+fn an_erasure_counts_as_undone_only_if_the_restore_was_told_to_ignore_it() {
+    const SPEC: &str = "bootstrap: {archive: {url: 's3://backups', ignoreErasures: [7]}}";
+    let cluster = crate::resources::tests::cluster(SPEC);
+    let digest = crate::resources::bootstrap::ignored_erasures(&cluster).unwrap();
+    let owner = format!("uid{digest}");
+    for (owner, reason) in [(&*owner, "Restored"), ("uid", "ErasuresNotIgnored")] {
+        let state = restored(SPEC, serde_json::json!({"index": 9, "for": owner}));
+        assert_eq!(state.reason, reason);
+    }
+}
