@@ -160,6 +160,20 @@ impl Files {
         Ok((files, Some((manifest, set))))
     }
 
+    /// Removes the files that a crash before the first manifest has left. Their operations are still in the log or in a snapshot.
+    pub(super) fn remove_leftovers(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+        if self.manifest.is_some() {
+            return Ok(());
+        }
+        for file in [FIRST, SECOND, ERRORS] {
+            if read(disk, file, 0, 1).is_ok() {
+                disk.execute(&Op::Remove { file })?;
+            }
+        }
+        self.errors = Bytes::new();
+        Ok(())
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_none()
     }

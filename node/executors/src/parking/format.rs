@@ -289,6 +289,7 @@ mod tests {
             running_hash: 5,
             data: "data".into(),
             attributes: None,
+            is_erased: false,
         };
         let failures = Failures {
             attempts: 3,

@@ -18,7 +18,7 @@ use super::files::{Files, Frames, STEP_BYTES};
 use super::format::{self, Failures, Manifest};
 use crate::config::ExecutionConfig;
 use crate::effect::{Effects, Order, SnapshotState};
-use crate::snapshot_header::STATE_HEADER_BYTES;
+use crate::snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};
 
 /// One read from the log covers at most this many operations, most of which may not be parked.
 const READ_OPERATIONS_MAX: u64 = 1_024;
@@ -112,9 +112,13 @@ impl Store {
         disk: &mut dyn Disk,
     ) -> Result<(Self, Option<Manifest>), OpenError> {
         let mut details = BTreeMap::new();
-        let (files, found) = Files::open(disk, |operation, failures| {
+        let (mut files, found) = Files::open(disk, |operation, failures| {
             details.insert(operation.index, Details::of(operation, failures));
         })?;
+        if config.executor == ExecutorKind::None {
+            // No erasure would reach them.
+            files.remove_leftovers(disk)?;
+        }
         for (index, failures) in files.errors() {
             details
                 .entry(index)

@@ -121,6 +121,7 @@ mod tests {
             running_hash: 0,
             data: "op".into(),
             attributes: None,
+            is_erased: false,
         };
         crate::effect::Run {
             operations: vec![operation],

@@ -1,4 +1,4 @@
-//! The `log` executor: a line on stdout for each operation, never dropped.
+//! The `log` executor: a line on stdout for each operation but a stub, never dropped.
 
 use std::fmt::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -92,6 +92,9 @@ impl LogExecutor {
     }
 
     fn render(&self, operation: &Operation, leader_term: Option<Term>, chunk: &mut String) {
+        if operation.is_erased {
+            return;
+        }
         let line = ExecutesLine {
             node: self.node,
             operation,
@@ -131,7 +134,8 @@ impl LogExecutor {
             // Fails only where this task was dropped.
             let _ = written.send(());
         };
-        self.lines.once_written(Some(chunk), notify).await;
+        let lines = (!chunk.is_empty()).then_some(chunk);
+        self.lines.once_written(lines, notify).await;
         let was_written = loop {
             tokio::select! {
                 written = &mut left => break written.is_ok(),
@@ -246,6 +250,7 @@ mod tests {
             running_hash: 0,
             data: data.clone(),
             attributes: None,
+            is_erased: false,
         });
         operations.collect()
     }
@@ -266,6 +271,7 @@ mod tests {
             running_hash: 0,
             data: "operation-1".into(),
             attributes: None,
+            is_erased: false,
         };
         assert_eq!(
             ExecutesLine { node: 2, operation }.to_string(),
@@ -330,6 +336,25 @@ mod tests {
             .map(|index| format!("Node 2 executes op=op at index={index}"))
             .collect();
         assert_eq!(seen.lines().collect::<Vec<_>>(), expected);
+    }
+
+    #[tokio::test]
+    async fn stubs_count_as_executed_without_a_line() {
+        let (executor, blocker, seen) = blocked_executor();
+        drop(blocker);
+        let held = HeldRuns::default();
+        let (executed, done) = watch::channel(OperationIndex(0));
+        let mut chunk_bytes = CHUNK_BYTES;
+        for (from, to) in [(1, 1), (2, 4)] {
+            let mut run = new_run(&held, from, to);
+            for operation in &mut run.operations {
+                operation.is_erased = operation.index.0 != 3;
+            }
+            executor.print_all(&[run], &mut chunk_bytes, &executed).await;
+            assert_eq!(*done.borrow(), OperationIndex(to));
+        }
+        let seen = String::from_utf8(seen.lock().unwrap().clone()).unwrap();
+        assert_eq!(seen, "Node 2 executes op=op at index=3\n");
     }
 
     #[tokio::test(start_paused = true)]

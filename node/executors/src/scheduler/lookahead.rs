@@ -78,7 +78,8 @@ impl Lookahead {
         }
         let found = operations.into_iter().find(|operation| {
             self.searched = operation.index;
-            !backlog.has_subject(operation.subject())
+            !operation.is_erased
+                && !backlog.has_subject(operation.subject())
                 && !self.taken.contains(&operation.index)
                 && !inherited.covers(operation)
         })?;

@@ -19,7 +19,7 @@
 //! - The operations of a subject are attempted in log order, and never in two attempts at a time. Operations without a subject count as one
 //!   subject, until they are parked.
 //! - At most `parallel` attempts run at a time. With the default settings, operations are attempted in log order.
-//! - Every operation up to the executed index is executed, parked, dropped or skipped.
+//! - Every operation up to the executed index is executed, parked, dropped or skipped. A stub counts as executed without an attempt.
 //! - Attempts stay within the window after the executed index, apart from the few operations of `lookahead`.
 //! - An operation is parked only if it is given up, if it follows a parked operation of its subject, or if it has failed before and after the
 //!   success of another subject.
@@ -214,7 +214,8 @@ impl Scheduler {
     fn move_window(&mut self) {
         loop {
             while let Some(operation) = self.window.admit(&self.config) {
-                if !self.lookahead.reached(operation.index) && !self.inherited.covers(&operation) {
+                let is_taken = self.lookahead.reached(operation.index);
+                if !is_taken && !operation.is_erased && !self.inherited.covers(&operation) {
                     self.backlog.push(operation);
                 }
             }

@@ -47,7 +47,7 @@ fn works() -> impl Fn(&[u64]) -> AttemptOutcomes {
 }
 
 impl Rig {
-    /// Each letter is an operation with that subject; `-` has none.
+    /// Each letter is an operation with that subject; `-` has none. A capital letter is a stub.
     fn new(config: Config, subjects: &str) -> Self {
         let operation = |(index, subject): (u64, char)| Operation {
             index: OperationIndex(index),
@@ -55,9 +55,11 @@ impl Rig {
             running_hash: 0,
             data: "op".into(),
             attributes: Some(Attributes {
-                envelope: Envelope::new(subject.to_string().trim_matches('-'), []).unwrap(),
+                envelope: Envelope::new(subject.to_ascii_lowercase().to_string().trim_matches('-'), [])
+                    .unwrap(),
                 ..Attributes::default()
             }),
+            is_erased: subject.is_uppercase(),
         };
         let limit = BatchLimit {
             bytes: |_| 0,
@@ -352,4 +354,20 @@ fn all_subjects_wait_until_a_skip_is_confirmed() {
         rig.confirm();
         assert_eq!(rig.answer(9, works()), "2 3");
     }
+}
+
+#[test]
+fn stubs_count_as_executed_without_an_attempt() {
+    let mut rig = Rig::new(config(OnFailure::Park), "AaAbB");
+    assert_eq!(rig.executed, 1);
+    assert_eq!(rig.answer(9, works()), "2 4");
+    assert_eq!(rig.executed, 5);
+}
+
+#[test]
+fn a_stub_is_not_parked_behind_its_subject() {
+    let mut rig = Rig::new(config(OnFailure::Park), "aAab");
+    assert_eq!(rig.answer(9, failing(&[1], Failed::never("400"))), "1 4");
+    assert_eq!(rig.parked, [1, 3]);
+    assert_eq!(rig.executed, 4);
 }

@@ -191,6 +191,7 @@ mod tests {
             running_hash: 0,
             data: vec![b'x'; bytes].into(),
             attributes: None,
+            is_erased: false,
         }
     }
 

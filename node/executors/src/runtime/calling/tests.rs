@@ -77,6 +77,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
         running_hash: 0,
         data: "op".into(),
         attributes: None,
+        is_erased: false,
     }]));
     let scheduler = &mut executor.epoch.as_mut().unwrap().scheduler;
     let Some(Effect::Attempt { id, .. }) = scheduler.effects(Time(0)).pop() else {

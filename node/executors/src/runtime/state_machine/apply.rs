@@ -61,8 +61,8 @@ struct ApplyStream {
     copying: Copying,
     /// The call of `Outputs`, which ends with the stream.
     fetching: JoinSet<Result<Outputs, String>>,
-    /// The next operation after `queued`, if the state machine must not get it. The stream ends once the earlier operations are applied.
-    withheld: Option<OperationIndex>,
+    /// Why the state machine must not get the operation after `queued`. The stream ends once the earlier operations are applied.
+    withheld: Option<Failure>,
     /// A result that differs from an earlier result of the same operation is worth a log line.
     warns_of_change: bool,
     results_may_differ: bool,
@@ -155,8 +155,10 @@ impl StateMachine {
 
     /// Handles a single event; the error is the next mode of the task.
     async fn handle_event(&mut self, stream: &mut ApplyStream) -> Result<(), Next> {
-        if let Some(index) = stream.withheld.filter(|_| stream.queued == stream.applied) {
-            return Err(Next::Wait(outputs::too_old(stream.version, index)));
+        if stream.queued == stream.applied
+            && let Some(failure) = stream.withheld.take()
+        {
+            return Err(Next::Wait(failure));
         }
         let may_send = stream.copying.allows_operations() && stream.withheld.is_none();
         if stream.queue.is_empty() && stream.queued == stream.applied {
@@ -333,8 +335,8 @@ impl ApplyStream {
         let mut message: Vec<AppliedOperation> = Vec::new();
         let mut bytes = 0;
         for operation in run.operations {
-            if outputs::is_withheld(self.version, &operation) {
-                self.withheld = Some(operation.index);
+            if let Some(failure) = why_withheld(self.version, &operation) {
+                self.withheld = Some(failure);
                 break;
             }
             bytes += operation.weight();
@@ -374,6 +376,16 @@ impl ApplyStream {
         }
         Ok((before + 1).through(applied_index).zip(results).collect())
     }
+}
+
+/// The failure at an operation that a state machine of that version must not get.
+fn why_withheld(version: u32, operation: &Operation) -> Option<Failure> {
+    if operation.is_erased {
+        let message = "the operation was erased, and a state machine needs every operation: start the replicator with --executor none, \
+                       and use a consumer, or run the state machine in a new cluster";
+        return Some(Failure::at(operation.index, message.to_owned()));
+    }
+    outputs::is_withheld(version, operation).then(|| outputs::too_old(version, operation.index))
 }
 
 /// A deadline as a state machine of that version reports it.
@@ -541,5 +553,29 @@ fn refused(status: &Status) -> QueryRefused {
             WhyRefused::Busy,
             format!("the state machine could not answer the query: {code}: {message}"),
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::Term;
+
+    use super::*;
+
+    #[test]
+    fn a_state_machine_gets_no_stub() {
+        let mut operation = Operation {
+            index: OperationIndex(7),
+            term: Term(1),
+            running_hash: 0,
+            data: "op".into(),
+            attributes: None,
+            is_erased: false,
+        };
+        assert!(why_withheld(PROTOCOL_VERSION, &operation).is_none());
+        operation.erase();
+        let failure = why_withheld(PROTOCOL_VERSION, &operation).unwrap();
+        assert_eq!(failure.index, operation.index);
+        assert!(failure.message.contains("--executor none"));
     }
 }
