@@ -33,6 +33,12 @@ type Operation struct {
 	ResumeToken string
 }
 
+// Erased reports whether the operation is a stub: its data are "erased", and its only header is erased: true. An erasure leaves stubs,
+// both in a running cluster and in a restore.
+func (o Operation) Erased() bool {
+	return string(o.Data) == "erased" && len(o.Headers) == 1 && o.Headers["erased"] == "true"
+}
+
 // A Selection says which operations a read or a watch returns. The zero value selects all.
 type Selection struct {
 	// Subjects and Prefixes select the operations that have one of these subjects, or a subject that begins with one of these prefixes.

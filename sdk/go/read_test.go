@@ -164,3 +164,17 @@ func TestEachOperationOfAWatchHasATokenOfItsOwn(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAStubIsErased(t *testing.T) {
+	t.Parallel()
+	data, headers := []byte("erased"), map[string]string{"erased": "true"}
+	for _, sent := range []*raftlogv1.LoggedOperation{
+		{Data: data, Headers: headers, Erased: true},
+		{Data: data},
+		{Data: []byte("placed"), Headers: headers},
+	} {
+		if got := operationOf(sent).Erased(); got != sent.GetErased() {
+			t.Errorf("Erased() of %v is %t", sent, got)
+		}
+	}
+}

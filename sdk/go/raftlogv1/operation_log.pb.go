@@ -42,7 +42,10 @@ type LoggedOperation struct {
 	AttributesHash uint64 `protobuf:"fixed64,10,opt,name=attributes_hash,json=attributesHash,proto3" json:"attributes_hash,omitempty"`
 	// Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it, and
 	// only from version 0.3.0 on. docs/reference/client-api.md says how to get it from an earlier version.
-	ResumeToken   string `protobuf:"bytes,11,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	ResumeToken string `protobuf:"bytes,11,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	// The operation is a stub: it was erased. Its data are "erased", and its only header is erased: true. All other fields are those of the
+	// original, so the hashes cannot be computed from it.
+	Erased        bool `protobuf:"varint,12,opt,name=erased,proto3" json:"erased,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -152,6 +155,13 @@ func (x *LoggedOperation) GetResumeToken() string {
 		return x.ResumeToken
 	}
 	return ""
+}
+
+func (x *LoggedOperation) GetErased() bool {
+	if x != nil {
+		return x.Erased
+	}
+	return false
 }
 
 type WatchRequest struct {
@@ -289,7 +299,9 @@ type WatchResponse struct {
 	// the last message is the index to use as unchanged_since. Absent from version 0.1.0.
 	SearchedThrough *uint64 `protobuf:"varint,4,opt,name=searched_through,json=searchedThrough,proto3,oneof" json:"searched_through,omitempty"`
 	// As in ReadResponse.
-	SinceIndex    uint64 `protobuf:"varint,5,opt,name=since_index,json=sinceIndex,proto3" json:"since_index,omitempty"`
+	SinceIndex uint64 `protobuf:"varint,5,opt,name=since_index,json=sinceIndex,proto3" json:"since_index,omitempty"`
+	// The operations obey the $erase operation with this index, and all earlier ones. A cache of earlier messages is outdated when it rises.
+	LastErasure   uint64 `protobuf:"varint,6,opt,name=last_erasure,json=lastErasure,proto3" json:"last_erasure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -355,6 +367,13 @@ func (x *WatchResponse) GetSearchedThrough() uint64 {
 func (x *WatchResponse) GetSinceIndex() uint64 {
 	if x != nil {
 		return x.SinceIndex
+	}
+	return 0
+}
+
+func (x *WatchResponse) GetLastErasure() uint64 {
+	if x != nil {
+		return x.LastErasure
 	}
 	return 0
 }
@@ -1136,7 +1155,7 @@ var File_raftlog_v1_operation_log_proto protoreflect.FileDescriptor
 const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\n" +
 	"\x1eraftlog/v1/operation_log.proto\x12\n" +
-	"raftlog.v1\"\xca\x03\n" +
+	"raftlog.v1\"\xe2\x03\n" +
 	"\x0fLoggedOperation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x12\n" +
@@ -1150,7 +1169,8 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\x14submission_continues\x18\t \x01(\bR\x13submissionContinues\x12'\n" +
 	"\x0fattributes_hash\x18\n" +
 	" \x01(\x06R\x0eattributesHash\x12!\n" +
-	"\fresume_token\x18\v \x01(\tR\vresumeToken\x1a:\n" +
+	"\fresume_token\x18\v \x01(\tR\vresumeToken\x12\x16\n" +
+	"\x06erased\x18\f \x01(\bR\x06erased\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbb\x02\n" +
@@ -1166,7 +1186,7 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\barchiver\x18\x06 \x01(\bR\barchiver\x12\x1a\n" +
 	"\bsubjects\x18\a \x03(\tR\bsubjects\x12)\n" +
 	"\x10subject_prefixes\x18\b \x03(\tR\x0fsubjectPrefixes\x12!\n" +
-	"\fsince_micros\x18\t \x01(\x04R\vsinceMicros\"\xf8\x01\n" +
+	"\fsince_micros\x18\t \x01(\x04R\vsinceMicros\"\x9b\x02\n" +
 	"\rWatchResponse\x12;\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1b.raftlog.v1.LoggedOperationR\n" +
@@ -1175,7 +1195,8 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\fresume_token\x18\x03 \x01(\tR\vresumeToken\x12.\n" +
 	"\x10searched_through\x18\x04 \x01(\x04H\x00R\x0fsearchedThrough\x88\x01\x01\x12\x1f\n" +
 	"\vsince_index\x18\x05 \x01(\x04R\n" +
-	"sinceIndexB\x13\n" +
+	"sinceIndex\x12!\n" +
+	"\flast_erasure\x18\x06 \x01(\x04R\vlastErasureB\x13\n" +
 	"\x11_searched_through\"\xfc\x01\n" +
 	"\vReadRequest\x12\x1d\n" +
 	"\n" +

@@ -689,6 +689,8 @@ type AppendEntriesResponse struct {
 	// The follower can still store this many bytes of entries after it has reported a full disk, so the leader keeps no more of them
 	// uncommitted. 0 from versions without such a reserve.
 	ReservedBytes uint64 `protobuf:"varint,19,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
+	// The sender's replicator has last reported another executor than none, so the leader refuses erasures.
+	HasExecutor   bool `protobuf:"varint,20,opt,name=has_executor,json=hasExecutor,proto3" json:"has_executor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -854,6 +856,13 @@ func (x *AppendEntriesResponse) GetReservedBytes() uint64 {
 		return x.ReservedBytes
 	}
 	return 0
+}
+
+func (x *AppendEntriesResponse) GetHasExecutor() bool {
+	if x != nil {
+		return x.HasExecutor
+	}
+	return false
 }
 
 // Where to look for the last common entry (Raft paper, section 5.3).
@@ -1875,7 +1884,7 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"ReadAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x0foperation_index\x18\x02 \x01(\x04R\x0eoperationIndex\x12\x18\n" +
-	"\arefused\x18\x03 \x01(\bR\arefused\"\x9a\x06\n" +
+	"\arefused\x18\x03 \x01(\bR\arefused\"\xbd\x06\n" +
 	"\x15AppendEntriesResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
@@ -1897,7 +1906,8 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\x17history_after_log_index\x18\x10 \x01(\x04R\x14historyAfterLogIndex\x12!\n" +
 	"\fexecutes_all\x18\x11 \x01(\bR\vexecutesAll\x12\x18\n" +
 	"\awatched\x18\x12 \x01(\bR\awatched\x12%\n" +
-	"\x0ereserved_bytes\x18\x13 \x01(\x04R\rreservedBytesB\x18\n" +
+	"\x0ereserved_bytes\x18\x13 \x01(\x04R\rreservedBytes\x12!\n" +
+	"\fhas_executor\x18\x14 \x01(\bR\vhasExecutorB\x18\n" +
 	"\x16_wants_snapshot_behind\"{\n" +
 	"\bConflict\x12,\n" +
 	"\x12previous_log_index\x18\x01 \x01(\x04R\x10previousLogIndex\x12$\n" +

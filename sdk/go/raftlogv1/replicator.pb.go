@@ -279,6 +279,8 @@ type HistoryQuestion struct {
 	//	*HistoryQuestion_Count
 	//	*HistoryQuestion_SinceMicros
 	//	*HistoryQuestion_Copy
+	//	*HistoryQuestion_ErasureRange
+	//	*HistoryQuestion_Erasure
 	Wanted        isHistoryQuestion_Wanted `protobuf_oneof:"wanted"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -396,6 +398,24 @@ func (x *HistoryQuestion) GetCopy() bool {
 	return false
 }
 
+func (x *HistoryQuestion) GetErasureRange() *EraseRequest {
+	if x != nil {
+		if x, ok := x.Wanted.(*HistoryQuestion_ErasureRange); ok {
+			return x.ErasureRange
+		}
+	}
+	return nil
+}
+
+func (x *HistoryQuestion) GetErasure() *GetErasureRequest {
+	if x != nil {
+		if x, ok := x.Wanted.(*HistoryQuestion_Erasure); ok {
+			return x.Erasure
+		}
+	}
+	return nil
+}
+
 type isHistoryQuestion_Selection interface {
 	isHistoryQuestion_Selection()
 }
@@ -437,6 +457,16 @@ type HistoryQuestion_Copy struct {
 	Copy bool `protobuf:"varint,8,opt,name=copy,proto3,oneof"`
 }
 
+type HistoryQuestion_ErasureRange struct {
+	// The range of this erasure, as HistoryPart.range. Selection and indexes do not matter.
+	ErasureRange *EraseRequest `protobuf:"bytes,9,opt,name=erasure_range,json=erasureRange,proto3,oneof"`
+}
+
+type HistoryQuestion_Erasure struct {
+	// The progress of this erasure, as HistoryPart.erasure, once to_index is committed. The selection does not matter.
+	Erasure *GetErasureRequest `protobuf:"bytes,10,opt,name=erasure,proto3,oneof"`
+}
+
 func (*HistoryQuestion_OperationsBytes) isHistoryQuestion_Wanted() {}
 
 func (*HistoryQuestion_Count) isHistoryQuestion_Wanted() {}
@@ -444,6 +474,10 @@ func (*HistoryQuestion_Count) isHistoryQuestion_Wanted() {}
 func (*HistoryQuestion_SinceMicros) isHistoryQuestion_Wanted() {}
 
 func (*HistoryQuestion_Copy) isHistoryQuestion_Wanted() {}
+
+func (*HistoryQuestion_ErasureRange) isHistoryQuestion_Wanted() {}
+
+func (*HistoryQuestion_Erasure) isHistoryQuestion_Wanted() {}
 
 type HistoryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -538,7 +572,10 @@ type HistoryPart struct {
 	Operations [][]byte `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
 	Count      uint64   `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
 	// The answer to HistoryQuestion.copy: consecutive operations from from_index on.
-	Copied        []*ReplicatedOperation `protobuf:"bytes,4,rep,name=copied,proto3" json:"copied,omitempty"`
+	Copied *CopiedOperations `protobuf:"bytes,4,opt,name=copied,proto3" json:"copied,omitempty"`
+	Range  *EraseResponse    `protobuf:"bytes,5,opt,name=range,proto3" json:"range,omitempty"`
+	// With this field, through_index is the index of the $erase operation, or 0 if there is none.
+	Erasure       *MemberErasure `protobuf:"bytes,6,opt,name=erasure,proto3" json:"erasure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -594,9 +631,94 @@ func (x *HistoryPart) GetCount() uint64 {
 	return 0
 }
 
-func (x *HistoryPart) GetCopied() []*ReplicatedOperation {
+func (x *HistoryPart) GetCopied() *CopiedOperations {
 	if x != nil {
 		return x.Copied
+	}
+	return nil
+}
+
+func (x *HistoryPart) GetRange() *EraseResponse {
+	if x != nil {
+		return x.Range
+	}
+	return nil
+}
+
+func (x *HistoryPart) GetErasure() *MemberErasure {
+	if x != nil {
+		return x.Erasure
+	}
+	return nil
+}
+
+// Committed operations on their way from one replicator to another. The nodes between them do not decode the records.
+type CopiedOperations struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	FirstIndex uint64                 `protobuf:"varint,1,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
+	LastIndex  uint64                 `protobuf:"varint,2,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	// The commit index of the source. The operations obey all erasures up to it.
+	SourceCommitIndex uint64 `protobuf:"varint,3,opt,name=source_commit_index,json=sourceCommitIndex,proto3" json:"source_commit_index,omitempty"`
+	// Each operation as in a replicator's log on disk, after its length in 4 bytes, little-endian.
+	Records       []byte `protobuf:"bytes,4,opt,name=records,proto3" json:"records,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopiedOperations) Reset() {
+	*x = CopiedOperations{}
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopiedOperations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopiedOperations) ProtoMessage() {}
+
+func (x *CopiedOperations) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopiedOperations.ProtoReflect.Descriptor instead.
+func (*CopiedOperations) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *CopiedOperations) GetFirstIndex() uint64 {
+	if x != nil {
+		return x.FirstIndex
+	}
+	return 0
+}
+
+func (x *CopiedOperations) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *CopiedOperations) GetSourceCommitIndex() uint64 {
+	if x != nil {
+		return x.SourceCommitIndex
+	}
+	return 0
+}
+
+func (x *CopiedOperations) GetRecords() []byte {
+	if x != nil {
+		return x.Records
 	}
 	return nil
 }
@@ -612,7 +734,7 @@ type ReadOwnHistoryRequest struct {
 
 func (x *ReadOwnHistoryRequest) Reset() {
 	*x = ReadOwnHistoryRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -624,7 +746,7 @@ func (x *ReadOwnHistoryRequest) String() string {
 func (*ReadOwnHistoryRequest) ProtoMessage() {}
 
 func (x *ReadOwnHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[6]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -637,7 +759,7 @@ func (x *ReadOwnHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOwnHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadOwnHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReadOwnHistoryRequest) GetMemberId() uint64 {
@@ -665,7 +787,7 @@ type DeliverHistoryRequest struct {
 
 func (x *DeliverHistoryRequest) Reset() {
 	*x = DeliverHistoryRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -677,7 +799,7 @@ func (x *DeliverHistoryRequest) String() string {
 func (*DeliverHistoryRequest) ProtoMessage() {}
 
 func (x *DeliverHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[7]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -690,7 +812,7 @@ func (x *DeliverHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverHistoryRequest.ProtoReflect.Descriptor instead.
 func (*DeliverHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeliverHistoryRequest) GetId() uint64 {
@@ -715,7 +837,7 @@ type DeliverHistoryResponse struct {
 
 func (x *DeliverHistoryResponse) Reset() {
 	*x = DeliverHistoryResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -727,7 +849,7 @@ func (x *DeliverHistoryResponse) String() string {
 func (*DeliverHistoryResponse) ProtoMessage() {}
 
 func (x *DeliverHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[8]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -740,7 +862,7 @@ func (x *DeliverHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverHistoryResponse.ProtoReflect.Descriptor instead.
 func (*DeliverHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{9}
 }
 
 type ConsumerCall struct {
@@ -769,7 +891,7 @@ type ConsumerCall struct {
 
 func (x *ConsumerCall) Reset() {
 	*x = ConsumerCall{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -781,7 +903,7 @@ func (x *ConsumerCall) String() string {
 func (*ConsumerCall) ProtoMessage() {}
 
 func (x *ConsumerCall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[9]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -794,7 +916,7 @@ func (x *ConsumerCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCall.ProtoReflect.Descriptor instead.
 func (*ConsumerCall) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConsumerCall) GetMemberId() uint64 {
@@ -1003,7 +1125,7 @@ type ConsumerCaller struct {
 
 func (x *ConsumerCaller) Reset() {
 	*x = ConsumerCaller{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1015,7 +1137,7 @@ func (x *ConsumerCaller) String() string {
 func (*ConsumerCaller) ProtoMessage() {}
 
 func (x *ConsumerCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[10]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1028,7 +1150,7 @@ func (x *ConsumerCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCaller.ProtoReflect.Descriptor instead.
 func (*ConsumerCaller) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ConsumerCaller) GetName() string {
@@ -1108,7 +1230,7 @@ type ConsumerAnswer struct {
 
 func (x *ConsumerAnswer) Reset() {
 	*x = ConsumerAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1242,7 @@ func (x *ConsumerAnswer) String() string {
 func (*ConsumerAnswer) ProtoMessage() {}
 
 func (x *ConsumerAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[11]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1255,7 @@ func (x *ConsumerAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerAnswer.ProtoReflect.Descriptor instead.
 func (*ConsumerAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ConsumerAnswer) GetResponse() isConsumerAnswer_Response {
@@ -1309,7 +1431,7 @@ type HashOperationsRequest struct {
 
 func (x *HashOperationsRequest) Reset() {
 	*x = HashOperationsRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1321,7 +1443,7 @@ func (x *HashOperationsRequest) String() string {
 func (*HashOperationsRequest) ProtoMessage() {}
 
 func (x *HashOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[12]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1334,7 +1456,7 @@ func (x *HashOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashOperationsRequest.ProtoReflect.Descriptor instead.
 func (*HashOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HashOperationsRequest) GetClusterId() uint64 {
@@ -1362,7 +1484,7 @@ type HashOperationsResponse struct {
 
 func (x *HashOperationsResponse) Reset() {
 	*x = HashOperationsResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1374,7 +1496,7 @@ func (x *HashOperationsResponse) String() string {
 func (*HashOperationsResponse) ProtoMessage() {}
 
 func (x *HashOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[13]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1387,7 +1509,7 @@ func (x *HashOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashOperationsResponse.ProtoReflect.Descriptor instead.
 func (*HashOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HashOperationsResponse) GetHashes() map[uint64]uint64 {
@@ -1411,7 +1533,7 @@ type LookUpSubjectsRequest struct {
 
 func (x *LookUpSubjectsRequest) Reset() {
 	*x = LookUpSubjectsRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1545,7 @@ func (x *LookUpSubjectsRequest) String() string {
 func (*LookUpSubjectsRequest) ProtoMessage() {}
 
 func (x *LookUpSubjectsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[14]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1558,7 @@ func (x *LookUpSubjectsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookUpSubjectsRequest.ProtoReflect.Descriptor instead.
 func (*LookUpSubjectsRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LookUpSubjectsRequest) GetClusterId() uint64 {
@@ -1473,7 +1595,7 @@ type LookUpSubjectsResponse struct {
 
 func (x *LookUpSubjectsResponse) Reset() {
 	*x = LookUpSubjectsResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1607,7 @@ func (x *LookUpSubjectsResponse) String() string {
 func (*LookUpSubjectsResponse) ProtoMessage() {}
 
 func (x *LookUpSubjectsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[15]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1620,7 @@ func (x *LookUpSubjectsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookUpSubjectsResponse.ProtoReflect.Descriptor instead.
 func (*LookUpSubjectsResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LookUpSubjectsResponse) GetLastIndexes() []uint64 {
@@ -1541,6 +1663,7 @@ type ReplicateLogRequest struct {
 	//	*ReplicateLogRequest_Consumers
 	//	*ReplicateLogRequest_OutputsWanted
 	//	*ReplicateLogRequest_SealHistory
+	//	*ReplicateLogRequest_Copied
 	Message       isReplicateLogRequest_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1548,7 +1671,7 @@ type ReplicateLogRequest struct {
 
 func (x *ReplicateLogRequest) Reset() {
 	*x = ReplicateLogRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1683,7 @@ func (x *ReplicateLogRequest) String() string {
 func (*ReplicateLogRequest) ProtoMessage() {}
 
 func (x *ReplicateLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[16]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1696,7 @@ func (x *ReplicateLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogRequest.ProtoReflect.Descriptor instead.
 func (*ReplicateLogRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReplicateLogRequest) GetMessage() isReplicateLogRequest_Message {
@@ -1718,6 +1841,15 @@ func (x *ReplicateLogRequest) GetSealHistory() *SealHistory {
 	return nil
 }
 
+func (x *ReplicateLogRequest) GetCopied() *CopiedOperations {
+	if x != nil {
+		if x, ok := x.Message.(*ReplicateLogRequest_Copied); ok {
+			return x.Copied
+		}
+	}
+	return nil
+}
+
 type isReplicateLogRequest_Message interface {
 	isReplicateLogRequest_Message()
 }
@@ -1782,6 +1914,10 @@ type ReplicateLogRequest_SealHistory struct {
 	SealHistory *SealHistory `protobuf:"bytes,23,opt,name=seal_history,json=sealHistory,proto3,oneof"`
 }
 
+type ReplicateLogRequest_Copied struct {
+	Copied *CopiedOperations `protobuf:"bytes,24,opt,name=copied,proto3,oneof"`
+}
+
 func (*ReplicateLogRequest_Hello) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_Start) isReplicateLogRequest_Message() {}
@@ -1812,6 +1948,8 @@ func (*ReplicateLogRequest_OutputsWanted) isReplicateLogRequest_Message() {}
 
 func (*ReplicateLogRequest_SealHistory) isReplicateLogRequest_Message() {}
 
+func (*ReplicateLogRequest_Copied) isReplicateLogRequest_Message() {}
+
 // The first message of the stream.
 type NodeHello struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -1829,7 +1967,7 @@ type NodeHello struct {
 
 func (x *NodeHello) Reset() {
 	*x = NodeHello{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +1979,7 @@ func (x *NodeHello) String() string {
 func (*NodeHello) ProtoMessage() {}
 
 func (x *NodeHello) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[17]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +1992,7 @@ func (x *NodeHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHello.ProtoReflect.Descriptor instead.
 func (*NodeHello) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NodeHello) GetClusterId() uint64 {
@@ -1904,7 +2042,7 @@ type Parent struct {
 
 func (x *Parent) Reset() {
 	*x = Parent{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +2054,7 @@ func (x *Parent) String() string {
 func (*Parent) ProtoMessage() {}
 
 func (x *Parent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[18]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +2067,7 @@ func (x *Parent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parent.ProtoReflect.Descriptor instead.
 func (*Parent) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Parent) GetClusterId() uint64 {
@@ -1977,7 +2115,7 @@ type Start struct {
 
 func (x *Start) Reset() {
 	*x = Start{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1989,7 +2127,7 @@ func (x *Start) String() string {
 func (*Start) ProtoMessage() {}
 
 func (x *Start) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[19]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2002,7 +2140,7 @@ func (x *Start) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Start.ProtoReflect.Descriptor instead.
 func (*Start) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Start) GetAction() isStart_Action {
@@ -2133,7 +2271,7 @@ type Feed struct {
 
 func (x *Feed) Reset() {
 	*x = Feed{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2145,7 +2283,7 @@ func (x *Feed) String() string {
 func (*Feed) ProtoMessage() {}
 
 func (x *Feed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[20]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2158,7 +2296,7 @@ func (x *Feed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Feed.ProtoReflect.Descriptor instead.
 func (*Feed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Feed) GetOperations() []*ReplicatedOperation {
@@ -2199,7 +2337,7 @@ type PackedFeed struct {
 
 func (x *PackedFeed) Reset() {
 	*x = PackedFeed{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2211,7 +2349,7 @@ func (x *PackedFeed) String() string {
 func (*PackedFeed) ProtoMessage() {}
 
 func (x *PackedFeed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[21]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2224,7 +2362,7 @@ func (x *PackedFeed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedFeed.ProtoReflect.Descriptor instead.
 func (*PackedFeed) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PackedFeed) GetEntries() []byte {
@@ -2275,7 +2413,7 @@ type ReplicatedOperation struct {
 
 func (x *ReplicatedOperation) Reset() {
 	*x = ReplicatedOperation{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2287,7 +2425,7 @@ func (x *ReplicatedOperation) String() string {
 func (*ReplicatedOperation) ProtoMessage() {}
 
 func (x *ReplicatedOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[22]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2300,7 +2438,7 @@ func (x *ReplicatedOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatedOperation.ProtoReflect.Descriptor instead.
 func (*ReplicatedOperation) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReplicatedOperation) GetIndex() uint64 {
@@ -2378,7 +2516,7 @@ type TakeSnapshot struct {
 
 func (x *TakeSnapshot) Reset() {
 	*x = TakeSnapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2390,7 +2528,7 @@ func (x *TakeSnapshot) String() string {
 func (*TakeSnapshot) ProtoMessage() {}
 
 func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[23]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2403,7 +2541,7 @@ func (x *TakeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshot.ProtoReflect.Descriptor instead.
 func (*TakeSnapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TakeSnapshot) GetId() uint64 {
@@ -2426,7 +2564,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2438,7 +2576,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[24]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2451,7 +2589,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Snapshot) GetPlace() *Place {
@@ -2485,7 +2623,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2497,7 +2635,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[25]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2510,7 +2648,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SnapshotChunk) GetId() uint64 {
@@ -2551,7 +2689,7 @@ type SnapshotKept struct {
 
 func (x *SnapshotKept) Reset() {
 	*x = SnapshotKept{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2563,7 +2701,7 @@ func (x *SnapshotKept) String() string {
 func (*SnapshotKept) ProtoMessage() {}
 
 func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[26]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2576,7 +2714,7 @@ func (x *SnapshotKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotKept.ProtoReflect.Descriptor instead.
 func (*SnapshotKept) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SnapshotKept) GetIndex() uint64 {
@@ -2599,7 +2737,7 @@ type ReadIndexAnswer struct {
 
 func (x *ReadIndexAnswer) Reset() {
 	*x = ReadIndexAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2611,7 +2749,7 @@ func (x *ReadIndexAnswer) String() string {
 func (*ReadIndexAnswer) ProtoMessage() {}
 
 func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[27]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2624,7 +2762,7 @@ func (x *ReadIndexAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexAnswer.ProtoReflect.Descriptor instead.
 func (*ReadIndexAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReadIndexAnswer) GetId() uint64 {
@@ -2661,7 +2799,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2673,7 +2811,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[28]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2686,7 +2824,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Query) GetId() uint64 {
@@ -2714,7 +2852,7 @@ type ResultsWanted struct {
 
 func (x *ResultsWanted) Reset() {
 	*x = ResultsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2726,7 +2864,7 @@ func (x *ResultsWanted) String() string {
 func (*ResultsWanted) ProtoMessage() {}
 
 func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[29]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2739,7 +2877,7 @@ func (x *ResultsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultsWanted.ProtoReflect.Descriptor instead.
 func (*ResultsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ResultsWanted) GetIndexes() []uint64 {
@@ -2770,7 +2908,7 @@ type Leading struct {
 
 func (x *Leading) Reset() {
 	*x = Leading{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2782,7 +2920,7 @@ func (x *Leading) String() string {
 func (*Leading) ProtoMessage() {}
 
 func (x *Leading) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[30]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2795,7 +2933,7 @@ func (x *Leading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leading.ProtoReflect.Descriptor instead.
 func (*Leading) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Leading) GetLeads() bool {
@@ -2835,7 +2973,7 @@ type CommittedParking struct {
 
 func (x *CommittedParking) Reset() {
 	*x = CommittedParking{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2847,7 +2985,7 @@ func (x *CommittedParking) String() string {
 func (*CommittedParking) ProtoMessage() {}
 
 func (x *CommittedParking) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[31]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2860,7 +2998,7 @@ func (x *CommittedParking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedParking.ProtoReflect.Descriptor instead.
 func (*CommittedParking) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CommittedParking) GetSet() []byte {
@@ -2899,7 +3037,7 @@ type ParkingReport struct {
 
 func (x *ParkingReport) Reset() {
 	*x = ParkingReport{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2911,7 +3049,7 @@ func (x *ParkingReport) String() string {
 func (*ParkingReport) ProtoMessage() {}
 
 func (x *ParkingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[32]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2924,7 +3062,7 @@ func (x *ParkingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParkingReport.ProtoReflect.Descriptor instead.
 func (*ParkingReport) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ParkingReport) GetSet() []byte {
@@ -2967,7 +3105,7 @@ type ConsumersControl struct {
 
 func (x *ConsumersControl) Reset() {
 	*x = ConsumersControl{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2979,7 +3117,7 @@ func (x *ConsumersControl) String() string {
 func (*ConsumersControl) ProtoMessage() {}
 
 func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[33]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2992,7 +3130,7 @@ func (x *ConsumersControl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersControl.ProtoReflect.Descriptor instead.
 func (*ConsumersControl) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ConsumersControl) GetEvent() isConsumersControl_Event {
@@ -3133,7 +3271,7 @@ type ConsumersCheckpoint struct {
 
 func (x *ConsumersCheckpoint) Reset() {
 	*x = ConsumersCheckpoint{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3145,7 +3283,7 @@ func (x *ConsumersCheckpoint) String() string {
 func (*ConsumersCheckpoint) ProtoMessage() {}
 
 func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[34]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3158,7 +3296,7 @@ func (x *ConsumersCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumersCheckpoint.ProtoReflect.Descriptor instead.
 func (*ConsumersCheckpoint) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ConsumersCheckpoint) GetEpoch() uint64 {
@@ -3194,7 +3332,7 @@ type OutputsWanted struct {
 
 func (x *OutputsWanted) Reset() {
 	*x = OutputsWanted{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3206,7 +3344,7 @@ func (x *OutputsWanted) String() string {
 func (*OutputsWanted) ProtoMessage() {}
 
 func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[35]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3219,7 +3357,7 @@ func (x *OutputsWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputsWanted.ProtoReflect.Descriptor instead.
 func (*OutputsWanted) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *OutputsWanted) GetAfter() uint64 {
@@ -3244,7 +3382,7 @@ type EmittedOutputs struct {
 
 func (x *EmittedOutputs) Reset() {
 	*x = EmittedOutputs{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3256,7 +3394,7 @@ func (x *EmittedOutputs) String() string {
 func (*EmittedOutputs) ProtoMessage() {}
 
 func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[36]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3269,7 +3407,7 @@ func (x *EmittedOutputs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmittedOutputs.ProtoReflect.Descriptor instead.
 func (*EmittedOutputs) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *EmittedOutputs) GetAfter() uint64 {
@@ -3315,7 +3453,7 @@ type ReplicateLogResponse struct {
 
 func (x *ReplicateLogResponse) Reset() {
 	*x = ReplicateLogResponse{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3327,7 +3465,7 @@ func (x *ReplicateLogResponse) String() string {
 func (*ReplicateLogResponse) ProtoMessage() {}
 
 func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[37]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3340,7 +3478,7 @@ func (x *ReplicateLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateLogResponse.ProtoReflect.Descriptor instead.
 func (*ReplicateLogResponse) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReplicateLogResponse) GetMessage() isReplicateLogResponse_Message {
@@ -3529,7 +3667,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3541,7 +3679,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[38]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3554,7 +3692,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Results) GetResults() []*OperationResult {
@@ -3583,7 +3721,7 @@ type OperationResult struct {
 
 func (x *OperationResult) Reset() {
 	*x = OperationResult{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3733,7 @@ func (x *OperationResult) String() string {
 func (*OperationResult) ProtoMessage() {}
 
 func (x *OperationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[39]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3746,7 @@ func (x *OperationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationResult.ProtoReflect.Descriptor instead.
 func (*OperationResult) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *OperationResult) GetIndex() uint64 {
@@ -3659,7 +3797,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +3809,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[40]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +3822,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Place) GetIndex() uint64 {
@@ -3748,7 +3886,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +3898,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[41]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +3911,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Position) GetClusterId() uint64 {
@@ -3904,7 +4042,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3916,7 +4054,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[42]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3929,7 +4067,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Progress) GetLastIndex() uint64 {
@@ -4027,7 +4165,7 @@ type SealHistory struct {
 
 func (x *SealHistory) Reset() {
 	*x = SealHistory{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4039,7 +4177,7 @@ func (x *SealHistory) String() string {
 func (*SealHistory) ProtoMessage() {}
 
 func (x *SealHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[43]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4052,7 +4190,7 @@ func (x *SealHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealHistory.ProtoReflect.Descriptor instead.
 func (*SealHistory) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SealHistory) GetRetainAll() bool {
@@ -4071,7 +4209,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4221,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[44]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4234,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReadIndexRequest) GetId() uint64 {
@@ -4124,7 +4262,7 @@ type QueryAnswer struct {
 
 func (x *QueryAnswer) Reset() {
 	*x = QueryAnswer{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4136,7 +4274,7 @@ func (x *QueryAnswer) String() string {
 func (*QueryAnswer) ProtoMessage() {}
 
 func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[45]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4149,7 +4287,7 @@ func (x *QueryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryAnswer.ProtoReflect.Descriptor instead.
 func (*QueryAnswer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *QueryAnswer) GetId() uint64 {
@@ -4198,7 +4336,7 @@ type QueryRefused struct {
 
 func (x *QueryRefused) Reset() {
 	*x = QueryRefused{}
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4210,7 +4348,7 @@ func (x *QueryRefused) String() string {
 func (*QueryRefused) ProtoMessage() {}
 
 func (x *QueryRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_replicator_proto_msgTypes[46]
+	mi := &file_raftlog_v1_replicator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4223,7 +4361,7 @@ func (x *QueryRefused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRefused.ProtoReflect.Descriptor instead.
 func (*QueryRefused) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_replicator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *QueryRefused) GetWhy() QueryRefusal {
@@ -4245,7 +4383,7 @@ var File_raftlog_v1_replicator_proto protoreflect.FileDescriptor
 const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\n" +
 	"\x1braftlog/v1/replicator.proto\x12\n" +
-	"raftlog.v1\x1a\x1araftlog/v1/consumers.proto\x1a\x19raftlog/v1/executor.proto\x1a\x1eraftlog/v1/operation_log.proto\x1a\x1braftlog/v1/operations.proto\x1a\x17raftlog/v1/status.proto\x1a\x16raftlog/v1/trace.proto\"n\n" +
+	"raftlog.v1\x1a\x1araftlog/v1/consumers.proto\x1a\x19raftlog/v1/erasures.proto\x1a\x19raftlog/v1/executor.proto\x1a\x1eraftlog/v1/operation_log.proto\x1a\x1braftlog/v1/operations.proto\x1a\x17raftlog/v1/status.proto\x1a\x16raftlog/v1/trace.proto\"n\n" +
 	"\x15ReadOwnResultsRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x12\x1d\n" +
 	"\n" +
@@ -4258,7 +4396,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\aresults\x18\x04 \x03(\v2\x18.raftlog.v1.ResultHashesR\aresults\"Y\n" +
 	"\x0eHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x127\n" +
-	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xb4\x02\n" +
+	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"\xb0\x03\n" +
 	"\x0fHistoryQuestion\x12\x1d\n" +
 	"\n" +
 	"from_index\x18\x01 \x01(\x04R\tfromIndex\x12\x19\n" +
@@ -4268,21 +4406,33 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\x10operations_bytes\x18\x05 \x01(\rH\x01R\x0foperationsBytes\x12\x16\n" +
 	"\x05count\x18\x06 \x01(\bH\x01R\x05count\x12#\n" +
 	"\fsince_micros\x18\a \x01(\x04H\x01R\vsinceMicros\x12\x14\n" +
-	"\x04copy\x18\b \x01(\bH\x01R\x04copyB\v\n" +
+	"\x04copy\x18\b \x01(\bH\x01R\x04copy\x12?\n" +
+	"\rerasure_range\x18\t \x01(\v2\x18.raftlog.v1.EraseRequestH\x01R\ferasureRange\x129\n" +
+	"\aerasure\x18\n" +
+	" \x01(\v2\x1d.raftlog.v1.GetErasureRequestH\x01R\aerasureB\v\n" +
 	"\tselectionB\b\n" +
 	"\x06wanted\"l\n" +
 	"\rHistoryAnswer\x12-\n" +
 	"\x04part\x18\x01 \x01(\v2\x17.raftlog.v1.HistoryPartH\x00R\x04part\x12!\n" +
 	"\vfirst_index\x18\x02 \x01(\x04H\x00R\n" +
 	"firstIndexB\t\n" +
-	"\aoutcome\"\xa1\x01\n" +
+	"\aoutcome\"\x84\x02\n" +
 	"\vHistoryPart\x12#\n" +
 	"\rthrough_index\x18\x01 \x01(\x04R\fthroughIndex\x12\x1e\n" +
 	"\n" +
 	"operations\x18\x02 \x03(\fR\n" +
 	"operations\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x04R\x05count\x127\n" +
-	"\x06copied\x18\x04 \x03(\v2\x1f.raftlog.v1.ReplicatedOperationR\x06copied\"m\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\x124\n" +
+	"\x06copied\x18\x04 \x01(\v2\x1c.raftlog.v1.CopiedOperationsR\x06copied\x12/\n" +
+	"\x05range\x18\x05 \x01(\v2\x19.raftlog.v1.EraseResponseR\x05range\x123\n" +
+	"\aerasure\x18\x06 \x01(\v2\x19.raftlog.v1.MemberErasureR\aerasure\"\x9c\x01\n" +
+	"\x10CopiedOperations\x12\x1f\n" +
+	"\vfirst_index\x18\x01 \x01(\x04R\n" +
+	"firstIndex\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x02 \x01(\x04R\tlastIndex\x12.\n" +
+	"\x13source_commit_index\x18\x03 \x01(\x04R\x11sourceCommitIndex\x12\x18\n" +
+	"\arecords\x18\x04 \x01(\fR\arecords\"m\n" +
 	"\x15ReadOwnHistoryRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x127\n" +
 	"\bquestion\x18\x02 \x01(\v2\x1b.raftlog.v1.HistoryQuestionR\bquestion\"Z\n" +
@@ -4349,7 +4499,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"\flast_indexes\x18\x01 \x03(\x04R\vlastIndexes\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12)\n" +
-	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\"\xee\x06\n" +
+	"\x10searched_through\x18\x03 \x01(\x04R\x0fsearchedThrough\"\xa6\a\n" +
 	"\x13ReplicateLogRequest\x12-\n" +
 	"\x05hello\x18\x01 \x01(\v2\x15.raftlog.v1.NodeHelloH\x00R\x05hello\x12)\n" +
 	"\x05start\x18\x02 \x01(\v2\x11.raftlog.v1.StartH\x00R\x05start\x12&\n" +
@@ -4368,7 +4518,8 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"packedFeed\x12<\n" +
 	"\tconsumers\x18\x14 \x01(\v2\x1c.raftlog.v1.ConsumersControlH\x00R\tconsumers\x12B\n" +
 	"\x0eoutputs_wanted\x18\x16 \x01(\v2\x19.raftlog.v1.OutputsWantedH\x00R\routputsWanted\x12<\n" +
-	"\fseal_history\x18\x17 \x01(\v2\x17.raftlog.v1.SealHistoryH\x00R\vsealHistoryB\t\n" +
+	"\fseal_history\x18\x17 \x01(\v2\x17.raftlog.v1.SealHistoryH\x00R\vsealHistory\x126\n" +
+	"\x06copied\x18\x18 \x01(\v2\x1c.raftlog.v1.CopiedOperationsH\x00R\x06copiedB\t\n" +
 	"\amessage\"\xb2\x01\n" +
 	"\tNodeHello\x12\x1d\n" +
 	"\n" +
@@ -4589,7 +4740,7 @@ func file_raftlog_v1_replicator_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_replicator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_raftlog_v1_replicator_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(QueryRefusal)(0),                // 0: raftlog.v1.QueryRefusal
 	(*ReadOwnResultsRequest)(nil),    // 1: raftlog.v1.ReadOwnResultsRequest
@@ -4598,176 +4749,186 @@ var file_raftlog_v1_replicator_proto_goTypes = []any{
 	(*HistoryQuestion)(nil),          // 4: raftlog.v1.HistoryQuestion
 	(*HistoryAnswer)(nil),            // 5: raftlog.v1.HistoryAnswer
 	(*HistoryPart)(nil),              // 6: raftlog.v1.HistoryPart
-	(*ReadOwnHistoryRequest)(nil),    // 7: raftlog.v1.ReadOwnHistoryRequest
-	(*DeliverHistoryRequest)(nil),    // 8: raftlog.v1.DeliverHistoryRequest
-	(*DeliverHistoryResponse)(nil),   // 9: raftlog.v1.DeliverHistoryResponse
-	(*ConsumerCall)(nil),             // 10: raftlog.v1.ConsumerCall
-	(*ConsumerCaller)(nil),           // 11: raftlog.v1.ConsumerCaller
-	(*ConsumerAnswer)(nil),           // 12: raftlog.v1.ConsumerAnswer
-	(*HashOperationsRequest)(nil),    // 13: raftlog.v1.HashOperationsRequest
-	(*HashOperationsResponse)(nil),   // 14: raftlog.v1.HashOperationsResponse
-	(*LookUpSubjectsRequest)(nil),    // 15: raftlog.v1.LookUpSubjectsRequest
-	(*LookUpSubjectsResponse)(nil),   // 16: raftlog.v1.LookUpSubjectsResponse
-	(*ReplicateLogRequest)(nil),      // 17: raftlog.v1.ReplicateLogRequest
-	(*NodeHello)(nil),                // 18: raftlog.v1.NodeHello
-	(*Parent)(nil),                   // 19: raftlog.v1.Parent
-	(*Start)(nil),                    // 20: raftlog.v1.Start
-	(*Feed)(nil),                     // 21: raftlog.v1.Feed
-	(*PackedFeed)(nil),               // 22: raftlog.v1.PackedFeed
-	(*ReplicatedOperation)(nil),      // 23: raftlog.v1.ReplicatedOperation
-	(*TakeSnapshot)(nil),             // 24: raftlog.v1.TakeSnapshot
-	(*Snapshot)(nil),                 // 25: raftlog.v1.Snapshot
-	(*SnapshotChunk)(nil),            // 26: raftlog.v1.SnapshotChunk
-	(*SnapshotKept)(nil),             // 27: raftlog.v1.SnapshotKept
-	(*ReadIndexAnswer)(nil),          // 28: raftlog.v1.ReadIndexAnswer
-	(*Query)(nil),                    // 29: raftlog.v1.Query
-	(*ResultsWanted)(nil),            // 30: raftlog.v1.ResultsWanted
-	(*Leading)(nil),                  // 31: raftlog.v1.Leading
-	(*CommittedParking)(nil),         // 32: raftlog.v1.CommittedParking
-	(*ParkingReport)(nil),            // 33: raftlog.v1.ParkingReport
-	(*ConsumersControl)(nil),         // 34: raftlog.v1.ConsumersControl
-	(*ConsumersCheckpoint)(nil),      // 35: raftlog.v1.ConsumersCheckpoint
-	(*OutputsWanted)(nil),            // 36: raftlog.v1.OutputsWanted
-	(*EmittedOutputs)(nil),           // 37: raftlog.v1.EmittedOutputs
-	(*ReplicateLogResponse)(nil),     // 38: raftlog.v1.ReplicateLogResponse
-	(*Results)(nil),                  // 39: raftlog.v1.Results
-	(*OperationResult)(nil),          // 40: raftlog.v1.OperationResult
-	(*Place)(nil),                    // 41: raftlog.v1.Place
-	(*Position)(nil),                 // 42: raftlog.v1.Position
-	(*Progress)(nil),                 // 43: raftlog.v1.Progress
-	(*SealHistory)(nil),              // 44: raftlog.v1.SealHistory
-	(*ReadIndexRequest)(nil),         // 45: raftlog.v1.ReadIndexRequest
-	(*QueryAnswer)(nil),              // 46: raftlog.v1.QueryAnswer
-	(*QueryRefused)(nil),             // 47: raftlog.v1.QueryRefused
-	nil,                              // 48: raftlog.v1.HashOperationsResponse.HashesEntry
-	(*ResultHashes)(nil),             // 49: raftlog.v1.ResultHashes
-	(*ConsumerFilter)(nil),           // 50: raftlog.v1.ConsumerFilter
-	(*DeclareConsumerRequest)(nil),   // 51: raftlog.v1.DeclareConsumerRequest
-	(*GetConsumerRequest)(nil),       // 52: raftlog.v1.GetConsumerRequest
-	(*ListConsumersRequest)(nil),     // 53: raftlog.v1.ListConsumersRequest
-	(*DeleteConsumerRequest)(nil),    // 54: raftlog.v1.DeleteConsumerRequest
-	(*PullRequest)(nil),              // 55: raftlog.v1.PullRequest
-	(*AcknowledgeRequest)(nil),       // 56: raftlog.v1.AcknowledgeRequest
-	(*ListQueuesRequest)(nil),        // 57: raftlog.v1.ListQueuesRequest
-	(*RetryQueuesRequest)(nil),       // 58: raftlog.v1.RetryQueuesRequest
-	(*DropOperationsRequest)(nil),    // 59: raftlog.v1.DropOperationsRequest
-	(*ResetConsumerRequest)(nil),     // 60: raftlog.v1.ResetConsumerRequest
-	(*DeclareConsumerResponse)(nil),  // 61: raftlog.v1.DeclareConsumerResponse
-	(*GetConsumerResponse)(nil),      // 62: raftlog.v1.GetConsumerResponse
-	(*ListConsumersResponse)(nil),    // 63: raftlog.v1.ListConsumersResponse
-	(*DeleteConsumerResponse)(nil),   // 64: raftlog.v1.DeleteConsumerResponse
-	(*PullResponse)(nil),             // 65: raftlog.v1.PullResponse
-	(*AcknowledgeResponse)(nil),      // 66: raftlog.v1.AcknowledgeResponse
-	(*ListQueuesResponse)(nil),       // 67: raftlog.v1.ListQueuesResponse
-	(*RetryQueuesResponse)(nil),      // 68: raftlog.v1.RetryQueuesResponse
-	(*DropOperationsResponse)(nil),   // 69: raftlog.v1.DropOperationsResponse
-	(*ResetConsumerResponse)(nil),    // 70: raftlog.v1.ResetConsumerResponse
-	(*Condition)(nil),                // 71: raftlog.v1.Condition
-	(*OperationTrace)(nil),           // 72: raftlog.v1.OperationTrace
-	(*ExecutorStatus)(nil),           // 73: raftlog.v1.ExecutorStatus
-	(ExecutionOutcome)(0),            // 74: raftlog.v1.ExecutionOutcome
-	(*KeptHistory)(nil),              // 75: raftlog.v1.KeptHistory
-	(*ListParkedRequest)(nil),        // 76: raftlog.v1.ListParkedRequest
-	(*ControlExecutionRequest)(nil),  // 77: raftlog.v1.ControlExecutionRequest
-	(*ListParkedResponse)(nil),       // 78: raftlog.v1.ListParkedResponse
-	(*ControlExecutionResponse)(nil), // 79: raftlog.v1.ControlExecutionResponse
+	(*CopiedOperations)(nil),         // 7: raftlog.v1.CopiedOperations
+	(*ReadOwnHistoryRequest)(nil),    // 8: raftlog.v1.ReadOwnHistoryRequest
+	(*DeliverHistoryRequest)(nil),    // 9: raftlog.v1.DeliverHistoryRequest
+	(*DeliverHistoryResponse)(nil),   // 10: raftlog.v1.DeliverHistoryResponse
+	(*ConsumerCall)(nil),             // 11: raftlog.v1.ConsumerCall
+	(*ConsumerCaller)(nil),           // 12: raftlog.v1.ConsumerCaller
+	(*ConsumerAnswer)(nil),           // 13: raftlog.v1.ConsumerAnswer
+	(*HashOperationsRequest)(nil),    // 14: raftlog.v1.HashOperationsRequest
+	(*HashOperationsResponse)(nil),   // 15: raftlog.v1.HashOperationsResponse
+	(*LookUpSubjectsRequest)(nil),    // 16: raftlog.v1.LookUpSubjectsRequest
+	(*LookUpSubjectsResponse)(nil),   // 17: raftlog.v1.LookUpSubjectsResponse
+	(*ReplicateLogRequest)(nil),      // 18: raftlog.v1.ReplicateLogRequest
+	(*NodeHello)(nil),                // 19: raftlog.v1.NodeHello
+	(*Parent)(nil),                   // 20: raftlog.v1.Parent
+	(*Start)(nil),                    // 21: raftlog.v1.Start
+	(*Feed)(nil),                     // 22: raftlog.v1.Feed
+	(*PackedFeed)(nil),               // 23: raftlog.v1.PackedFeed
+	(*ReplicatedOperation)(nil),      // 24: raftlog.v1.ReplicatedOperation
+	(*TakeSnapshot)(nil),             // 25: raftlog.v1.TakeSnapshot
+	(*Snapshot)(nil),                 // 26: raftlog.v1.Snapshot
+	(*SnapshotChunk)(nil),            // 27: raftlog.v1.SnapshotChunk
+	(*SnapshotKept)(nil),             // 28: raftlog.v1.SnapshotKept
+	(*ReadIndexAnswer)(nil),          // 29: raftlog.v1.ReadIndexAnswer
+	(*Query)(nil),                    // 30: raftlog.v1.Query
+	(*ResultsWanted)(nil),            // 31: raftlog.v1.ResultsWanted
+	(*Leading)(nil),                  // 32: raftlog.v1.Leading
+	(*CommittedParking)(nil),         // 33: raftlog.v1.CommittedParking
+	(*ParkingReport)(nil),            // 34: raftlog.v1.ParkingReport
+	(*ConsumersControl)(nil),         // 35: raftlog.v1.ConsumersControl
+	(*ConsumersCheckpoint)(nil),      // 36: raftlog.v1.ConsumersCheckpoint
+	(*OutputsWanted)(nil),            // 37: raftlog.v1.OutputsWanted
+	(*EmittedOutputs)(nil),           // 38: raftlog.v1.EmittedOutputs
+	(*ReplicateLogResponse)(nil),     // 39: raftlog.v1.ReplicateLogResponse
+	(*Results)(nil),                  // 40: raftlog.v1.Results
+	(*OperationResult)(nil),          // 41: raftlog.v1.OperationResult
+	(*Place)(nil),                    // 42: raftlog.v1.Place
+	(*Position)(nil),                 // 43: raftlog.v1.Position
+	(*Progress)(nil),                 // 44: raftlog.v1.Progress
+	(*SealHistory)(nil),              // 45: raftlog.v1.SealHistory
+	(*ReadIndexRequest)(nil),         // 46: raftlog.v1.ReadIndexRequest
+	(*QueryAnswer)(nil),              // 47: raftlog.v1.QueryAnswer
+	(*QueryRefused)(nil),             // 48: raftlog.v1.QueryRefused
+	nil,                              // 49: raftlog.v1.HashOperationsResponse.HashesEntry
+	(*ResultHashes)(nil),             // 50: raftlog.v1.ResultHashes
+	(*ConsumerFilter)(nil),           // 51: raftlog.v1.ConsumerFilter
+	(*EraseRequest)(nil),             // 52: raftlog.v1.EraseRequest
+	(*GetErasureRequest)(nil),        // 53: raftlog.v1.GetErasureRequest
+	(*EraseResponse)(nil),            // 54: raftlog.v1.EraseResponse
+	(*MemberErasure)(nil),            // 55: raftlog.v1.MemberErasure
+	(*DeclareConsumerRequest)(nil),   // 56: raftlog.v1.DeclareConsumerRequest
+	(*GetConsumerRequest)(nil),       // 57: raftlog.v1.GetConsumerRequest
+	(*ListConsumersRequest)(nil),     // 58: raftlog.v1.ListConsumersRequest
+	(*DeleteConsumerRequest)(nil),    // 59: raftlog.v1.DeleteConsumerRequest
+	(*PullRequest)(nil),              // 60: raftlog.v1.PullRequest
+	(*AcknowledgeRequest)(nil),       // 61: raftlog.v1.AcknowledgeRequest
+	(*ListQueuesRequest)(nil),        // 62: raftlog.v1.ListQueuesRequest
+	(*RetryQueuesRequest)(nil),       // 63: raftlog.v1.RetryQueuesRequest
+	(*DropOperationsRequest)(nil),    // 64: raftlog.v1.DropOperationsRequest
+	(*ResetConsumerRequest)(nil),     // 65: raftlog.v1.ResetConsumerRequest
+	(*DeclareConsumerResponse)(nil),  // 66: raftlog.v1.DeclareConsumerResponse
+	(*GetConsumerResponse)(nil),      // 67: raftlog.v1.GetConsumerResponse
+	(*ListConsumersResponse)(nil),    // 68: raftlog.v1.ListConsumersResponse
+	(*DeleteConsumerResponse)(nil),   // 69: raftlog.v1.DeleteConsumerResponse
+	(*PullResponse)(nil),             // 70: raftlog.v1.PullResponse
+	(*AcknowledgeResponse)(nil),      // 71: raftlog.v1.AcknowledgeResponse
+	(*ListQueuesResponse)(nil),       // 72: raftlog.v1.ListQueuesResponse
+	(*RetryQueuesResponse)(nil),      // 73: raftlog.v1.RetryQueuesResponse
+	(*DropOperationsResponse)(nil),   // 74: raftlog.v1.DropOperationsResponse
+	(*ResetConsumerResponse)(nil),    // 75: raftlog.v1.ResetConsumerResponse
+	(*Condition)(nil),                // 76: raftlog.v1.Condition
+	(*OperationTrace)(nil),           // 77: raftlog.v1.OperationTrace
+	(*ExecutorStatus)(nil),           // 78: raftlog.v1.ExecutorStatus
+	(ExecutionOutcome)(0),            // 79: raftlog.v1.ExecutionOutcome
+	(*KeptHistory)(nil),              // 80: raftlog.v1.KeptHistory
+	(*ListParkedRequest)(nil),        // 81: raftlog.v1.ListParkedRequest
+	(*ControlExecutionRequest)(nil),  // 82: raftlog.v1.ControlExecutionRequest
+	(*ListParkedResponse)(nil),       // 83: raftlog.v1.ListParkedResponse
+	(*ControlExecutionResponse)(nil), // 84: raftlog.v1.ControlExecutionResponse
 }
 var file_raftlog_v1_replicator_proto_depIdxs = []int32{
-	49, // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
+	50, // 0: raftlog.v1.StateResults.results:type_name -> raftlog.v1.ResultHashes
 	4,  // 1: raftlog.v1.HistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	50, // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
-	6,  // 3: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
-	23, // 4: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.ReplicatedOperation
-	4,  // 5: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
-	5,  // 6: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
-	11, // 7: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
-	51, // 8: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
-	52, // 9: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
-	53, // 10: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
-	54, // 11: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
-	55, // 12: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
-	56, // 13: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
-	57, // 14: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
-	58, // 15: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
-	59, // 16: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
-	60, // 17: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
-	61, // 18: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
-	62, // 19: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
-	63, // 20: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
-	64, // 21: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
-	65, // 22: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
-	66, // 23: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
-	67, // 24: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
-	68, // 25: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
-	69, // 26: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
-	70, // 27: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
-	48, // 28: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
-	71, // 29: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
-	18, // 30: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
-	20, // 31: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
-	21, // 32: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
-	28, // 33: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
-	24, // 34: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
-	26, // 35: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
-	27, // 36: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
-	29, // 37: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
-	30, // 38: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
-	31, // 39: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
-	32, // 40: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
-	22, // 41: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
-	34, // 42: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
-	36, // 43: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
-	44, // 44: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
-	19, // 45: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
-	25, // 46: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
-	41, // 47: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
-	23, // 48: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
-	72, // 49: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
-	72, // 50: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
-	41, // 51: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
-	25, // 52: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
-	42, // 53: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
-	43, // 54: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
-	45, // 55: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
-	26, // 56: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
-	46, // 57: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
-	39, // 58: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
-	73, // 59: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
-	33, // 60: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
-	35, // 61: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
-	3,  // 62: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
-	37, // 63: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
-	40, // 64: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
-	74, // 65: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
-	41, // 66: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
-	41, // 67: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
-	41, // 68: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
-	75, // 69: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
-	47, // 70: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
-	0,  // 71: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
-	17, // 72: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
-	13, // 73: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
-	15, // 74: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
-	76, // 75: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
-	77, // 76: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
-	10, // 77: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
-	7,  // 78: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
-	8,  // 79: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
-	1,  // 80: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
-	38, // 81: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
-	14, // 82: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
-	16, // 83: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
-	78, // 84: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
-	79, // 85: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
-	12, // 86: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
-	5,  // 87: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
-	9,  // 88: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
-	2,  // 89: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
-	81, // [81:90] is the sub-list for method output_type
-	72, // [72:81] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	51, // 2: raftlog.v1.HistoryQuestion.filter:type_name -> raftlog.v1.ConsumerFilter
+	52, // 3: raftlog.v1.HistoryQuestion.erasure_range:type_name -> raftlog.v1.EraseRequest
+	53, // 4: raftlog.v1.HistoryQuestion.erasure:type_name -> raftlog.v1.GetErasureRequest
+	6,  // 5: raftlog.v1.HistoryAnswer.part:type_name -> raftlog.v1.HistoryPart
+	7,  // 6: raftlog.v1.HistoryPart.copied:type_name -> raftlog.v1.CopiedOperations
+	54, // 7: raftlog.v1.HistoryPart.range:type_name -> raftlog.v1.EraseResponse
+	55, // 8: raftlog.v1.HistoryPart.erasure:type_name -> raftlog.v1.MemberErasure
+	4,  // 9: raftlog.v1.ReadOwnHistoryRequest.question:type_name -> raftlog.v1.HistoryQuestion
+	5,  // 10: raftlog.v1.DeliverHistoryRequest.answer:type_name -> raftlog.v1.HistoryAnswer
+	12, // 11: raftlog.v1.ConsumerCall.caller:type_name -> raftlog.v1.ConsumerCaller
+	56, // 12: raftlog.v1.ConsumerCall.declare:type_name -> raftlog.v1.DeclareConsumerRequest
+	57, // 13: raftlog.v1.ConsumerCall.get:type_name -> raftlog.v1.GetConsumerRequest
+	58, // 14: raftlog.v1.ConsumerCall.list:type_name -> raftlog.v1.ListConsumersRequest
+	59, // 15: raftlog.v1.ConsumerCall.delete:type_name -> raftlog.v1.DeleteConsumerRequest
+	60, // 16: raftlog.v1.ConsumerCall.pull:type_name -> raftlog.v1.PullRequest
+	61, // 17: raftlog.v1.ConsumerCall.acknowledge:type_name -> raftlog.v1.AcknowledgeRequest
+	62, // 18: raftlog.v1.ConsumerCall.queues:type_name -> raftlog.v1.ListQueuesRequest
+	63, // 19: raftlog.v1.ConsumerCall.retry:type_name -> raftlog.v1.RetryQueuesRequest
+	64, // 20: raftlog.v1.ConsumerCall.drop:type_name -> raftlog.v1.DropOperationsRequest
+	65, // 21: raftlog.v1.ConsumerCall.reset:type_name -> raftlog.v1.ResetConsumerRequest
+	66, // 22: raftlog.v1.ConsumerAnswer.declare:type_name -> raftlog.v1.DeclareConsumerResponse
+	67, // 23: raftlog.v1.ConsumerAnswer.get:type_name -> raftlog.v1.GetConsumerResponse
+	68, // 24: raftlog.v1.ConsumerAnswer.list:type_name -> raftlog.v1.ListConsumersResponse
+	69, // 25: raftlog.v1.ConsumerAnswer.delete:type_name -> raftlog.v1.DeleteConsumerResponse
+	70, // 26: raftlog.v1.ConsumerAnswer.pull:type_name -> raftlog.v1.PullResponse
+	71, // 27: raftlog.v1.ConsumerAnswer.acknowledge:type_name -> raftlog.v1.AcknowledgeResponse
+	72, // 28: raftlog.v1.ConsumerAnswer.queues:type_name -> raftlog.v1.ListQueuesResponse
+	73, // 29: raftlog.v1.ConsumerAnswer.retry:type_name -> raftlog.v1.RetryQueuesResponse
+	74, // 30: raftlog.v1.ConsumerAnswer.drop:type_name -> raftlog.v1.DropOperationsResponse
+	75, // 31: raftlog.v1.ConsumerAnswer.reset:type_name -> raftlog.v1.ResetConsumerResponse
+	49, // 32: raftlog.v1.HashOperationsResponse.hashes:type_name -> raftlog.v1.HashOperationsResponse.HashesEntry
+	76, // 33: raftlog.v1.LookUpSubjectsRequest.conditions:type_name -> raftlog.v1.Condition
+	19, // 34: raftlog.v1.ReplicateLogRequest.hello:type_name -> raftlog.v1.NodeHello
+	21, // 35: raftlog.v1.ReplicateLogRequest.start:type_name -> raftlog.v1.Start
+	22, // 36: raftlog.v1.ReplicateLogRequest.feed:type_name -> raftlog.v1.Feed
+	29, // 37: raftlog.v1.ReplicateLogRequest.read_index:type_name -> raftlog.v1.ReadIndexAnswer
+	25, // 38: raftlog.v1.ReplicateLogRequest.take_snapshot:type_name -> raftlog.v1.TakeSnapshot
+	27, // 39: raftlog.v1.ReplicateLogRequest.restore:type_name -> raftlog.v1.SnapshotChunk
+	28, // 40: raftlog.v1.ReplicateLogRequest.snapshot_kept:type_name -> raftlog.v1.SnapshotKept
+	30, // 41: raftlog.v1.ReplicateLogRequest.query:type_name -> raftlog.v1.Query
+	31, // 42: raftlog.v1.ReplicateLogRequest.results_wanted:type_name -> raftlog.v1.ResultsWanted
+	32, // 43: raftlog.v1.ReplicateLogRequest.leading:type_name -> raftlog.v1.Leading
+	33, // 44: raftlog.v1.ReplicateLogRequest.parking:type_name -> raftlog.v1.CommittedParking
+	23, // 45: raftlog.v1.ReplicateLogRequest.packed_feed:type_name -> raftlog.v1.PackedFeed
+	35, // 46: raftlog.v1.ReplicateLogRequest.consumers:type_name -> raftlog.v1.ConsumersControl
+	37, // 47: raftlog.v1.ReplicateLogRequest.outputs_wanted:type_name -> raftlog.v1.OutputsWanted
+	45, // 48: raftlog.v1.ReplicateLogRequest.seal_history:type_name -> raftlog.v1.SealHistory
+	7,  // 49: raftlog.v1.ReplicateLogRequest.copied:type_name -> raftlog.v1.CopiedOperations
+	20, // 50: raftlog.v1.NodeHello.parent:type_name -> raftlog.v1.Parent
+	26, // 51: raftlog.v1.Start.restore:type_name -> raftlog.v1.Snapshot
+	42, // 52: raftlog.v1.Start.begin_after:type_name -> raftlog.v1.Place
+	24, // 53: raftlog.v1.Feed.operations:type_name -> raftlog.v1.ReplicatedOperation
+	77, // 54: raftlog.v1.Feed.traces:type_name -> raftlog.v1.OperationTrace
+	77, // 55: raftlog.v1.PackedFeed.traces:type_name -> raftlog.v1.OperationTrace
+	42, // 56: raftlog.v1.Snapshot.place:type_name -> raftlog.v1.Place
+	26, // 57: raftlog.v1.SnapshotChunk.snapshot:type_name -> raftlog.v1.Snapshot
+	43, // 58: raftlog.v1.ReplicateLogResponse.position:type_name -> raftlog.v1.Position
+	44, // 59: raftlog.v1.ReplicateLogResponse.progress:type_name -> raftlog.v1.Progress
+	46, // 60: raftlog.v1.ReplicateLogResponse.read_index:type_name -> raftlog.v1.ReadIndexRequest
+	27, // 61: raftlog.v1.ReplicateLogResponse.snapshot:type_name -> raftlog.v1.SnapshotChunk
+	47, // 62: raftlog.v1.ReplicateLogResponse.query:type_name -> raftlog.v1.QueryAnswer
+	40, // 63: raftlog.v1.ReplicateLogResponse.results:type_name -> raftlog.v1.Results
+	78, // 64: raftlog.v1.ReplicateLogResponse.executor:type_name -> raftlog.v1.ExecutorStatus
+	34, // 65: raftlog.v1.ReplicateLogResponse.parking:type_name -> raftlog.v1.ParkingReport
+	36, // 66: raftlog.v1.ReplicateLogResponse.checkpoint:type_name -> raftlog.v1.ConsumersCheckpoint
+	3,  // 67: raftlog.v1.ReplicateLogResponse.history:type_name -> raftlog.v1.HistoryRequest
+	38, // 68: raftlog.v1.ReplicateLogResponse.outputs:type_name -> raftlog.v1.EmittedOutputs
+	41, // 69: raftlog.v1.Results.results:type_name -> raftlog.v1.OperationResult
+	79, // 70: raftlog.v1.OperationResult.not_executed:type_name -> raftlog.v1.ExecutionOutcome
+	42, // 71: raftlog.v1.Position.last:type_name -> raftlog.v1.Place
+	42, // 72: raftlog.v1.Position.commit:type_name -> raftlog.v1.Place
+	42, // 73: raftlog.v1.Position.executed:type_name -> raftlog.v1.Place
+	80, // 74: raftlog.v1.Progress.history:type_name -> raftlog.v1.KeptHistory
+	48, // 75: raftlog.v1.QueryAnswer.refused:type_name -> raftlog.v1.QueryRefused
+	0,  // 76: raftlog.v1.QueryRefused.why:type_name -> raftlog.v1.QueryRefusal
+	18, // 77: raftlog.v1.Replicator.ReplicateLog:input_type -> raftlog.v1.ReplicateLogRequest
+	14, // 78: raftlog.v1.Replicator.HashOperations:input_type -> raftlog.v1.HashOperationsRequest
+	16, // 79: raftlog.v1.Replicator.LookUpSubjects:input_type -> raftlog.v1.LookUpSubjectsRequest
+	81, // 80: raftlog.v1.Replicator.ListOwnParked:input_type -> raftlog.v1.ListParkedRequest
+	82, // 81: raftlog.v1.Replicator.ControlOwnExecution:input_type -> raftlog.v1.ControlExecutionRequest
+	11, // 82: raftlog.v1.Replicator.CallConsumers:input_type -> raftlog.v1.ConsumerCall
+	8,  // 83: raftlog.v1.Replicator.ReadOwnHistory:input_type -> raftlog.v1.ReadOwnHistoryRequest
+	9,  // 84: raftlog.v1.Replicator.DeliverHistory:input_type -> raftlog.v1.DeliverHistoryRequest
+	1,  // 85: raftlog.v1.Replicator.ReadOwnResults:input_type -> raftlog.v1.ReadOwnResultsRequest
+	39, // 86: raftlog.v1.Replicator.ReplicateLog:output_type -> raftlog.v1.ReplicateLogResponse
+	15, // 87: raftlog.v1.Replicator.HashOperations:output_type -> raftlog.v1.HashOperationsResponse
+	17, // 88: raftlog.v1.Replicator.LookUpSubjects:output_type -> raftlog.v1.LookUpSubjectsResponse
+	83, // 89: raftlog.v1.Replicator.ListOwnParked:output_type -> raftlog.v1.ListParkedResponse
+	84, // 90: raftlog.v1.Replicator.ControlOwnExecution:output_type -> raftlog.v1.ControlExecutionResponse
+	13, // 91: raftlog.v1.Replicator.CallConsumers:output_type -> raftlog.v1.ConsumerAnswer
+	5,  // 92: raftlog.v1.Replicator.ReadOwnHistory:output_type -> raftlog.v1.HistoryAnswer
+	10, // 93: raftlog.v1.Replicator.DeliverHistory:output_type -> raftlog.v1.DeliverHistoryResponse
+	2,  // 94: raftlog.v1.Replicator.ReadOwnResults:output_type -> raftlog.v1.StateResults
+	86, // [86:95] is the sub-list for method output_type
+	77, // [77:86] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_replicator_proto_init() }
@@ -4776,6 +4937,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		return
 	}
 	file_raftlog_v1_consumers_proto_init()
+	file_raftlog_v1_erasures_proto_init()
 	file_raftlog_v1_executor_proto_init()
 	file_raftlog_v1_operation_log_proto_init()
 	file_raftlog_v1_operations_proto_init()
@@ -4788,12 +4950,14 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*HistoryQuestion_Count)(nil),
 		(*HistoryQuestion_SinceMicros)(nil),
 		(*HistoryQuestion_Copy)(nil),
+		(*HistoryQuestion_ErasureRange)(nil),
+		(*HistoryQuestion_Erasure)(nil),
 	}
 	file_raftlog_v1_replicator_proto_msgTypes[4].OneofWrappers = []any{
 		(*HistoryAnswer_Part)(nil),
 		(*HistoryAnswer_FirstIndex)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[9].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[10].OneofWrappers = []any{
 		(*ConsumerCall_Declare)(nil),
 		(*ConsumerCall_Get)(nil),
 		(*ConsumerCall_List)(nil),
@@ -4805,7 +4969,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumerCall_Drop)(nil),
 		(*ConsumerCall_Reset_)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[11].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[12].OneofWrappers = []any{
 		(*ConsumerAnswer_Declare)(nil),
 		(*ConsumerAnswer_Get)(nil),
 		(*ConsumerAnswer_List)(nil),
@@ -4817,7 +4981,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumerAnswer_Drop)(nil),
 		(*ConsumerAnswer_Reset_)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[16].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[17].OneofWrappers = []any{
 		(*ReplicateLogRequest_Hello)(nil),
 		(*ReplicateLogRequest_Start)(nil),
 		(*ReplicateLogRequest_Feed)(nil),
@@ -4833,16 +4997,17 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogRequest_Consumers)(nil),
 		(*ReplicateLogRequest_OutputsWanted)(nil),
 		(*ReplicateLogRequest_SealHistory)(nil),
+		(*ReplicateLogRequest_Copied)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[19].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[20].OneofWrappers = []any{
 		(*Start_ResumeFrom)(nil),
 		(*Start_CutTo)(nil),
 		(*Start_WaitUntil)(nil),
 		(*Start_Restore)(nil),
 		(*Start_BeginAfter)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[31].OneofWrappers = []any{}
-	file_raftlog_v1_replicator_proto_msgTypes[33].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[32].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[34].OneofWrappers = []any{
 		(*ConsumersControl_Load)(nil),
 		(*ConsumersControl_Begin)(nil),
 		(*ConsumersControl_Committed)(nil),
@@ -4851,7 +5016,7 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ConsumersControl_End)(nil),
 		(*ConsumersControl_LogTimeMicros)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[37].OneofWrappers = []any{
+	file_raftlog_v1_replicator_proto_msgTypes[38].OneofWrappers = []any{
 		(*ReplicateLogResponse_Position)(nil),
 		(*ReplicateLogResponse_Progress)(nil),
 		(*ReplicateLogResponse_ReadIndex)(nil),
@@ -4864,14 +5029,14 @@ func file_raftlog_v1_replicator_proto_init() {
 		(*ReplicateLogResponse_History)(nil),
 		(*ReplicateLogResponse_Outputs)(nil),
 	}
-	file_raftlog_v1_replicator_proto_msgTypes[39].OneofWrappers = []any{}
+	file_raftlog_v1_replicator_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_replicator_proto_rawDesc), len(file_raftlog_v1_replicator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   48,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

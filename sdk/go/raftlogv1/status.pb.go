@@ -869,8 +869,10 @@ type HistoryStatus struct {
 	// The first operation in the node's own log, and the size of that log on disk.
 	NodeFirstIndex uint64 `protobuf:"varint,5,opt,name=node_first_index,json=nodeFirstIndex,proto3" json:"node_first_index,omitempty"`
 	NodeLogBytes   uint64 `protobuf:"varint,6,opt,name=node_log_bytes,json=nodeLogBytes,proto3" json:"node_log_bytes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Node and replicator have carried out all erasures up to this index; 0 while the replicator does not report.
+	ErasedThrough uint64 `protobuf:"varint,7,opt,name=erased_through,json=erasedThrough,proto3" json:"erased_through,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HistoryStatus) Reset() {
@@ -945,6 +947,13 @@ func (x *HistoryStatus) GetNodeLogBytes() uint64 {
 	return 0
 }
 
+func (x *HistoryStatus) GetErasedThrough() uint64 {
+	if x != nil {
+		return x.ErasedThrough
+	}
+	return 0
+}
+
 // The history that a replicator has promised to keep.
 type KeptHistory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -961,8 +970,16 @@ type KeptHistory struct {
 	DamagedLast  uint64 `protobuf:"varint,6,opt,name=damaged_last,json=damagedLast,proto3" json:"damaged_last,omitempty"`
 	// The size of the chunks and segments that the replicator has yet to check.
 	UnverifiedBytes uint64 `protobuf:"varint,7,opt,name=unverified_bytes,json=unverifiedBytes,proto3" json:"unverified_bytes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The index of the last committed $erase operation; 0 if there is none.
+	LastErasure uint64 `protobuf:"varint,8,opt,name=last_erasure,json=lastErasure,proto3" json:"last_erasure,omitempty"`
+	// The replicator has carried out all erasures up to this index.
+	ErasedThrough uint64 `protobuf:"varint,9,opt,name=erased_through,json=erasedThrough,proto3" json:"erased_through,omitempty"`
+	// The number of $erase operations that are not sealed yet.
+	PendingErasures uint64 `protobuf:"varint,10,opt,name=pending_erasures,json=pendingErasures,proto3" json:"pending_erasures,omitempty"`
+	// A damaged chunk keeps an erasure from finishing.
+	ErasureBlocked bool `protobuf:"varint,11,opt,name=erasure_blocked,json=erasureBlocked,proto3" json:"erasure_blocked,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *KeptHistory) Reset() {
@@ -1042,6 +1059,34 @@ func (x *KeptHistory) GetUnverifiedBytes() uint64 {
 		return x.UnverifiedBytes
 	}
 	return 0
+}
+
+func (x *KeptHistory) GetLastErasure() uint64 {
+	if x != nil {
+		return x.LastErasure
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetErasedThrough() uint64 {
+	if x != nil {
+		return x.ErasedThrough
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetPendingErasures() uint64 {
+	if x != nil {
+		return x.PendingErasures
+	}
+	return 0
+}
+
+func (x *KeptHistory) GetErasureBlocked() bool {
+	if x != nil {
+		return x.ErasureBlocked
+	}
+	return false
 }
 
 // A condition for readiness that a node does not meet.
@@ -1776,7 +1821,7 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\x16log_time_offset_micros\x185 \x01(\x12H\x01R\x13logTimeOffsetMicros\x88\x01\x01\x123\n" +
 	"\ahistory\x186 \x01(\v2\x19.raftlog.v1.HistoryStatusR\ahistoryB\x0e\n" +
 	"\f_commit_hashB\x19\n" +
-	"\x17_log_time_offset_micros\"\x84\x02\n" +
+	"\x17_log_time_offset_micros\"\xab\x02\n" +
 	"\rHistoryStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.raftlog.v1.HistoryStateR\x05state\x12+\n" +
 	"\x04kept\x18\x02 \x01(\v2\x17.raftlog.v1.KeptHistoryR\x04kept\x12%\n" +
@@ -1784,7 +1829,8 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\vcopy_target\x18\x04 \x01(\x04R\n" +
 	"copyTarget\x12(\n" +
 	"\x10node_first_index\x18\x05 \x01(\x04R\x0enodeFirstIndex\x12$\n" +
-	"\x0enode_log_bytes\x18\x06 \x01(\x04R\fnodeLogBytes\"\x88\x02\n" +
+	"\x0enode_log_bytes\x18\x06 \x01(\x04R\fnodeLogBytes\x12%\n" +
+	"\x0eerased_through\x18\a \x01(\x04R\rerasedThrough\"\xa6\x03\n" +
 	"\vKeptHistory\x12!\n" +
 	"\fkept_through\x18\x01 \x01(\x04R\vkeptThrough\x12%\n" +
 	"\x0esealed_through\x18\x02 \x01(\x04R\rsealedThrough\x12\x1f\n" +
@@ -1793,7 +1839,12 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\tlog_bytes\x18\x04 \x01(\x04R\blogBytes\x12#\n" +
 	"\rdamaged_first\x18\x05 \x01(\x04R\fdamagedFirst\x12!\n" +
 	"\fdamaged_last\x18\x06 \x01(\x04R\vdamagedLast\x12)\n" +
-	"\x10unverified_bytes\x18\a \x01(\x04R\x0funverifiedBytes\"X\n" +
+	"\x10unverified_bytes\x18\a \x01(\x04R\x0funverifiedBytes\x12!\n" +
+	"\flast_erasure\x18\b \x01(\x04R\vlastErasure\x12%\n" +
+	"\x0eerased_through\x18\t \x01(\x04R\rerasedThrough\x12)\n" +
+	"\x10pending_erasures\x18\n" +
+	" \x01(\x04R\x0fpendingErasures\x12'\n" +
+	"\x0ferasure_blocked\x18\v \x01(\bR\x0eerasureBlocked\"X\n" +
 	"\x0eNotReadyReason\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.raftlog.v1.NotReadyKindR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\xad\x01\n" +

@@ -68,3 +68,8 @@ class PackageTests(unittest.TestCase):
         for all_subjects in (False, True):
             request = declaration("a", raftlog.ConsumerSettings(update=True, all_subjects=all_subjects))
             self.assertEqual(request.settings.HasField("filter"), all_subjects)
+
+    def test_only_a_stub_is_erased(self) -> None:
+        stub = {"erased": "true"}
+        for data, headers, erased in ((b"erased", stub, True), (b"erased", {}, False), (b"placed", stub, False)):
+            self.assertEqual(raftlog.Operation(1, 1, data, "a", headers, 0, "", False).erased, erased)

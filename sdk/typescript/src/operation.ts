@@ -20,10 +20,12 @@ export interface Operation {
   text: string;
   /** The next operation of the log belongs to the same append. */
   submissionContinues: boolean;
+  /** True for a stub, whose data and headers were erased; otherwise absent. */
+  erased?: boolean;
 }
 
 /** An operation in the HTTP API. */
-export type WireOperation = Pick<Operation, "index" | "time" | "subject" | "headers" | "submitter"> & {
+export type WireOperation = Pick<Operation, "index" | "time" | "subject" | "headers" | "submitter" | "erased"> & {
   data?: string;
   data_base64?: string;
   submission_continues?: boolean;
@@ -54,7 +56,8 @@ export function fromWire(wire: WireOperation): Operation {
   const { index, time, subject, headers, submitter } = wire;
   const data = toBytes(wire.data, wire.data_base64);
   const text = wire.data ?? new TextDecoder().decode(data);
-  return { index, time, subject, headers, submitter, data, text, submissionContinues: wire.submission_continues ?? false };
+  const operation = { index, time, subject, headers, submitter, data, text, submissionContinues: wire.submission_continues ?? false };
+  return wire.erased ? { ...operation, erased: true } : operation;
 }
 
 export function toWire({ data, subject, headers }: NewOperation): object {

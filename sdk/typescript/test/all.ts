@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { Client } from "../src/index.js";
+import { fromWire } from "../src/operation.js";
 import { startDevServer } from "../src/testing.js";
 import { openPage } from "./browser.js";
 import { type CallResult, answer, type Call } from "./calls.js";
@@ -47,6 +48,12 @@ for (const place of ["Node.js", "a browser"]) {
     });
   });
 }
+
+await test("only a stub has the field erased", () => {
+  const wire = { index: 1, time: null, subject: "a", headers: {}, submitter: "", data: "erased" };
+  assert.equal(fromWire({ ...wire, erased: true }).erased, true);
+  assert.equal("erased" in fromWire(wire), false);
+});
 
 await test("a server that does not start is an error", async () => {
   await assert.rejects(startDevServer("--nonsense"), /did not become ready/);

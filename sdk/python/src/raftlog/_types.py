@@ -57,6 +57,11 @@ class Operation:
         """Whether the state machine has emitted it. No client has that submitter."""
         return self.submitter == "state-machine"
 
+    @property
+    def erased(self) -> bool:
+        """Whether it is a stub, which an erasure leaves in a running cluster or in a restore."""
+        return self.data == b"erased" and self.headers == {"erased": "true"}
+
 
 @dataclass(frozen=True, slots=True)
 class Appended:

@@ -13,7 +13,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eraftlog/v1/operation_log.proto\x12\nraftlog.v1\"\xc3\x02\n\x0fLoggedOperation\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\x12\x0f\n\x07subject\x18\x05 \x01(\t\x12\x39\n\x07headers\x18\x06 \x03(\x0b\x32(.raftlog.v1.LoggedOperation.HeadersEntry\x12\x13\n\x0btime_micros\x18\x07 \x01(\x04\x12\x11\n\tsubmitter\x18\x08 \x01(\t\x12\x1c\n\x14submission_continues\x18\t \x01(\x08\x12\x17\n\x0f\x61ttributes_hash\x18\n \x01(\x06\x12\x14\n\x0cresume_token\x18\x0b \x01(\t\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xcc\x01\n\x0cWatchRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\x12\x15\n\runtil_current\x18\x02 \x01(\x08\x12\x13\n\x0b\x61llow_stale\x18\x03 \x01(\x08\x12\x14\n\x0cresume_token\x18\x04 \x01(\t\x12\x12\n\nkeep_alive\x18\x05 \x01(\x08\x12\x10\n\x08\x61rchiver\x18\x06 \x01(\x08\x12\x10\n\x08subjects\x18\x07 \x03(\t\x12\x18\n\x10subject_prefixes\x18\x08 \x03(\t\x12\x14\n\x0csince_micros\x18\t \x01(\x04\"\xb5\x01\n\rWatchResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.LoggedOperation\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x04\x12\x14\n\x0cresume_token\x18\x03 \x01(\t\x12\x1d\n\x10searched_through\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0bsince_index\x18\x05 \x01(\x04\x42\x13\n\x11_searched_through\"\xa7\x01\n\x0bReadRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\x12\x10\n\x08to_index\x18\x02 \x01(\x04\x12\x13\n\x0b\x61llow_stale\x18\x03 \x01(\x08\x12\x10\n\x08subjects\x18\x04 \x03(\t\x12\x18\n\x10subject_prefixes\x18\x05 \x03(\t\x12\r\n\x05limit\x18\x06 \x01(\x04\x12\x0c\n\x04last\x18\x07 \x01(\x04\x12\x14\n\x0csince_micros\x18\x08 \x01(\x04\"\x9e\x01\n\x0cReadResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.LoggedOperation\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x04\x12\x1d\n\x10searched_through\x18\x03 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0bsince_index\x18\x04 \x01(\x04\x42\x13\n\x11_searched_through\"\x82\x01\n\x13ListSubjectsRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\x12\r\n\x05limit\x18\x03 \x01(\r\x12\x12\n\nfrom_index\x18\x04 \x01(\x04\x12\x10\n\x08to_index\x18\x05 \x01(\x04\x12\x17\n\x0fwith_operations\x18\x06 \x01(\x08\"k\n\x14ListSubjectsResponse\x12+\n\x08subjects\x18\x01 \x03(\x0b\x32\x19.raftlog.v1.ListedSubject\x12\x0c\n\x04next\x18\x02 \x01(\t\x12\x18\n\x10searched_through\x18\x03 \x01(\x04\"t\n\rListedSubject\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x13\n\x0btime_micros\x18\x03 \x01(\x04\x12.\n\toperation\x18\x04 \x01(\x0b\x32\x1b.raftlog.v1.LoggedOperation\"\x15\n\x13GetLogStatusRequest\"\xd1\x02\n\x14GetLogStatusResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x13\n\x0b\x66irst_index\x18\x03 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x04\x12\x13\n\x0b\x63ommit_hash\x18\x05 \x01(\x06\x12!\n\x19\x64isconnected_milliseconds\x18\x06 \x01(\x04\x12\x15\n\rdropped_index\x18\x07 \x01(\x04\x12\x14\n\x0c\x64ropped_hash\x18\x08 \x01(\x06\x12\x17\n\x0f\x61ttributes_from\x18\t \x01(\x04\x12\x1e\n\x16\x63ommit_attributes_hash\x18\n \x01(\x06\x12\x1f\n\x17\x64ropped_attributes_hash\x18\x0b \x01(\x06\x12\x12\n\nretain_all\x18\x0c \x01(\x08\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\r \x01(\r\",\n\x16GetResultHashesRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\"\x9a\x01\n\x17GetResultHashesResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x1a\n\x12results_may_differ\x18\x03 \x01(\x08\x12)\n\x07results\x18\x04 \x03(\x0b\x32\x18.raftlog.v1.ResultHashes\x12\x16\n\x0e\x65xecuted_index\x18\x05 \x01(\x04\"3\n\x0cResultHashes\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12\x0e\n\x06hashes\x18\x02 \x03(\x06\x32\xb1\x02\n\x0cOperationLog\x12>\n\x05Watch\x12\x18.raftlog.v1.WatchRequest\x1a\x19.raftlog.v1.WatchResponse0\x01\x12;\n\x04Read\x12\x17.raftlog.v1.ReadRequest\x1a\x18.raftlog.v1.ReadResponse0\x01\x12Q\n\x0cListSubjects\x12\x1f.raftlog.v1.ListSubjectsRequest\x1a .raftlog.v1.ListSubjectsResponse\x12Q\n\x0cGetLogStatus\x12\x1f.raftlog.v1.GetLogStatusRequest\x1a .raftlog.v1.GetLogStatusResponse2g\n\tResultLog\x12Z\n\x0fGetResultHashes\x12\".raftlog.v1.GetResultHashesRequest\x1a#.raftlog.v1.GetResultHashesResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eraftlog/v1/operation_log.proto\x12\nraftlog.v1\"\xd3\x02\n\x0fLoggedOperation\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x14\n\x0crunning_hash\x18\x04 \x01(\x06\x12\x0f\n\x07subject\x18\x05 \x01(\t\x12\x39\n\x07headers\x18\x06 \x03(\x0b\x32(.raftlog.v1.LoggedOperation.HeadersEntry\x12\x13\n\x0btime_micros\x18\x07 \x01(\x04\x12\x11\n\tsubmitter\x18\x08 \x01(\t\x12\x1c\n\x14submission_continues\x18\t \x01(\x08\x12\x17\n\x0f\x61ttributes_hash\x18\n \x01(\x06\x12\x14\n\x0cresume_token\x18\x0b \x01(\t\x12\x0e\n\x06\x65rased\x18\x0c \x01(\x08\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xcc\x01\n\x0cWatchRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\x12\x15\n\runtil_current\x18\x02 \x01(\x08\x12\x13\n\x0b\x61llow_stale\x18\x03 \x01(\x08\x12\x14\n\x0cresume_token\x18\x04 \x01(\t\x12\x12\n\nkeep_alive\x18\x05 \x01(\x08\x12\x10\n\x08\x61rchiver\x18\x06 \x01(\x08\x12\x10\n\x08subjects\x18\x07 \x03(\t\x12\x18\n\x10subject_prefixes\x18\x08 \x03(\t\x12\x14\n\x0csince_micros\x18\t \x01(\x04\"\xcb\x01\n\rWatchResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.LoggedOperation\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x04\x12\x14\n\x0cresume_token\x18\x03 \x01(\t\x12\x1d\n\x10searched_through\x18\x04 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0bsince_index\x18\x05 \x01(\x04\x12\x14\n\x0clast_erasure\x18\x06 \x01(\x04\x42\x13\n\x11_searched_through\"\xa7\x01\n\x0bReadRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\x12\x10\n\x08to_index\x18\x02 \x01(\x04\x12\x13\n\x0b\x61llow_stale\x18\x03 \x01(\x08\x12\x10\n\x08subjects\x18\x04 \x03(\t\x12\x18\n\x10subject_prefixes\x18\x05 \x03(\t\x12\r\n\x05limit\x18\x06 \x01(\x04\x12\x0c\n\x04last\x18\x07 \x01(\x04\x12\x14\n\x0csince_micros\x18\x08 \x01(\x04\"\x9e\x01\n\x0cReadResponse\x12/\n\noperations\x18\x01 \x03(\x0b\x32\x1b.raftlog.v1.LoggedOperation\x12\x14\n\x0c\x63ommit_index\x18\x02 \x01(\x04\x12\x1d\n\x10searched_through\x18\x03 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0bsince_index\x18\x04 \x01(\x04\x42\x13\n\x11_searched_through\"\x82\x01\n\x13ListSubjectsRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\x12\r\n\x05limit\x18\x03 \x01(\r\x12\x12\n\nfrom_index\x18\x04 \x01(\x04\x12\x10\n\x08to_index\x18\x05 \x01(\x04\x12\x17\n\x0fwith_operations\x18\x06 \x01(\x08\"k\n\x14ListSubjectsResponse\x12+\n\x08subjects\x18\x01 \x03(\x0b\x32\x19.raftlog.v1.ListedSubject\x12\x0c\n\x04next\x18\x02 \x01(\t\x12\x18\n\x10searched_through\x18\x03 \x01(\x04\"t\n\rListedSubject\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x04\x12\x13\n\x0btime_micros\x18\x03 \x01(\x04\x12.\n\toperation\x18\x04 \x01(\x0b\x32\x1b.raftlog.v1.LoggedOperation\"\x15\n\x13GetLogStatusRequest\"\xd1\x02\n\x14GetLogStatusResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x13\n\x0b\x66irst_index\x18\x03 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x04 \x01(\x04\x12\x13\n\x0b\x63ommit_hash\x18\x05 \x01(\x06\x12!\n\x19\x64isconnected_milliseconds\x18\x06 \x01(\x04\x12\x15\n\rdropped_index\x18\x07 \x01(\x04\x12\x14\n\x0c\x64ropped_hash\x18\x08 \x01(\x06\x12\x17\n\x0f\x61ttributes_from\x18\t \x01(\x04\x12\x1e\n\x16\x63ommit_attributes_hash\x18\n \x01(\x06\x12\x1f\n\x17\x64ropped_attributes_hash\x18\x0b \x01(\x06\x12\x12\n\nretain_all\x18\x0c \x01(\x08\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\r \x01(\r\",\n\x16GetResultHashesRequest\x12\x12\n\nfrom_index\x18\x01 \x01(\x04\"\x9a\x01\n\x17GetResultHashesResponse\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x1a\n\x12results_may_differ\x18\x03 \x01(\x08\x12)\n\x07results\x18\x04 \x03(\x0b\x32\x18.raftlog.v1.ResultHashes\x12\x16\n\x0e\x65xecuted_index\x18\x05 \x01(\x04\"3\n\x0cResultHashes\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12\x0e\n\x06hashes\x18\x02 \x03(\x06\x32\xb1\x02\n\x0cOperationLog\x12>\n\x05Watch\x12\x18.raftlog.v1.WatchRequest\x1a\x19.raftlog.v1.WatchResponse0\x01\x12;\n\x04Read\x12\x17.raftlog.v1.ReadRequest\x1a\x18.raftlog.v1.ReadResponse0\x01\x12Q\n\x0cListSubjects\x12\x1f.raftlog.v1.ListSubjectsRequest\x1a .raftlog.v1.ListSubjectsResponse\x12Q\n\x0cGetLogStatus\x12\x1f.raftlog.v1.GetLogStatusRequest\x1a .raftlog.v1.GetLogStatusResponse2g\n\tResultLog\x12Z\n\x0fGetResultHashes\x12\".raftlog.v1.GetResultHashesRequest\x1a#.raftlog.v1.GetResultHashesResponseB8\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftlog.v1.operation_log_pb2', globals())
@@ -24,35 +24,35 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _LOGGEDOPERATION_HEADERSENTRY._options = None
   _LOGGEDOPERATION_HEADERSENTRY._serialized_options = b'8\001'
   _LOGGEDOPERATION._serialized_start=47
-  _LOGGEDOPERATION._serialized_end=370
-  _LOGGEDOPERATION_HEADERSENTRY._serialized_start=324
-  _LOGGEDOPERATION_HEADERSENTRY._serialized_end=370
-  _WATCHREQUEST._serialized_start=373
-  _WATCHREQUEST._serialized_end=577
-  _WATCHRESPONSE._serialized_start=580
-  _WATCHRESPONSE._serialized_end=761
-  _READREQUEST._serialized_start=764
-  _READREQUEST._serialized_end=931
-  _READRESPONSE._serialized_start=934
-  _READRESPONSE._serialized_end=1092
-  _LISTSUBJECTSREQUEST._serialized_start=1095
-  _LISTSUBJECTSREQUEST._serialized_end=1225
-  _LISTSUBJECTSRESPONSE._serialized_start=1227
-  _LISTSUBJECTSRESPONSE._serialized_end=1334
-  _LISTEDSUBJECT._serialized_start=1336
-  _LISTEDSUBJECT._serialized_end=1452
-  _GETLOGSTATUSREQUEST._serialized_start=1454
-  _GETLOGSTATUSREQUEST._serialized_end=1475
-  _GETLOGSTATUSRESPONSE._serialized_start=1478
-  _GETLOGSTATUSRESPONSE._serialized_end=1815
-  _GETRESULTHASHESREQUEST._serialized_start=1817
-  _GETRESULTHASHESREQUEST._serialized_end=1861
-  _GETRESULTHASHESRESPONSE._serialized_start=1864
-  _GETRESULTHASHESRESPONSE._serialized_end=2018
-  _RESULTHASHES._serialized_start=2020
-  _RESULTHASHES._serialized_end=2071
-  _OPERATIONLOG._serialized_start=2074
-  _OPERATIONLOG._serialized_end=2379
-  _RESULTLOG._serialized_start=2381
-  _RESULTLOG._serialized_end=2484
+  _LOGGEDOPERATION._serialized_end=386
+  _LOGGEDOPERATION_HEADERSENTRY._serialized_start=340
+  _LOGGEDOPERATION_HEADERSENTRY._serialized_end=386
+  _WATCHREQUEST._serialized_start=389
+  _WATCHREQUEST._serialized_end=593
+  _WATCHRESPONSE._serialized_start=596
+  _WATCHRESPONSE._serialized_end=799
+  _READREQUEST._serialized_start=802
+  _READREQUEST._serialized_end=969
+  _READRESPONSE._serialized_start=972
+  _READRESPONSE._serialized_end=1130
+  _LISTSUBJECTSREQUEST._serialized_start=1133
+  _LISTSUBJECTSREQUEST._serialized_end=1263
+  _LISTSUBJECTSRESPONSE._serialized_start=1265
+  _LISTSUBJECTSRESPONSE._serialized_end=1372
+  _LISTEDSUBJECT._serialized_start=1374
+  _LISTEDSUBJECT._serialized_end=1490
+  _GETLOGSTATUSREQUEST._serialized_start=1492
+  _GETLOGSTATUSREQUEST._serialized_end=1513
+  _GETLOGSTATUSRESPONSE._serialized_start=1516
+  _GETLOGSTATUSRESPONSE._serialized_end=1853
+  _GETRESULTHASHESREQUEST._serialized_start=1855
+  _GETRESULTHASHESREQUEST._serialized_end=1899
+  _GETRESULTHASHESRESPONSE._serialized_start=1902
+  _GETRESULTHASHESRESPONSE._serialized_end=2056
+  _RESULTHASHES._serialized_start=2058
+  _RESULTHASHES._serialized_end=2109
+  _OPERATIONLOG._serialized_start=2112
+  _OPERATIONLOG._serialized_end=2417
+  _RESULTLOG._serialized_start=2419
+  _RESULTLOG._serialized_end=2522
 # @@protoc_insertion_point(module_scope)

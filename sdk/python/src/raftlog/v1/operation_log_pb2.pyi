@@ -53,6 +53,7 @@ class LoggedOperation(_message.Message):
     SUBMISSION_CONTINUES_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
     RESUME_TOKEN_FIELD_NUMBER: _builtins.int
+    ERASED_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     term: _builtins.int
     data: _builtins.bytes
@@ -76,6 +77,10 @@ class LoggedOperation(_message.Message):
     """Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it, and
     only from version 0.3.0 on. docs/reference/client-api.md says how to get it from an earlier version.
     """
+    erased: _builtins.bool
+    """The operation is a stub: it was erased. Its data are "erased", and its only header is erased: true. All other fields are those of the
+    original, so the hashes cannot be computed from it.
+    """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
@@ -92,10 +97,11 @@ class LoggedOperation(_message.Message):
         submission_continues: _builtins.bool = ...,
         attributes_hash: _builtins.int = ...,
         resume_token: _builtins.str = ...,
+        erased: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "headers", b"headers", "index", b"index", "resume_token", b"resume_token", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "erased", b"erased", "headers", b"headers", "index", b"index", "resume_token", b"resume_token", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -176,6 +182,7 @@ class WatchResponse(_message.Message):
     RESUME_TOKEN_FIELD_NUMBER: _builtins.int
     SEARCHED_THROUGH_FIELD_NUMBER: _builtins.int
     SINCE_INDEX_FIELD_NUMBER: _builtins.int
+    LAST_ERASURE_FIELD_NUMBER: _builtins.int
     commit_index: _builtins.int
     """The replicator's commit index when it sent the message."""
     resume_token: _builtins.str
@@ -188,6 +195,8 @@ class WatchResponse(_message.Message):
     """
     since_index: _builtins.int
     """As in ReadResponse."""
+    last_erasure: _builtins.int
+    """The operations obey the $erase operation with this index, and all earlier ones. A cache of earlier messages is outdated when it rises."""
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___LoggedOperation]: ...
     def __init__(
@@ -198,10 +207,11 @@ class WatchResponse(_message.Message):
         resume_token: _builtins.str = ...,
         searched_through: _builtins.int | None = ...,
         since_index: _builtins.int = ...,
+        last_erasure: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "searched_through", b"searched_through"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "commit_index", b"commit_index", "operations", b"operations", "resume_token", b"resume_token", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through", "commit_index", b"commit_index", "last_erasure", b"last_erasure", "operations", b"operations", "resume_token", b"resume_token", "searched_through", b"searched_through", "since_index", b"since_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__searched_through: _TypeAlias = _typing.Literal["searched_through"]  # noqa: Y015
     _WhichOneofArgType__searched_through: _TypeAlias = _typing.Literal["_searched_through", b"_searched_through"]  # noqa: Y015

@@ -344,6 +344,7 @@ class AppendEntriesResponse(_message.Message):
     EXECUTES_ALL_FIELD_NUMBER: _builtins.int
     WATCHED_FIELD_NUMBER: _builtins.int
     RESERVED_BYTES_FIELD_NUMBER: _builtins.int
+    HAS_EXECUTOR_FIELD_NUMBER: _builtins.int
     term: _builtins.int
     round: _builtins.int
     """The last round that the follower has received."""
@@ -382,6 +383,8 @@ class AppendEntriesResponse(_message.Message):
     """The follower can still store this many bytes of entries after it has reported a full disk, so the leader keeps no more of them
     uncommitted. 0 from versions without such a reserve.
     """
+    has_executor: _builtins.bool
+    """The sender's replicator has last reported another executor than none, so the leader refuses erasures."""
     @_builtins.property
     def header(self) -> _member_pb2.Header: ...
     @_builtins.property
@@ -414,10 +417,11 @@ class AppendEntriesResponse(_message.Message):
         executes_all: _builtins.bool = ...,
         watched: _builtins.bool = ...,
         reserved_bytes: _builtins.int = ...,
+        has_executor: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_wants_snapshot_behind", b"_wants_snapshot_behind", "conflict", b"conflict", "header", b"header", "wants_snapshot_behind", b"wants_snapshot_behind"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_wants_snapshot_behind", b"_wants_snapshot_behind", "conflict", b"conflict", "disk_full", b"disk_full", "executes_all", b"executes_all", "execution_fails", b"execution_fails", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "header", b"header", "history_after_log_index", b"history_after_log_index", "log_full", b"log_full", "match_log_index", b"match_log_index", "read_requests", b"read_requests", "received_log_index", b"received_log_index", "replicator_feature_level", b"replicator_feature_level", "reserved_bytes", b"reserved_bytes", "retain_all", b"retain_all", "round", b"round", "term", b"term", "wants_snapshot_behind", b"wants_snapshot_behind", "watched", b"watched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_wants_snapshot_behind", b"_wants_snapshot_behind", "conflict", b"conflict", "disk_full", b"disk_full", "executes_all", b"executes_all", "execution_fails", b"execution_fails", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "has_executor", b"has_executor", "header", b"header", "history_after_log_index", b"history_after_log_index", "log_full", b"log_full", "match_log_index", b"match_log_index", "read_requests", b"read_requests", "received_log_index", b"received_log_index", "replicator_feature_level", b"replicator_feature_level", "reserved_bytes", b"reserved_bytes", "retain_all", b"retain_all", "round", b"round", "term", b"term", "wants_snapshot_behind", b"wants_snapshot_behind", "watched", b"watched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__wants_snapshot_behind: _TypeAlias = _typing.Literal["wants_snapshot_behind"]  # noqa: Y015
     _WhichOneofArgType__wants_snapshot_behind: _TypeAlias = _typing.Literal["_wants_snapshot_behind", b"_wants_snapshot_behind"]  # noqa: Y015

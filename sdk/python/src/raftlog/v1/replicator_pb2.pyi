@@ -9,6 +9,7 @@ from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from raftlog.v1 import consumers_pb2 as _consumers_pb2
+from raftlog.v1 import erasures_pb2 as _erasures_pb2
 from raftlog.v1 import executor_pb2 as _executor_pb2
 from raftlog.v1 import operation_log_pb2 as _operation_log_pb2
 from raftlog.v1 import operations_pb2 as _operations_pb2
@@ -152,6 +153,8 @@ class HistoryQuestion(_message.Message):
     COUNT_FIELD_NUMBER: _builtins.int
     SINCE_MICROS_FIELD_NUMBER: _builtins.int
     COPY_FIELD_NUMBER: _builtins.int
+    ERASURE_RANGE_FIELD_NUMBER: _builtins.int
+    ERASURE_FIELD_NUMBER: _builtins.int
     from_index: _builtins.int
     to_index: _builtins.int
     subject: _builtins.str
@@ -166,6 +169,14 @@ class HistoryQuestion(_message.Message):
     """All operations, also those with reserved subjects, as HistoryPart.copied: about 1 MiB at most. The selection does not matter."""
     @_builtins.property
     def filter(self) -> _consumers_pb2.ConsumerFilter: ...
+    @_builtins.property
+    def erasure_range(self) -> _erasures_pb2.EraseRequest:
+        """The range of this erasure, as HistoryPart.range. Selection and indexes do not matter."""
+
+    @_builtins.property
+    def erasure(self) -> _erasures_pb2.GetErasureRequest:
+        """The progress of this erasure, as HistoryPart.erasure, once to_index is committed. The selection does not matter."""
+
     def __init__(
         self,
         *,
@@ -177,14 +188,16 @@ class HistoryQuestion(_message.Message):
         count: _builtins.bool = ...,
         since_micros: _builtins.int = ...,
         copy: _builtins.bool = ...,
+        erasure_range: _erasures_pb2.EraseRequest | None = ...,
+        erasure: _erasures_pb2.GetErasureRequest | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "filter", b"filter", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "wanted", b"wanted"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "wanted", b"wanted"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "filter", b"filter", "from_index", b"from_index", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "to_index", b"to_index", "wanted", b"wanted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy", "count", b"count", "erasure", b"erasure", "erasure_range", b"erasure_range", "filter", b"filter", "from_index", b"from_index", "operations_bytes", b"operations_bytes", "selection", b"selection", "since_micros", b"since_micros", "subject", b"subject", "to_index", b"to_index", "wanted", b"wanted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_selection: _TypeAlias = _typing.Literal["filter", "subject"]  # noqa: Y015
     _WhichOneofArgType_selection: _TypeAlias = _typing.Literal["selection", b"selection"]  # noqa: Y015
-    _WhichOneofReturnType_wanted: _TypeAlias = _typing.Literal["operations_bytes", "count", "since_micros", "copy"]  # noqa: Y015
+    _WhichOneofReturnType_wanted: _TypeAlias = _typing.Literal["operations_bytes", "count", "since_micros", "copy", "erasure_range", "erasure"]  # noqa: Y015
     _WhichOneofArgType_wanted: _TypeAlias = _typing.Literal["wanted", b"wanted"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType_selection) -> _WhichOneofReturnType_selection | None: ...
@@ -227,6 +240,8 @@ class HistoryPart(_message.Message):
     OPERATIONS_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
     COPIED_FIELD_NUMBER: _builtins.int
+    RANGE_FIELD_NUMBER: _builtins.int
+    ERASURE_FIELD_NUMBER: _builtins.int
     through_index: _builtins.int
     """The answer covers the range up to here."""
     count: _builtins.int
@@ -235,8 +250,14 @@ class HistoryPart(_message.Message):
         """Each is a LoggedOperation, which nodes need not decode."""
 
     @_builtins.property
-    def copied(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicatedOperation]:
+    def copied(self) -> Global___CopiedOperations:
         """The answer to HistoryQuestion.copy: consecutive operations from from_index on."""
+
+    @_builtins.property
+    def range(self) -> _erasures_pb2.EraseResponse: ...
+    @_builtins.property
+    def erasure(self) -> _erasures_pb2.MemberErasure:
+        """With this field, through_index is the index of the $erase operation, or 0 if there is none."""
 
     def __init__(
         self,
@@ -244,15 +265,49 @@ class HistoryPart(_message.Message):
         through_index: _builtins.int = ...,
         operations: _abc.Iterable[_builtins.bytes] | None = ...,
         count: _builtins.int = ...,
-        copied: _abc.Iterable[Global___ReplicatedOperation] | None = ...,
+        copied: Global___CopiedOperations | None = ...,
+        range: _erasures_pb2.EraseResponse | None = ...,
+        erasure: _erasures_pb2.MemberErasure | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "erasure", b"erasure", "range", b"range"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "count", b"count", "operations", b"operations", "through_index", b"through_index"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "count", b"count", "erasure", b"erasure", "operations", b"operations", "range", b"range", "through_index", b"through_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___HistoryPart: _TypeAlias = HistoryPart  # noqa: Y015
+
+@_typing.final
+class CopiedOperations(_message.Message):
+    """Committed operations on their way from one replicator to another. The nodes between them do not decode the records."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FIRST_INDEX_FIELD_NUMBER: _builtins.int
+    LAST_INDEX_FIELD_NUMBER: _builtins.int
+    SOURCE_COMMIT_INDEX_FIELD_NUMBER: _builtins.int
+    RECORDS_FIELD_NUMBER: _builtins.int
+    first_index: _builtins.int
+    last_index: _builtins.int
+    source_commit_index: _builtins.int
+    """The commit index of the source. The operations obey all erasures up to it."""
+    records: _builtins.bytes
+    """Each operation as in a replicator's log on disk, after its length in 4 bytes, little-endian."""
+    def __init__(
+        self,
+        *,
+        first_index: _builtins.int = ...,
+        last_index: _builtins.int = ...,
+        source_commit_index: _builtins.int = ...,
+        records: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_index", b"first_index", "last_index", b"last_index", "records", b"records", "source_commit_index", b"source_commit_index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CopiedOperations: _TypeAlias = CopiedOperations  # noqa: Y015
 
 @_typing.final
 class ReadOwnHistoryRequest(_message.Message):
@@ -648,6 +703,7 @@ class ReplicateLogRequest(_message.Message):
     CONSUMERS_FIELD_NUMBER: _builtins.int
     OUTPUTS_WANTED_FIELD_NUMBER: _builtins.int
     SEAL_HISTORY_FIELD_NUMBER: _builtins.int
+    COPIED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___NodeHello: ...
     @_builtins.property
@@ -678,6 +734,8 @@ class ReplicateLogRequest(_message.Message):
     def outputs_wanted(self) -> Global___OutputsWanted: ...
     @_builtins.property
     def seal_history(self) -> Global___SealHistory: ...
+    @_builtins.property
+    def copied(self) -> Global___CopiedOperations: ...
     def __init__(
         self,
         *,
@@ -696,12 +754,13 @@ class ReplicateLogRequest(_message.Message):
         consumers: Global___ConsumersControl | None = ...,
         outputs_wanted: Global___OutputsWanted | None = ...,
         seal_history: Global___SealHistory | None = ...,
+        copied: Global___CopiedOperations | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consumers", b"consumers", "copied", b"copied", "feed", b"feed", "hello", b"hello", "leading", b"leading", "message", b"message", "outputs_wanted", b"outputs_wanted", "packed_feed", b"packed_feed", "parking", b"parking", "query", b"query", "read_index", b"read_index", "restore", b"restore", "results_wanted", b"results_wanted", "seal_history", b"seal_history", "snapshot_kept", b"snapshot_kept", "start", b"start", "take_snapshot", b"take_snapshot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "feed", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["hello", "start", "feed", "read_index", "take_snapshot", "restore", "snapshot_kept", "query", "results_wanted", "leading", "parking", "packed_feed", "consumers", "outputs_wanted", "seal_history", "copied"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 

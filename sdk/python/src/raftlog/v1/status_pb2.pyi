@@ -452,6 +452,7 @@ class HistoryStatus(_message.Message):
     COPY_TARGET_FIELD_NUMBER: _builtins.int
     NODE_FIRST_INDEX_FIELD_NUMBER: _builtins.int
     NODE_LOG_BYTES_FIELD_NUMBER: _builtins.int
+    ERASED_THROUGH_FIELD_NUMBER: _builtins.int
     state: Global___HistoryState.ValueType
     """Later versions may add states."""
     copied_through: _builtins.int
@@ -460,6 +461,8 @@ class HistoryStatus(_message.Message):
     node_first_index: _builtins.int
     """The first operation in the node's own log, and the size of that log on disk."""
     node_log_bytes: _builtins.int
+    erased_through: _builtins.int
+    """Node and replicator have carried out all erasures up to this index; 0 while the replicator does not report."""
     @_builtins.property
     def kept(self) -> Global___KeptHistory:
         """Absent below feature level 5, and while the replicator does not report."""
@@ -473,10 +476,11 @@ class HistoryStatus(_message.Message):
         copy_target: _builtins.int = ...,
         node_first_index: _builtins.int = ...,
         node_log_bytes: _builtins.int = ...,
+        erased_through: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["kept", b"kept"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied_through", b"copied_through", "copy_target", b"copy_target", "kept", b"kept", "node_first_index", b"node_first_index", "node_log_bytes", b"node_log_bytes", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied_through", b"copied_through", "copy_target", b"copy_target", "erased_through", b"erased_through", "kept", b"kept", "node_first_index", b"node_first_index", "node_log_bytes", b"node_log_bytes", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -495,6 +499,10 @@ class KeptHistory(_message.Message):
     DAMAGED_FIRST_FIELD_NUMBER: _builtins.int
     DAMAGED_LAST_FIELD_NUMBER: _builtins.int
     UNVERIFIED_BYTES_FIELD_NUMBER: _builtins.int
+    LAST_ERASURE_FIELD_NUMBER: _builtins.int
+    ERASED_THROUGH_FIELD_NUMBER: _builtins.int
+    PENDING_ERASURES_FIELD_NUMBER: _builtins.int
+    ERASURE_BLOCKED_FIELD_NUMBER: _builtins.int
     kept_through: _builtins.int
     """The operations up to here are committed and fsynced, so the node may give them up."""
     sealed_through: _builtins.int
@@ -508,6 +516,14 @@ class KeptHistory(_message.Message):
     damaged_last: _builtins.int
     unverified_bytes: _builtins.int
     """The size of the chunks and segments that the replicator has yet to check."""
+    last_erasure: _builtins.int
+    """The index of the last committed $erase operation; 0 if there is none."""
+    erased_through: _builtins.int
+    """The replicator has carried out all erasures up to this index."""
+    pending_erasures: _builtins.int
+    """The number of $erase operations that are not sealed yet."""
+    erasure_blocked: _builtins.bool
+    """A damaged chunk keeps an erasure from finishing."""
     def __init__(
         self,
         *,
@@ -518,10 +534,14 @@ class KeptHistory(_message.Message):
         damaged_first: _builtins.int = ...,
         damaged_last: _builtins.int = ...,
         unverified_bytes: _builtins.int = ...,
+        last_erasure: _builtins.int = ...,
+        erased_through: _builtins.int = ...,
+        pending_erasures: _builtins.int = ...,
+        erasure_blocked: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk_bytes", b"chunk_bytes", "damaged_first", b"damaged_first", "damaged_last", b"damaged_last", "kept_through", b"kept_through", "log_bytes", b"log_bytes", "sealed_through", b"sealed_through", "unverified_bytes", b"unverified_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk_bytes", b"chunk_bytes", "damaged_first", b"damaged_first", "damaged_last", b"damaged_last", "erased_through", b"erased_through", "erasure_blocked", b"erasure_blocked", "kept_through", b"kept_through", "last_erasure", b"last_erasure", "log_bytes", b"log_bytes", "pending_erasures", b"pending_erasures", "sealed_through", b"sealed_through", "unverified_bytes", b"unverified_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
