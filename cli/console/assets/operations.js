@@ -70,7 +70,7 @@ function showList(operations, unreadable, ifEmpty) {
     const [index, text, state, size, subject, time] = button.children;
     button.value = operation.index;
     write(index, number(operation.index));
-    write(text, operation.text);
+    write(text, operation.erased ? '(erased)' : operation.text);
     write(state, operation.state.replace('-', ' '));
     state.className = ['skipped', 'parked', 'dropped'].includes(operation.state) ? 'bad' : 'quiet';
     write(size, bytes(operation.bytes));
@@ -98,7 +98,7 @@ function show(details) {
   }
   find('facts').replaceChildren(...facts);
   find('content').hidden = details.content === null;
-  write(find('content'), details.content ?? '');
+  write(find('content'), details.erased ? '(erased)' : details.content ?? '');
   find('among-events').hidden = details.content === null;
   find('among-events').href = `/events${query({ subject: details.subject, to: details.index })}`;
 }

@@ -129,6 +129,9 @@ pub struct Operation {
     pub time: Option<String>,
     /// As in [`Details::state`].
     pub state: String,
+    /// It is a stub.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub erased: bool,
 }
 
 /// All that is known about an operation.
@@ -164,6 +167,9 @@ pub struct Details {
     pub submitter: Option<String>,
     /// By name.
     pub headers: Option<BTreeMap<String, String>>,
+    /// It is a stub.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub erased: bool,
 }
 
 /// Something that is wrong.

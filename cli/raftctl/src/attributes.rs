@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::text;
 
-/// Empty fields are present.
+/// Empty fields are present, except for `erased`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Attributes {
     pub(crate) subject: String,
@@ -15,6 +15,9 @@ pub(crate) struct Attributes {
     /// `None` for operations from before feature level 3.
     pub(crate) time: Option<String>,
     pub(crate) submitter: String,
+    /// The operation is a stub.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    erased: bool,
 }
 
 impl Attributes {
@@ -24,6 +27,7 @@ impl Attributes {
             headers: operation.headers.clone(),
             time: time(operation.time_micros),
             submitter: operation.submitter.clone(),
+            erased: operation.erased,
         }
     }
 

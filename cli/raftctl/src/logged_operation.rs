@@ -74,8 +74,17 @@ pub(crate) fn print_with(
         cells.push(("TIME", 27, or_dash(view.attributes.time.clone())));
         cells.push(("SUBJECT", 16, or_dash(subject)));
     }
-    cells.push(("OPERATION", 0, text::printable(data)));
+    cells.push(("OPERATION", 0, content(operation)));
     records.record(output, &view, &cells, data)
+}
+
+/// The data in one line for people.
+pub(crate) fn content(operation: &LoggedOperation) -> String {
+    if operation.erased {
+        "(erased)".to_owned()
+    } else {
+        text::printable(&operation.data)
+    }
 }
 
 pub(crate) fn view(operation: &LoggedOperation, resume_token: Option<String>) -> OperationView {
@@ -95,6 +104,16 @@ pub(crate) fn view(operation: &LoggedOperation, resume_token: Option<String>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stub_is_shown_as_erased() {
+        let stub = LoggedOperation {
+            erased: true,
+            ..Default::default()
+        };
+        assert_eq!(content(&stub), "(erased)");
+        assert_eq!(serde_json::to_value(view(&stub, None)).unwrap()["erased"], true);
+    }
 
     #[test]
     fn json_contains_every_byte_of_the_operation() {

@@ -84,6 +84,9 @@ pub struct Report {
     damaged_last: Option<u64>,
     copied_through: Option<u64>,
     copy_target: Option<u64>,
+    last_erasure: Option<u64>,
+    erased_through: Option<u64>,
+    erasure_blocked: Option<bool>,
 }
 
 impl From<HistoryStatus> for Report {
@@ -112,6 +115,9 @@ impl From<HistoryStatus> for Report {
             damaged_last: damaged.map(|kept| kept.damaged_last),
             copied_through: is_copying.then_some(history.copied_through),
             copy_target: is_copying.then_some(history.copy_target),
+            last_erasure: kept.map(|kept| kept.last_erasure),
+            erased_through: kept.and(Some(history.erased_through)),
+            erasure_blocked: kept.map(|kept| kept.erasure_blocked),
         }
     }
 }

@@ -22,6 +22,7 @@ function summary(event, hasSubject) {
   line.append(link('index', `/events${query({ subject: event.subject, to: event.index })}`, 'Link to this event', `#${event.index}`));
   if (event.time !== null) line.append(moment(event.time, 3));
   if (hasSubject && event.subject) line.append(link('subject', addressOfSubject(event.subject), 'History of this subject', userText(event.subject)));
+  if (event.erased) return line;
   line.append(link('size quiet', `/events/data/${event.index}`, 'Download the data', `${FORMATS[event.format]}, ${bytes(event.bytes)} ↓`));
   line.lastChild.ariaLabel = `Download ${bytes(event.bytes)} of ${FORMATS[event.format]}`;
   line.lastChild.download = '';
@@ -40,8 +41,15 @@ function headers(event) {
   return list;
 }
 
+function stubItem(event, hasSubject) {
+  const item = make('li', 'event');
+  item.append(summary(event, hasSubject), headers({ ...event, headers: {} }), make('p', 'erased quiet', 'Data and headers were erased.'));
+  return { item, showData() {}, erased: true };
+}
+
 // Returns the element of an event, and a function that shows its data again after the format has changed.
 export function eventItem(event, hasSubject) {
+  if (event.erased) return stubItem(event, hasSubject);
   let data = Uint8Array.from(atob(event.start_base64), (letter) => letter.charCodeAt(0));
   const limit = event.format === 'binary' ? Math.min(event.bytes, HEX_BYTES_MAX) : event.bytes;
   const [item, content, rest, note] = [make('li', 'event'), make('pre', event.format), make('p', 'rest'), make('span', 'quiet')];

@@ -10,6 +10,8 @@ import { poll } from './requests.js';
 import { plain } from './text.js';
 
 const INTERVAL_MS = 1_000;
+// A live page is read again as a whole at this interval, because its filter may hide an erasure.
+const REREAD_MS = 10_000;
 // As many as the server sends.
 const EVENTS_MAX = 25;
 
@@ -20,6 +22,8 @@ let page = null;
 let items = new Map();
 // The next request asks only for events from this index on; null to ask for a whole page.
 let next = null;
+// When the last whole page arrived.
+let readAt = 0;
 let failure = null;
 let stop = () => {};
 
@@ -49,9 +53,14 @@ function showPages({ events, has_more: hasMore, kept_from: keptFrom }) {
   offer(find('oldest'), hasOlder && at({ from: 1 }));
 }
 
+function itemOf(event) {
+  const known = items.get(keyOf(event));
+  return known && known.erased === event.erased ? known : eventItem(event, !view.subject);
+}
+
 function show() {
   const shown = page ?? { events: [], has_more: false, kept_from: null, is_stale: false };
-  items = new Map(shown.events.map((event) => [keyOf(event), items.get(keyOf(event)) ?? eventItem(event, !view.subject)]));
+  items = new Map(shown.events.map((event) => [keyOf(event), itemOf(event)]));
   arrange(find('list'), [...items.values()].map(({ item }) => item));
   showPages(shown);
   const [text, className] = state();
@@ -91,7 +100,10 @@ function answered(answer) {
   failure = null;
   if (page === null || !isPaused()) {
     page = updated;
-    next = isLive() ? answer.searched_through + 1 : null;
+    if (next === null) readAt = performance.now();
+    const hasNewErasure = next !== null && answer.events.some((event) => event.subject === '$erase');
+    const isOutdated = hasNewErasure || performance.now() - readAt >= REREAD_MS;
+    next = isLive() && !isOutdated ? answer.searched_through + 1 : null;
   }
   show();
 }

@@ -99,6 +99,9 @@ pub struct Event {
     pub format: Format,
     /// The first bytes of its data.
     pub start_base64: String,
+    /// It is a stub.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub erased: bool,
 }
 
 /// The way in which data can be shown. Headers have no part in this, because they may be wrong.

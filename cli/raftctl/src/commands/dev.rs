@@ -57,6 +57,9 @@ pub(crate) struct DevArgs {
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     http_access: HttpAccess,
+    /// Let clients erase operations with `raftctl erase`
+    #[arg(long, conflicts_with = "state_machine")]
+    allow_erasure: bool,
     /// Stop when standard input is closed, so that the member ends with the test that started it
     #[arg(long)]
     stop_on_stdin_close: bool,
@@ -90,6 +93,7 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<(), Failure> {
         data: data.path(),
         socket: sockets.path().join("replicator.sock"),
         http_access: &arguments.http_access,
+        allow_erasure: arguments.allow_erasure,
         state_machine: arguments.state_machine.then(|| Launch {
             command: arguments.command.clone(),
             socket: sockets.path().join("state-machine.sock"),
@@ -131,6 +135,7 @@ struct Member<'a> {
     /// The socket on which the replicator serves the node.
     socket: PathBuf,
     http_access: &'a HttpAccess,
+    allow_erasure: bool,
     state_machine: Option<Launch>,
 }
 
@@ -179,6 +184,9 @@ impl Member<'_> {
         flags.push(format!("--peer={}={}", self.node, self.address).into());
         flags.push(format!("--replicator=unix://{}", self.socket.display()).into());
         flags.extend(self.http_access.node_flags());
+        if self.allow_erasure {
+            flags.push("--allow-erasure".into());
+        }
         flags
     }
 

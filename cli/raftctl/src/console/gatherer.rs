@@ -134,6 +134,7 @@ impl Source for Gatherer {
             time: read.as_ref().and_then(|read| attributes::time(read.time_micros)),
             subject: read.as_ref().map(|read| read.subject.clone()),
             submitter: read.as_ref().map(|read| read.submitter.clone()),
+            erased: read.as_ref().is_some_and(|read| read.erased),
             headers: read.map(|read| read.headers),
         }
     }

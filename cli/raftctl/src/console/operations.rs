@@ -119,29 +119,32 @@ impl Operations {
             .into_iter()
             .filter(|operation| (first..=last).contains(&operation.index))
             .collect();
-        let mut requests = JoinSet::new();
-        for index in first..=last {
-            if !operations.iter().any(|operation| operation.index == index) {
-                let log = self.log.clone();
-                let replicator = endpoint.clone();
-                requests.spawn(async move { log.operation_of(&replicator, index, ANSWER_TIMEOUT).await });
-            }
+        let (old, new): (Vec<u64>, Vec<u64>) =
+            (first..=last).partition(|index| operations.iter().any(|operation| operation.index == *index));
+        let added = self.read_each(endpoint, &new).await;
+        // An operation that could not be read may be an erasure too.
+        if added.len() < new.len() || added.iter().any(|operation| operation.subject == "$erase") {
+            operations = self.read_each(endpoint, &old).await;
         }
-        // The replicator may have dropped some, or end meanwhile.
-        operations.extend(
-            requests
-                .join_all()
-                .await
-                .into_iter()
-                .flatten()
-                .map(|read| listed(&read)),
-        );
+        operations.extend(added);
         operations.sort_by_key(|operation| Reverse(operation.index));
         self.latest
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone_from(&operations);
         operations
+    }
+
+    /// Leaves out the operations that cannot be read: the replicator may have dropped some, or end meanwhile.
+    async fn read_each(&self, endpoint: &Endpoint, indexes: &[u64]) -> Vec<Operation> {
+        let mut requests = JoinSet::new();
+        for &index in indexes {
+            let log = self.log.clone();
+            let replicator = endpoint.clone();
+            requests.spawn(async move { log.operation_of(&replicator, index, ANSWER_TIMEOUT).await });
+        }
+        let answers = requests.join_all().await;
+        answers.iter().flatten().map(listed).collect()
     }
 
     /// Reads the latest operations whose subject begins with `prefix`, among those that are still kept. The newest is the first.
@@ -190,6 +193,7 @@ fn listed(operation: &LoggedOperation) -> Operation {
         subject: operation.subject.clone(),
         time: attributes::time(operation.time_micros),
         state: String::new(),
+        erased: operation.erased,
     }
 }
 

@@ -81,6 +81,11 @@ fn damaged(status: &NodeStatus, replacement: &str) -> Option<Finding> {
     let kept = history::kept(status).filter(|_| history::is_damaged(status))?;
     let first = kept.damaged_first;
     let last = kept.damaged_last;
+    let consequence = if kept.erasure_blocked {
+        "Reads of these operations fail there, and an erasure cannot finish, so its data stay on that disk"
+    } else {
+        "Reads of these operations fail there"
+    };
     Some(Finding {
         problem: Problem::ChunkDamaged,
         impact: Impact::Degraded,
@@ -89,7 +94,7 @@ fn damaged(status: &NodeStatus, replacement: &str) -> Option<Finding> {
             "The replicator of node {} has a damaged or missing chunk: chunk-{first:016x}-{last:016x}, with the operations {first} to {last}",
             status.node
         ),
-        consequence: "Reads of these operations fail there".to_owned(),
+        consequence: consequence.to_owned(),
         next: format!("check the disk; {replacement}"),
     })
 }
@@ -149,7 +154,32 @@ pub(super) fn notes(situation: &Situation<'_>) -> Vec<String> {
         words::count(situation.configuration.len() as u64, "member"),
         words::either(whole, "has", "have"),
     );
-    std::iter::once(count).chain(size_note(situation)).collect()
+    std::iter::once(count)
+        .chain(size_note(situation))
+        .chain(erasure_note(situation))
+        .collect()
+}
+
+/// Describes the member that is furthest behind with erasures, if there are any.
+fn erasure_note(situation: &Situation<'_>) -> Option<String> {
+    let progress = situation.members.iter().filter_map(|status| {
+        let kept = history::kept(status)?;
+        Some((status.history?.erased_through, status.node, kept.last_erasure))
+    });
+    let last = progress
+        .clone()
+        .map(|(.., last)| last)
+        .max()
+        .filter(|last| *last > 0)?;
+    let (through, node, _) = progress.min()?;
+    let state = if through < last {
+        format!("node {node} has erased only through index {through}")
+    } else {
+        "the members that report have carried it out".to_owned()
+    };
+    Some(format!(
+        "The last erasure has index {last}, and {state}; `raftctl erase status` checks for other copies"
+    ))
 }
 
 /// Describes the member whose history takes most space. During a migration, that member has most left to do.

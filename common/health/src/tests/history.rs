@@ -146,3 +146,23 @@ fn a_new_member_is_advised_if_several_have_damaged_chunks() {
     let found = findings(&Situation::new(&nodes), ADVICE);
     assert!(found[0].next.contains("add a member"), "{found:?}");
 }
+
+#[test]
+fn a_damaged_chunk_that_blocks_an_erasure_says_so() {
+    let mut nodes = cluster(&[Damaged, InReplicator, InReplicator]);
+    let history = status(&mut nodes, 1).history.as_mut().unwrap();
+    let kept = history.kept.as_mut().unwrap();
+    kept.last_erasure = 9;
+    kept.erasure_blocked = true;
+    let situation = Situation::new(&nodes);
+    let found = findings(&situation, ADVICE);
+    assert!(
+        found[0].consequence.contains("an erasure cannot finish"),
+        "{found:?}"
+    );
+    assert!(
+        notes(&situation)
+            .concat()
+            .contains("index 9, and node 1 has erased only through index 0")
+    );
+}

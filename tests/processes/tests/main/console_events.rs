@@ -6,6 +6,7 @@ use processes::browser::Browser;
 use processes::cluster::{Cluster, Options};
 use processes::process::Process;
 use processes::wait::eventually;
+use raftlog_client::testing::DevServer;
 use raftlog_client::{Append, Client, NewOperation};
 use serde_json::json;
 
@@ -289,4 +290,43 @@ async fn browser_shows_subjects_and_follows_their_events() {
     )
     .await;
     assert_eq!(browser.evaluate("failures").await, Ok(json!([])));
+}
+
+#[test_support::test]
+async fn an_open_page_replaces_an_erased_event() {
+    let mut browser = Browser::start().await;
+    let raftctl = || processes::binaries::path("raftctl");
+    let server = DevServer::start_binary(raftctl(), &["--allow-erasure"]).unwrap();
+    let client = server.client().unwrap();
+    append(&client, [NewOperation::new("s3cret").subject("users/ann")]).await;
+    let arguments = ["--endpoints", server.address(), "ui", "--port", "0"].map(str::to_owned);
+    let mut ui = Process::spawn_with("ui", raftctl(), &arguments, &[], Stdio::null());
+    let address = address_of_page(&mut ui).await;
+    // This view fills the server's cache.
+    let overview = format!("http://{address}/");
+    browser.open(&overview, &format!("{FAILURES}{HELPERS}")).await;
+    wait_until(&mut browser, "the operation", "shows('s3cret')").await;
+    browser.open(&format!("http://{address}/events"), "").await;
+    expect_texts(&mut browser, ".event pre", "s3cret").await;
+
+    let erase = [
+        "--endpoints",
+        server.address(),
+        "erase",
+        "--subject",
+        "users/ann",
+        "--yes",
+    ];
+    processes::process::run(raftctl(), &erase, b"")
+        .await
+        .expect(0, &[]);
+    wait_until(&mut browser, "a stub", "shows('were erased') && !shows('s3cret')").await;
+    assert_eq!(browser.evaluate("failures").await, Ok(json!([])));
+    browser.open(&overview, "").await;
+    wait_until(
+        &mut browser,
+        "a listed stub",
+        "shows('(erased)') && !shows('s3cret')",
+    )
+    .await;
 }

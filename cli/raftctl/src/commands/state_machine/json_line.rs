@@ -36,6 +36,8 @@ struct Object {
     subject: Option<String>,
     headers: Option<BTreeMap<String, String>>,
     submitter: Option<String>,
+    /// Stubs are left out, because no state machine gets them.
+    erased: Option<bool>,
     /// Only dead letters and parked operations have it.
     attempts: Option<IgnoredAny>,
     /// Only a line that says how far a read has reached has it.
@@ -59,6 +61,9 @@ pub(super) fn operations(line: &[u8]) -> Result<Vec<AppliedOperation>, Invalid> 
 
 impl Object {
     fn into_operation(self) -> Result<Option<AppliedOperation>, Invalid> {
+        if self.erased == Some(true) {
+            return Ok(None);
+        }
         let has_failed = self.attempts.is_some();
         let data = match (self.operation, self.operation_hex, self.data, self.data_base64) {
             (Some(encoded), None, None, None) if has_failed => STANDARD.decode(encoded)?,
@@ -82,6 +87,11 @@ impl Object {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stub_is_left_out() {
+        assert_eq!(operations(br#"{"data":"erased","erased":true}"#).unwrap(), []);
+    }
 
     #[test]
     fn all_reads_give_the_same_operation() {

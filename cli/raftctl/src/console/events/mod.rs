@@ -132,10 +132,9 @@ impl Events for Reader {
     async fn data(&self, index: u64) -> Result<Bytes, Unreadable> {
         admit(&[])?;
         let read = |freshness| self.0.read(index, index, freshness == Freshness::Stale).collect();
-        // An event never changes, so the leader is needed only if this replicator lags behind.
-        let read = match read(Freshness::Stale).await {
-            Ok(history) if history.operations.is_empty() => read(Freshness::Linearizable).await,
-            Err(Error::Failed(_)) => read(Freshness::Linearizable).await,
+        // A replicator that lags behind may not know that the event is erased.
+        let read = match read(Freshness::Linearizable).await {
+            Err(Error::Failed(_)) => read(Freshness::Stale).await,
             answer => answer,
         };
         let operation = read.map_err(unreadable)?.operations.pop();
@@ -193,5 +192,6 @@ fn event(operation: LoggedOperation) -> Event {
         subject: operation.subject,
         submitter: operation.submitter,
         headers: operation.headers,
+        erased: operation.erased,
     }
 }
