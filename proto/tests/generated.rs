@@ -6,7 +6,7 @@ use std::path::Path;
 
 use prost::Message as _;
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "raftlog/v1/error.proto",
     "raftlog/v1/member.proto",
     "raftlog/v1/entry.proto",
@@ -20,6 +20,7 @@ const FILES: [&str; 13] = [
     "raftlog/v1/operation_log.proto",
     "raftlog/v1/state_machine.proto",
     "raftlog/v1/consumers.proto",
+    "raftlog/v1/erasures.proto",
 ];
 /// Methods that were added after the first release. Servers written before do not have them, so their traits answer for them.
 const LATER_METHODS: [&str; 21] = [

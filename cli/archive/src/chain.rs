@@ -200,12 +200,17 @@ impl Chain {
     /// The next segment of the operations that wait, if any, for a cluster that has committed this feature level.
     pub fn segment(&self, level: FeatureLevel) -> Option<Object> {
         let operations = self.writable();
-        let bytes = if level >= FeatureLevel::CHUNKS {
-            segment::encode_compressed(self.cluster, self.end, operations)?
+        let last = operations.last()?.position;
+        let bytes = if level >= FeatureLevel::CHUNKS || operations.iter().any(|operation| operation.is_erased)
+        {
+            segment::encode_compressed(self.cluster, self.end, operations)
         } else {
-            segment::encode(self.cluster, self.end, operations)?
+            segment::encode(self.cluster, self.end, operations)
         };
-        Some(self.object(operations.last()?.position, bytes))
+        Some(self.object(
+            last,
+            bytes.expect("the operations are checked, and fit into a segment"),
+        ))
     }
 
     /// The gap up to the operation `last`, after the log has lost operations that are not in the archive. `None` if that is not after the
@@ -411,6 +416,7 @@ mod tests {
                 received: 0,
                 data,
                 attributes: None,
+                is_erased: false,
             };
             chain
                 .take(operation, Duration::from_secs(10 * last.index))

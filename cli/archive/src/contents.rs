@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 
 use crate::{
     delivery::Progress,
+    erasures::RuleNames,
     level,
     names::{self, LogName, Named, Sighting, SnapshotName, TableName},
     object::Format,
@@ -63,6 +64,8 @@ pub struct Contents {
     pub progress: Option<Progress>,
     /// The records of feature levels.
     pub levels: Vec<level::Record>,
+    /// The rules of erasures.
+    pub rules: RuleNames,
     /// The cluster has run with `--retain-all`.
     pub retains_all: bool,
     /// Length of all objects.
@@ -86,6 +89,8 @@ impl Contents {
                 // Earlier archivers saved snapshots of empty clusters, which cannot be read.
                 Some(Named::Manifest(name)) if name.index > 0 => contents.snapshots.push(name),
                 Some(Named::Level(record)) => contents.levels.push(record),
+                Some(Named::Rule(name)) => contents.rules.add(name),
+                Some(Named::Applied(index)) => _ = contents.rules.applied.insert(index),
                 Some(Named::RetainAll) => contents.retains_all = true,
                 Some(Named::Table(name, 0)) => contents.tables.push(name),
                 Some(Named::Sighting(table, sighting)) => _ = contents.sightings.insert(table, sighting),

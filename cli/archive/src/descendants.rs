@@ -45,9 +45,9 @@ impl fmt::Display for Newer {
 
 /// The cluster that another was restored or recovered from, and their last common operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Fork {
-    parent: u64,
-    index: u64,
+pub(crate) struct Fork {
+    pub(crate) parent: u64,
+    pub(crate) index: u64,
 }
 
 /// The end of a cluster's archive.
@@ -192,7 +192,7 @@ fn last_shared(forks: &BTreeMap<u64, Fork>, mut cluster: u64, ancestor: u64) -> 
 }
 
 /// The fork in the newest manifest that can be read.
-async fn recorded_fork(store: &Store, contents: &Contents) -> Result<Option<Fork>, Error> {
+pub(crate) async fn recorded_fork(store: &Store, contents: &Contents) -> Result<Option<Fork>, Error> {
     for name in contents.snapshots.iter().rev() {
         let read = snapshot::read_manifest(store, contents.cluster, *name).await;
         if let Ok((_, manifest)) = unless_temporary(read)? {

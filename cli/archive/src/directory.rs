@@ -1,7 +1,7 @@
 //! A local directory as an object store.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, File, Permissions, TryLockError},
     io::{self, ErrorKind, Read as _, Write as _},
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
@@ -9,16 +9,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use tempfile::Builder;
+use tempfile::{Builder, NamedTempFile};
 
 use crate::{
     error::Error,
-    objects::{ArchiveFuture, Created, Objects},
+    objects::{ArchiveFuture, Created, Objects, Replaced},
     store::Store,
 };
 
 /// Names of files that are being written begin with this. After a crash such a file remains, and can be deleted.
 const INCOMPLETE: &str = ".incomplete-";
+/// An archiver locks this file while it replaces an object.
+const LOCK: &str = ".lock";
 /// The umask is subtracted from this, as for any new file.
 const FILE_MODE: u32 = 0o666;
 
@@ -74,6 +76,20 @@ impl Objects for Directory {
     fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created> {
         let owned = name.to_owned();
         self.run("write to", Some(name), move |path| create(path, &owned, &object))
+    }
+
+    fn replace<'a>(&'a self, name: &'a str, old: Bytes, new: Bytes) -> ArchiveFuture<'a, Replaced> {
+        let owned = name.to_owned();
+        self.run("replace an object of", Some(name), move |path| {
+            replace(path, &owned, &old, &new)
+        })
+    }
+
+    fn remove_incomplete<'a>(&'a self, directory: &'a str) -> ArchiveFuture<'a, ()> {
+        let directory = directory.to_owned();
+        self.run("delete from", None, move |path| {
+            remove_incomplete(&path.join(directory))
+        })
     }
 
     fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> ArchiveFuture<'a, Option<Bytes>> {
@@ -165,19 +181,63 @@ fn create(root: &Path, name: &str, object: &[u8]) -> io::Result<Created> {
     let path = root.join(name);
     let directory = path.parent().unwrap_or(root);
     create_directories(root, directory)?;
-    let mut file = Builder::new()
-        .prefix(INCOMPLETE)
-        .permissions(Permissions::from_mode(FILE_MODE))
-        .tempfile_in(directory)?;
-    file.write_all(object)?;
-    file.as_file().sync_all()?;
-    match file.persist_noclobber(&path) {
+    match write_incomplete(directory, object)?.persist_noclobber(&path) {
         Ok(_) => fsync(directory).map(|()| Created::Now),
         // The other writer may not have fsynced the directory yet.
         Err(error) if error.error.kind() == ErrorKind::AlreadyExists => {
             fsync(directory).map(|()| Created::Before)
         }
         Err(error) => Err(error.error),
+    }
+}
+
+fn replace(root: &Path, name: &str, old: &[u8], new: &[u8]) -> io::Result<Replaced> {
+    let path = root.join(name);
+    let directory = path.parent().unwrap_or(root);
+    let file = write_incomplete(directory, new)?;
+    let lock = File::create(root.join(LOCK))?;
+    lock.lock()?;
+    if fs::read(&path)? != old {
+        return Ok(Replaced::Conflict);
+    }
+    file.persist(&path)?;
+    fsync(directory).map(|()| Replaced::Now)
+}
+
+fn write_incomplete(directory: &Path, object: &[u8]) -> io::Result<NamedTempFile> {
+    let mut file = Builder::new()
+        .prefix(INCOMPLETE)
+        .permissions(Permissions::from_mode(FILE_MODE))
+        .tempfile_in(directory)?;
+    // The lock only keeps `remove_incomplete` away, so a file system without locks can still be written to.
+    let _ = file.as_file().try_lock();
+    file.write_all(object)?;
+    file.as_file().sync_all()?;
+    Ok(file)
+}
+
+fn remove_incomplete(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        match remove_if_abandoned(&entry?) {
+            // Its writer has just finished, or retention has deleted it.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+    }
+    fsync(directory)
+}
+
+fn remove_if_abandoned(entry: &fs::DirEntry) -> io::Result<()> {
+    if entry.file_type()?.is_dir() {
+        return remove_incomplete(&entry.path());
+    }
+    // A writer has its lock before the first byte.
+    if !entry.file_name().to_string_lossy().starts_with(INCOMPLETE) || entry.metadata()?.len() == 0 {
+        return Ok(());
+    }
+    match File::open(entry.path())?.try_lock_shared() {
+        Err(TryLockError::WouldBlock) => Ok(()),
+        Ok(()) | Err(TryLockError::Error(_)) => fs::remove_file(entry.path()),
     }
 }
 

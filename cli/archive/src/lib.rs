@@ -10,6 +10,8 @@
 //! | `CLUSTER/level3/log/FIRST` | the same, from the first operation of feature level 3 on, with the attributes of operations; compressed from level 5 on |
 //! | `CLUSTER/consumers/LAST-REVISION-CRC-PART` | the table of [`consumers`] when operation `LAST` was committed, in parts of 8 MiB |
 //! | `CLUSTER/consumer-times/LAST-REVISION-CRC-...` | by its name, when the cluster got that table: see [`names::Sighting`] |
+//! | `CLUSTER/erasures/INDEX-TIME-CRC` | the data of the `$erase` operation `INDEX`: see [`erasures`] |
+//! | `CLUSTER/erasures/INDEX-applied` | shows that no object has the data of that erasure any more |
 //! | `CLUSTER/executor/EXECUTED-PARKED-KIND` | by its name, the progress of the executor `http` or `exec`: see [`delivery`] |
 //! | `CLUSTER/feature-level/LAST-LEVEL-TIME` | by its name, the feature [`level`] when operation `LAST` was committed |
 //! | `CLUSTER/retain-all` | shows that the cluster has run with `--retain-all` |
@@ -20,13 +22,13 @@
 //! decimal digits. A recovered cluster has an ID, and so a prefix, of its own. The manifests of its snapshots record its parent and their last
 //! common operation.
 //!
-//! All objects but tables, sightings, progress, levels and the data of snapshots have the same head ([`object`]): a version, the cluster, the first and the last operation, the
+//! All objects but tables, sightings, erasures, progress, levels and the data of snapshots have the same head ([`object`]): a version, the cluster, the first and the last operation, the
 //! hashes before and after them, lengths and checksums. So an object that is corrupt, truncated or exchanged is noticed, and an object
 //! that is missing, because its neighbours do not match. [`segment`] describes the encoding of operations, [`snapshot`] that of manifests.
 //!
 //! # The log is a list
 //!
-//! The successor of operation `n` is the object with the name `n + 1`, and objects are created and never replaced. So there is one
+//! The successor of operation `n` is the object with the name `n + 1`, and only an erasure replaces an object. So there is one
 //! successor, whichever archiver writes it. If the cluster has dropped operations that were not archived, the successor is a **gap**: it
 //! lists the missing operations. After it, a new chain of operations begins, which can be restored from a snapshot on. That snapshot is
 //! written before the gap. Any other snapshot is written after the operations up to it, and only if it has their running hash.
@@ -68,6 +70,7 @@ pub mod contents;
 pub mod delivery;
 pub mod descendants;
 mod directory;
+pub mod erasures;
 mod error;
 pub mod inventory;
 pub mod level;

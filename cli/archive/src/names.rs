@@ -11,10 +11,12 @@ use crate::{
 /// The object that shows whether the store refuses to overwrite.
 pub const CHECK: &str = "create-only";
 const LOG: &str = "log";
-/// The prefix of the log in the format with attributes. Earlier binaries ignore it. Only tables, their sightings, progress and levels sort before it.
+/// The prefix of the log in the format with attributes. Earlier binaries ignore it. Only tables, their sightings, erasures, progress and levels sort before it.
 const LEVEL_3: &str = "level3";
 const CONSUMERS: &str = "consumers";
 const SIGHTINGS: &str = "consumer-times";
+const ERASURES: &str = "erasures";
+const APPLIED: &str = "-applied";
 const EXECUTOR: &str = "executor";
 const FEATURE_LEVEL: &str = "feature-level";
 const RETAIN_ALL: &str = "retain-all";
@@ -40,6 +42,38 @@ pub enum Named {
     Progress(Progress),
     /// See [`level()`].
     Level(Record),
+    /// See [`RuleName`].
+    Rule(RuleName),
+    /// See [`applied`].
+    Applied(u64),
+}
+
+/// The name of the rule of an [erasure](crate::erasures).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RuleName {
+    /// The index of the `$erase` operation.
+    pub index: u64,
+    /// When the rule was stored, in milliseconds since 1970.
+    pub time: i64,
+    /// CRC-32 of the object.
+    pub crc: u32,
+}
+
+impl RuleName {
+    /// The whole name.
+    pub fn path(self, cluster: u64) -> String {
+        let Self { index, time, crc } = self;
+        format!("{}/{index:020}-{time}-{crc:08x}", erasures(cluster))
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let mut fields = name.split('-');
+        Some(Self {
+            index: fields.next()?.parse().ok()?,
+            time: fields.next()?.parse().ok()?,
+            crc: u32::from_str_radix(fields.next()?, 16).ok()?,
+        })
+    }
 }
 
 /// The name of a table of consumers. Later tables have higher names.
@@ -164,6 +198,16 @@ pub fn retain_all(cluster: u64) -> String {
     format!("{cluster:016x}/{RETAIN_ALL}")
 }
 
+/// The prefix of the rules of erasures.
+pub fn erasures(cluster: u64) -> String {
+    format!("{cluster:016x}/{ERASURES}")
+}
+
+/// The object that records that the rule with this index was applied.
+pub fn applied(cluster: u64, index: u64) -> String {
+    format!("{}/{index:020}{APPLIED}", erasures(cluster))
+}
+
 /// The object that records the progress of the executor.
 pub fn progress(cluster: u64, progress: Progress) -> String {
     let executed = progress.executed;
@@ -214,6 +258,10 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
             let mut fields = sighting.split('-');
             Named::Sighting(TableName::parse(&mut fields)?, Sighting::parse(&mut fields)?)
         }
+        (ERASURES, Some(rule), None) => match rule.strip_suffix(APPLIED) {
+            Some(index) => Named::Applied(index.parse().ok()?),
+            None => Named::Rule(RuleName::parse(rule)?),
+        },
         (EXECUTOR, Some(record), None) => {
             let mut fields = record.split('-');
             Named::Progress(Progress {
@@ -254,6 +302,8 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
         Named::Sighting(table, sighting) => name == sighting.path(cluster, table),
         Named::Progress(record) => name == progress(cluster, record),
         Named::Level(record) => name == level(cluster, record),
+        Named::Rule(rule) => name == rule.path(cluster),
+        Named::Applied(index) => name == applied(cluster, index),
         Named::Data(_) => parts.next().is_none(),
     };
     is_canonical.then_some(named)

@@ -8,7 +8,7 @@
 //! | 1 | format version: see [`Format`] and [`Encoding`] |
 //! | 1 | kind: 1 segment, 2 gap, 3 snapshot |
 //! | 2 | zeros |
-//! | 4 | in version 4, the length that the object would have without compression; otherwise zeros |
+//! | 4 | from version 4 on, the length that the object would have without compression; otherwise zeros |
 //! | 8 | cluster ID |
 //! | 8 + 8 | first and last operation |
 //! | 8 + 8 | running hash before the first and after the last operation |
@@ -28,6 +28,7 @@
 //! body. The version keeps them from calling the segment corrupt, and from advising its removal.
 //!
 //! Version 4 is a segment with the head of version 2 and a compressed body. Only the archives of clusters at feature level 5 have it.
+//! Version 5 is the same with the head of version 1. Only a compressed body can have stubs, so an erasure turns version 1 into it.
 
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::ids::{OperationIndex, Term};
@@ -44,8 +45,10 @@ pub const OBJECT_BYTES_MAX: u64 = 16 << 20;
 const MAGIC: &[u8; 8] = b"raftarch";
 /// The version of a segment with [`Encoding::ManyHeaders`].
 const MANY_HEADERS_VERSION: u8 = 3;
-/// The version of a segment with [`Encoding::Compressed`], which is the latest.
+/// The version of a segment with [`Encoding::Compressed`].
 const COMPRESSED_VERSION: u8 = 4;
+/// The version of such a segment in [`Format::Plain`], which is the latest.
+const COMPRESSED_PLAIN_VERSION: u8 = 5;
 
 /// The format of an object. Its number is the version in the head of an object with [`Encoding::Basic`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,7 +78,7 @@ impl Format {
     }
 }
 
-/// The encoding of a body. Only segments with attributes have another than the first.
+/// The encoding of a body. Only segments have another than the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
     /// Every binary that knows the [`Format`] reads it.
@@ -265,6 +268,7 @@ impl Head {
         out.put_u8(match self.encoding {
             Encoding::Basic => self.format as u8,
             Encoding::ManyHeaders => MANY_HEADERS_VERSION,
+            Encoding::Compressed { .. } if self.format == Format::Plain => COMPRESSED_PLAIN_VERSION,
             Encoding::Compressed { .. } => COMPRESSED_VERSION,
         });
         out.put_u8(self.kind.number());
@@ -312,6 +316,7 @@ impl Head {
             _ if version == Format::Plain as u8 => Format::Plain,
             _ if version == Format::Attributes as u8 => Format::Attributes,
             MANY_HEADERS_VERSION | COMPRESSED_VERSION => Format::Attributes,
+            COMPRESSED_PLAIN_VERSION => Format::Plain,
             _ => return Err(DecodeError::Version(version)),
         };
         let mut more = [0; 4];
@@ -326,7 +331,7 @@ impl Head {
         let uncompressed_bytes = from.get_u32_le();
         let encoding = match version {
             MANY_HEADERS_VERSION => Encoding::ManyHeaders,
-            COMPRESSED_VERSION => Encoding::Compressed { uncompressed_bytes },
+            COMPRESSED_VERSION | COMPRESSED_PLAIN_VERSION => Encoding::Compressed { uncompressed_bytes },
             _ => Encoding::Basic,
         };
         let kind =
@@ -421,7 +426,7 @@ fn check_crc(computed: u32, found: u32) -> Result<(), DecodeError> {
 pub enum DecodeError {
     /// Its head is intact, and another binary may be able to read it.
     #[error(
-        "it has format version {0}, and this binary reads up to version {COMPRESSED_VERSION}: use a newer binary"
+        "it has format version {0}, and this binary reads up to version {COMPRESSED_PLAIN_VERSION}: use a newer binary"
     )]
     Version(u8),
     /// No binary can read it.

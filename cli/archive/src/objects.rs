@@ -18,6 +18,15 @@ pub enum Created {
     Before,
 }
 
+/// The result of an attempt to replace an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Replaced {
+    /// It has the new content.
+    Now,
+    /// It has changed meanwhile, and was left alone.
+    Conflict,
+}
+
 /// An object store, or a prefix in it. Names consist of parts with `/` between them, and are relative to that prefix. Errors say what failed,
 /// where, and what to do next.
 pub trait Objects: Debug + Send + Sync {
@@ -31,6 +40,15 @@ pub trait Objects: Debug + Send + Sync {
 
     /// Creates an object, unless it exists. It is either complete or absent, and durable after the answer.
     fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created>;
+
+    /// Replaces an object if it still has the content `old`, so that no archiver brings back what another has erased. Readers get either
+    /// content as a whole.
+    fn replace<'a>(&'a self, name: &'a str, old: Bytes, new: Bytes) -> ArchiveFuture<'a, Replaced>;
+
+    /// Removes what interrupted writes have left under a prefix. In a bucket they leave nothing.
+    fn remove_incomplete<'a>(&'a self, _directory: &'a str) -> ArchiveFuture<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Reads the first bytes of an object, at most `bytes_max`. `None` if there is no such object.
     fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> ArchiveFuture<'a, Option<Bytes>>;

@@ -1,4 +1,4 @@
-//! Reads archived operations, and checks them on the way.
+//! Reads archived operations, and checks them on the way. Erased operations become stubs.
 
 use std::ops::RangeInclusive;
 
@@ -7,6 +7,7 @@ use futures::{Stream, StreamExt as _, stream};
 use crate::{
     ahead,
     contents::{Contents, Listed},
+    erasures::Rules,
     error::Error,
     object::{ArchivePosition, Head, Kind},
     segment::{Operation, Segment, has_position},
@@ -31,6 +32,7 @@ pub(crate) fn segments(
 }
 
 /// Reads the operations of the object that has this operation. There are none in a gap, and before all objects.
+/// They do not obey erasures, so their data must not be passed on.
 pub(crate) async fn of_object(
     store: &Store,
     contents: &Contents,
@@ -52,13 +54,15 @@ pub async fn read<E: From<Error>>(
     take: &mut impl FnMut(&Head, Vec<Operation>) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut take = |segment: Segment| take(&segment.head, segment.operations);
-    read_segments(store, contents, wanted, last, &mut take).await
+    let rules = Rules::read(store, contents).await?;
+    read_segments(store, contents, &rules, wanted, last, &mut take).await
 }
 
 /// Like [`read`], with the compressed blocks.
 pub(crate) async fn read_segments<E: From<Error>>(
     store: &Store,
     contents: &Contents,
+    rules: &Rules,
     wanted: RangeInclusive<u64>,
     mut last: Option<ArchivePosition>,
     take: &mut impl FnMut(Segment) -> Result<(), E>,
@@ -87,6 +91,7 @@ pub(crate) async fn read_segments<E: From<Error>>(
         segment
             .operations
             .retain(|operation| (next..=*wanted.end()).contains(&operation.position.index));
+        rules.mask(&mut segment);
         take(segment)?;
         next = head.after.index + 1;
         last = Some(head.after);

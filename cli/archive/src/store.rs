@@ -1,4 +1,4 @@
-//! An archive in an object store. It creates and deletes objects, and never changes them.
+//! An archive in an object store. It creates and deletes objects. Only an erasure changes one.
 
 use std::sync::Arc;
 
@@ -6,11 +6,12 @@ use bytes::Bytes;
 
 use crate::{
     contents::{Contents, Listed, merge},
+    erasures::RuleNames,
     error::{Error, unless_temporary},
     names::{self, LogName, Named},
     object::{ArchivePosition, DecodeError, Format, HEAD_BYTES_MAX, Head, Kind, OBJECT_BYTES_MAX},
-    objects::{Created, Objects},
-    segment::{self, Operation, Segment, compressed, position_at},
+    objects::{Created, Objects, Replaced},
+    segment::{self, Operation, Segment, position_at},
 };
 
 /// The remedy for a corrupt object that the archiver has to continue.
@@ -42,6 +43,22 @@ impl Store {
     /// Creates an object, unless it exists.
     pub async fn create(&self, name: &str, object: Bytes) -> Result<Created, Error> {
         self.objects.create(name, object).await
+    }
+
+    /// See [`Objects::replace`].
+    pub(crate) async fn replace(&self, name: &str, old: Bytes, new: Bytes) -> Result<Replaced, Error> {
+        self.objects.replace(name, old, new).await
+    }
+
+    /// See [`Objects::remove_incomplete`].
+    pub(crate) async fn remove_incomplete(&self, cluster: u64) -> Result<(), Error> {
+        self.objects.remove_incomplete(&names::cluster(cluster)).await
+    }
+
+    /// Lists only the rules of a cluster.
+    pub(crate) async fn rule_names(&self, cluster: u64) -> Result<RuleNames, Error> {
+        let names = self.objects.list(&names::erasures(cluster), None).await?;
+        Ok(Contents::unmerged(cluster, &names).rules)
     }
 
     /// Checks that the store refuses to overwrite an object. The object remains, so that the check needs no permission to delete.
@@ -102,8 +119,11 @@ impl Store {
     pub(crate) async fn read_with_blocks(&self, cluster: u64, listed: Listed) -> Result<Segment, Error> {
         let (whole, body) = self.read_log(cluster, listed.name).await?;
         let undecodable = |error| self.undecodable(&listed.name.path(cluster), &error);
-        let mut operations = segment::decode_any(&whole, body.clone()).map_err(undecodable)?;
-        let blocks = compressed::blocks(&whole, body).map_err(undecodable)?;
+        let Segment {
+            mut operations,
+            blocks,
+            ..
+        } = Segment::decode(&whole, body).map_err(undecodable)?;
         let first = listed.first;
         let last = listed.through.min(whole.after.index);
         if (first, last) == (whole.first(), whole.after.index) {
@@ -206,9 +226,15 @@ impl Store {
             Some(Named::Log(name)) => name.first > before,
             Some(Named::RetainAll) => true,
             Some(Named::Manifest(snapshot) | Named::Data(snapshot)) => snapshot.index >= before,
-            Some(Named::Table(..) | Named::Sighting(..) | Named::Progress(_) | Named::Level(_)) | None => {
-                false
-            }
+            Some(
+                Named::Table(..)
+                | Named::Sighting(..)
+                | Named::Progress(_)
+                | Named::Level(_)
+                | Named::Rule(_)
+                | Named::Applied(_),
+            )
+            | None => false,
         });
         Ok(found)
     }

@@ -6,6 +6,7 @@ use serde::Serialize;
 use crate::{
     consumers,
     contents::Contents,
+    erasures,
     error::{Error, unless_temporary},
     names::{self, LogName, SnapshotName},
     object::{ArchivePosition, Head},
@@ -77,6 +78,10 @@ async fn verify_contents(
         if let Err(error) = unless_temporary(read)? {
             walk.unread(&error);
         }
+    }
+    let rules = erasures::read(store, cluster, contents.rules.stored.values().copied()).await;
+    if let Err(error) = unless_temporary(rules)? {
+        walk.unread(&error);
     }
     let mut reads = segments(store, cluster, &contents.log).zip(stream::iter(&contents.log));
     while let Some((read, listed)) = reads.next().await {

@@ -1,8 +1,8 @@
 //! The flags that all commands accept, and parsers of values that several commands use.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use clap::Args;
 use raftlog_http_api::GivenTime;
 
@@ -57,6 +57,16 @@ pub(crate) fn positive_duration(text: &str, examples: &str) -> anyhow::Result<Du
 /// Parses RFC 3339. A time without an offset is in UTC.
 pub(crate) fn time(text: &str) -> Option<GivenTime> {
     GivenTime::parse(text).or_else(|| GivenTime::parse(&format!("{text}Z")))
+}
+
+/// A time, or a duration before now.
+pub(crate) fn past_time(text: &str) -> anyhow::Result<SystemTime> {
+    if let Ok(ago) = humantime::parse_duration(text) {
+        return Ok(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
+    }
+    let time =
+        time(text).context("must be a time such as 2026-01-31T12:00:00Z, or a duration such as 15m")?;
+    Ok(UNIX_EPOCH + Duration::from_micros(time.start_micros()))
 }
 
 pub(crate) fn file_name(text: &str) -> anyhow::Result<String> {

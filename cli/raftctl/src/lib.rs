@@ -4,6 +4,7 @@
 //! when it is called by that name. So `raftctl demo` starts a whole cluster of real processes from a single file.
 
 mod advice;
+mod archives;
 mod attributes;
 mod binary;
 mod certificates;

@@ -9,7 +9,7 @@ use crate::{
     binary,
     commands::{
         Arguments, Command, archive, bench, cert, client, completions, consumer, context, deliver, demo, dev,
-        executor, explain, feature_level, get, health, history,
+        erase, executor, explain, feature_level, get, health, history,
         leader::{self, LeaderCommand},
         member, parked, query,
         snapshot::{self, SnapshotCommand},
@@ -125,6 +125,7 @@ async fn run(common: &Common, command: Command) -> Result<(), Failure> {
         Command::Consumer(consumer) => consumer::run(common, &consumer).await,
         Command::Deliver(deliver) => deliver::run(common, &deliver).await,
         Command::FeatureLevel(level) => feature_level::run(common, &level).await,
+        Command::Erase(erase) => erase::run(common, &erase).await,
         Command::History(command) => history::run(common, &command).await,
         Command::Snapshot(command) => snapshot::run(common, command).await,
         Command::Archive(archive) => archive::run(common, *archive).await,
@@ -152,6 +153,7 @@ fn wait(common: &Common, command: &Command) -> Option<Wait> {
         | Command::Snapshot(SnapshotCommand::Save { timeout, .. }) => (nodes, *timeout),
         Command::Member(command) => (nodes, command.timeout()),
         Command::Consumer(consumer) => (nodes, consumer.timeout),
+        Command::Erase(erase) => (nodes, erase.call_timeout()),
         Command::Bench(_) => (nodes, Options::default().timeout),
         Command::Demo(_)
         | Command::Dev(_)

@@ -103,6 +103,17 @@ impl Audit {
     }
 }
 
+/// Writes the audit line for an erasure. `selection` is its JSON, and has to be safe for a terminal. `index` is absent if the outcome is
+/// unknown.
+pub fn audit_erasure(index: Option<u64>, selection: &str, identity: &Identity, from: Option<SocketAddr>) {
+    let from = address(from);
+    let outcome = index.map_or_else(
+        || "with an unknown outcome".to_owned(),
+        |index| format!("at index {index}"),
+    );
+    tracing::info!(method = "Erase", from, %identity, index, "Audit: Erase from {from} by {identity}, {outcome}: {selection}");
+}
+
 fn address(from: Option<SocketAddr>) -> String {
     from.map_or_else(|| "a unix socket".to_owned(), |from| from.to_string())
 }

@@ -26,6 +26,7 @@ pub mod status;
 mod table;
 mod token;
 
+pub use audit::audit_erasure;
 pub use consumers::{Force, audit_consumer};
 pub use forwarded::add_identity;
 pub use guard::{AccessFiles, Guard, LoadError};

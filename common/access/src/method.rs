@@ -27,7 +27,7 @@ const PUBLIC: [&str; 3] = [
 
 /// The condition for a gRPC method, by its path `/PACKAGE.SERVICE/METHOD`. Unknown methods need most.
 pub fn needs(path: &str) -> Needs {
-    use Permission::{Admin, Backup, Consume, Read, Submit};
+    use Permission::{Admin, Backup, Consume, Erase, Read, Submit};
     let method = path
         .strip_prefix("/raftlog.v1.")
         .and_then(|rest| rest.split_once('/'));
@@ -47,6 +47,7 @@ pub fn needs(path: &str) -> Needs {
         | ("OperationLog" | "ResultLog", _) => Read,
         ("Operations", _) => Submit,
         ("Consumers", _) => Consume,
+        ("Erasures", _) => Erase,
         // Members without TLS cannot be told from clients. The others change nothing in a cluster that has formed.
         ("Cluster", "Bootstrap" | "WatchStatus") => return Needs::MembershipOr(Admin),
         ("Cluster", "TakeSnapshot" | "DownloadSnapshot" | "ExportConsumers") => Backup,

@@ -60,7 +60,9 @@ pub static TABLE: &[Row] = {
         row("Operations/Query", Nothing, &["POST /v1/query"]),
         row("Cluster/ListParked", Nothing, &[]),
         row("ResultLog/GetResultHashes", Nothing, &[]),
-        // They need `backup` or `admin`, which cannot be limited.
+        // They need `erase`, `backup` or `admin`, which cannot be limited.
+        row("Erasures/Erase", Nothing, &["POST /v1/erasures"]),
+        row("Erasures/GetErasure", Nothing, &["GET /v1/erasures/{index}"]),
         row("Cluster/TakeSnapshot", Nothing, &[]),
         row("Cluster/DownloadSnapshot", Nothing, &[]),
         row("Cluster/ExportConsumers", Nothing, &[]),

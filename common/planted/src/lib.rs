@@ -205,6 +205,15 @@ bugs! {
     NoSpaceLeftForSealing "no-space-left-for-sealing" "a node's log takes the space that its replicator needs to take over operations",
     SilentSourceGivenUp "silent-source-given-up" "a member stops copying history once every other member has failed to answer",
     SharedHistoryDiscarded "shared-history-discarded" "a replicator that is ahead of its recovered node gives up the operations that both share",
+    ErasureSealedEarly "erasure-sealed-early" "a replicator seals an $erase before the earlier chunks obey it",
+    OpenChunkNotErased "open-chunk-not-erased" "an erasure leaves out the chunk that is being built",
+    ErasureForgottenAtStart "erasure-forgotten-at-start" "a replicator forgets its pending erasures when it starts",
+    ErasureBeforeCommit "erasure-before-commit" "a replicator obeys an $erase that is not committed",
+    CopyCountsAsErased "copy-counts-as-erased" "a replicator takes a copy from a lagging member for erased",
+    ErasedDataCopiedBack "erased-data-copied-back" "a member that has finished an erasure copies from one that does not know it",
+    ReplicatorKeepsSegments "replicator-keeps-segments" "a replicator reports an erasure while its old segments exist",
+    NodeKeepsSegments "node-keeps-segments" "a node reports an erasure while its old segments exist",
+    FullDiskSkipsChunk "full-disk-skips-chunk" "an erasure passes over a chunk whose replacement finds no space",
 }
 
 /// Plants a bug: the only form that a bug has in the code of the product.

@@ -1,4 +1,4 @@
-//! The values of the table that concern only the workers of the running cluster: leases, waits, and the latest update of a filter. A new
+//! The values of the table that concern only the running cluster: leases, waits, the latest update of a filter, and the last erasure. A new
 //! cluster forgets them with its first entry, as it forgets sessions, and archivers do not get them. They exist from feature level 5 on.
 //!
 //! The crate `raftlog-consumers` defines their format, and depends on this one. A test in `raftlog-archive` checks that both agree.
@@ -7,11 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftlog_raft::ids::OperationIndex;
 
 use crate::table::{Change, Changes, Group, Table};
 
 /// The whole key of the update.
 const UPDATE: u8 = b'u';
+/// The whole key of the last erasure that a consumer obeys.
+const ERASURE: u8 = b'e';
 /// The first byte of the key of a lease, which a subject follows.
 const LEASE: u8 = b'l';
 /// The same for the row of a queue.
@@ -24,6 +27,14 @@ const ROW_START_BYTES: usize = 17;
 const NO_ATTEMPTS: [u8; 4] = 0_u32.to_le_bytes();
 
 impl Table {
+    /// Whether every consumer has cleared the errors that may quote data of the erasures up to this index.
+    pub fn obeys_erasures(&self, through: OperationIndex) -> bool {
+        self.groups().all(|(_, group)| {
+            let value = group.get(&[ERASURE][..]).and_then(|value| value.first_chunk());
+            value.map_or(0, |bytes| u64::from_le_bytes(*bytes)) >= through.0
+        })
+    }
+
     /// The changes that remove these values; `None` if the table has none. A queue that waits stays open, without its attempts.
     pub fn changes_to_forget_workers(&self) -> Option<Changes> {
         let changes = self.groups().map(|(name, group)| Change {
@@ -40,7 +51,7 @@ fn values_to_forget_workers(group: &Group) -> BTreeMap<Bytes, Option<Bytes>> {
     let mut values = BTreeMap::new();
     for (key, value) in group {
         match (&key[..], value.get(..ROW_START_BYTES)) {
-            ([UPDATE] | [LEASE, ..], _) => {
+            ([UPDATE | ERASURE] | [LEASE, ..], _) => {
                 values.insert(key.clone(), None);
             }
             ([WAITING_QUEUE, subject @ ..], Some(start)) => {

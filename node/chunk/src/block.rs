@@ -5,15 +5,17 @@ use std::ops::Range;
 use bytes::Bytes;
 use replicate_log::{Operation, OperationPosition};
 
+use crate::compression;
 use crate::damage::Damage;
-use crate::record::{Previous, RECORD_BYTES_MAX};
+use crate::record::{Previous, RECORD_BYTES_MAX, STUB_GROWTH_MAX};
 
 /// A block ends with the record by which it reaches this length. Longer blocks compress a little better, and make single reads slower.
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
-/// No block expands to more.
-pub(crate) const BLOCK_BYTES_MAX: usize = BLOCK_BYTES + RECORD_BYTES_MAX;
+/// No block expands to more, even if its operations become stubs.
+pub(crate) const BLOCK_BYTES_MAX: usize =
+    BLOCK_BYTES + RECORD_BYTES_MAX + BLOCK_OPERATIONS_MAX * STUB_GROWTH_MAX;
 /// A block also ends with this many operations, because a tiny operation takes much more memory than its record.
-pub(crate) const BLOCK_OPERATIONS_MAX: u64 = 1_024;
+pub(crate) const BLOCK_OPERATIONS_MAX: usize = 1_024;
 
 /// A block, as the table describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +43,7 @@ impl Block {
 
     pub(crate) fn is_within_limits(&self) -> bool {
         let operations = self.last.index.since(self.before.index);
-        (1..=BLOCK_OPERATIONS_MAX).contains(&operations)
+        (1..=BLOCK_OPERATIONS_MAX as u64).contains(&operations)
             && self.stored_bytes <= self.expanded_bytes
             && self.expanded_bytes <= BLOCK_BYTES_MAX
     }
@@ -56,9 +58,7 @@ impl Block {
         let records = if self.stored_bytes == self.expanded_bytes {
             stored
         } else {
-            // The table limits the buffer, whatever the frame claims.
-            let expanded = zstd::bulk::decompress(&stored, self.expanded_bytes);
-            expanded.map_err(|_| Damage::Block(self.offset))?.into()
+            compression::expand(&stored, self.expanded_bytes).ok_or(Damage::Block(self.offset))?
         };
         Ok(Operations {
             block: *self,

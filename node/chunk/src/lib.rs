@@ -20,6 +20,7 @@
 
 mod block;
 mod builder;
+mod compression;
 mod damage;
 pub mod record;
 mod table;
@@ -30,9 +31,9 @@ use bytes::Bytes;
 use replicate_log::Operation;
 
 pub use block::{Block, Operations};
-pub use builder::ChunkBuilder;
+pub use builder::{ChunkBuilder, rewrite};
 pub use damage::Damage;
-pub use table::{CHUNK_BYTES_MAX, HEAD_BYTES_MAX, Head, Page, verify};
+pub use table::{CHUNK_BYTES_MAX, HEAD_BYTES_MAX, Head, Page, REWRITTEN_BYTES_MAX, verify};
 
 /// Reads the chunk with which `bytes` begin. [`Head::bytes`] says where it ends.
 pub fn decode(bytes: &Bytes) -> Result<(Head, Vec<Operation>), Damage> {

@@ -24,12 +24,12 @@ use raftlog_application::attributes::{
 use raftlog_application::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::Term;
 use raftlog_time::UnixMicros;
+use replicate_log::erasure::STUB_DATA;
 use replicate_log::{Operation, OperationPosition};
 use thiserror::Error;
 
-/// The data of every stub.
-pub const STUB_DATA: &[u8] = b"erased";
-
+/// A stub is at most this much longer than the record that it replaces: it has two hashes and a header.
+pub(crate) const STUB_GROWTH_MAX: usize = 40;
 /// A record has seven varints of at most ten bytes.
 const NUMBERS_BYTES_MAX: usize = 7 * 10;
 pub(crate) const RECORD_BYTES_MAX: usize =
@@ -58,13 +58,6 @@ pub enum Flaw {
     Envelope,
 }
 
-/// Whether a record has the data of its operation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
-    Whole,
-    Stub,
-}
-
 /// The values that the next record of a block is relative to.
 #[derive(Debug)]
 pub(crate) struct Previous {
@@ -81,19 +74,18 @@ impl Previous {
         }
     }
 
-    pub(crate) fn put(&mut self, operation: &Operation, form: Form, out: &mut Vec<u8>) {
-        let kind = bit(HAS_ATTRIBUTES, operation.attributes.is_some()) | bit(IS_STUB, form == Form::Stub);
+    pub(crate) fn put(&mut self, operation: &Operation, out: &mut Vec<u8>) {
+        let kind = bit(HAS_ATTRIBUTES, operation.attributes.is_some()) | bit(IS_STUB, operation.is_erased);
         encode_varint(kind, out);
         encode_varint(operation.term.0.wrapping_sub(self.position.term.0), out);
         if let Some(attributes) = &operation.attributes {
             put_attributes(attributes, &self.attributes, out);
         }
-        match form {
-            Form::Whole => put_bytes(&operation.data, out),
-            Form::Stub => {
-                out.put_u64_le(operation.running_hash);
-                out.put_u64_le(operation.position().attributes_hash);
-            }
+        if operation.is_erased {
+            out.put_u64_le(operation.running_hash);
+            out.put_u64_le(operation.position().attributes_hash);
+        } else {
+            put_bytes(&operation.data, out);
         }
         self.advance(operation);
     }
@@ -109,6 +101,7 @@ impl Previous {
             running_hash: 0,
             data: Bytes::from_static(STUB_DATA),
             attributes: None,
+            is_erased: kind & IS_STUB != 0,
         };
         if kind & HAS_ATTRIBUTES != 0 {
             operation.attributes = Some(get_attributes(from, &self.attributes)?);

@@ -9,8 +9,10 @@ use replicate_log::OperationPosition;
 use crate::block::{Block, check_part};
 use crate::damage::Damage;
 
-/// No chunk is longer, so that replacing one takes little time and space.
+/// No new chunk is longer, so that replacing one takes little time and space.
 pub const CHUNK_BYTES_MAX: usize = 8 << 20;
+/// A new chunk leaves room for stubs, but nothing guarantees how well its blocks compress after an erasure. This limit always holds.
+pub const REWRITTEN_BYTES_MAX: usize = front_bytes(BLOCKS_MAX) + EXPANDED_BYTES_MAX;
 /// No chunk expands to more.
 pub(crate) const EXPANDED_BYTES_MAX: usize = 64 << 20;
 pub(crate) const BLOCKS_MAX: usize = 1_024;
@@ -73,7 +75,7 @@ impl Head {
             pages: Vec::new(),
         };
         let blocks = usize::from(from.try_get_u16_le()?);
-        if !(1..=BLOCKS_MAX).contains(&blocks) || head.bytes > CHUNK_BYTES_MAX {
+        if !(1..=BLOCKS_MAX).contains(&blocks) || head.bytes > REWRITTEN_BYTES_MAX {
             return Err(Damage::Table);
         }
         let mut offset = head_bytes(blocks);
@@ -110,7 +112,7 @@ impl Page {
         check_part(from, self.extent(), self.crc)?;
         let mut before = OperationPosition::decode(&mut from)?;
         let mut offset = get_length(&mut from)?;
-        if before.index.checked_add(1) != Some(self.first) || offset > CHUNK_BYTES_MAX {
+        if before.index.checked_add(1) != Some(self.first) || offset > REWRITTEN_BYTES_MAX {
             return Err(Damage::Table);
         }
         let mut blocks = Vec::with_capacity(self.blocks);

@@ -5,6 +5,7 @@ use raftlog_time::UnixMicros;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replicate_log::OperationPosition;
+use replicate_log::erasure::{Erasure, Mask};
 
 use super::*;
 use crate::block::BLOCK_BYTES_MAX;
@@ -28,6 +29,7 @@ fn log(data: impl IntoIterator<Item = Vec<u8>>) -> Vec<Operation> {
             running_hash: 0,
             data: data.into(),
             attributes: (index > 2).then_some(attributes),
+            is_erased: false,
         };
         operation.running_hash = operation.expected_hash(previous);
         previous = operation.position();
@@ -127,19 +129,36 @@ fn operations_that_would_read_differently_make_no_chunk() {
 
 #[test]
 fn a_stub_keeps_its_position_and_later_hashes_continue_from_it() {
-    let mut written = orders(9);
-    let mut builder = ChunkBuilder::after(OperationPosition::default());
-    for operation in &mut written {
-        if [1, 5, 9].contains(&operation.index.0) {
-            operation.data = record::STUB_DATA.into();
-            if let Some(attributes) = &mut operation.attributes {
-                attributes.envelope =
-                    Envelope::new(attributes.envelope.subject(), [("erased", "true")]).unwrap();
-            }
-            builder.push_stub(operation.clone()).unwrap();
-        } else {
-            builder.push(operation.clone()).unwrap();
-        }
-    }
-    assert_eq!(decode(&builder.finish(7).unwrap()).unwrap().1, written);
+    let mut written = orders(3_000);
+    let old = chunk(&written).unwrap();
+    let mask = mask_of(Erasure {
+        indexes: [1, 5, 3_000].into(),
+        ..Erasure::default()
+    });
+    let new = rewrite(&old, &mask).unwrap().unwrap();
+    assert!(mask.apply(&mut written));
+    assert_eq!(decode(&new).unwrap().1, written);
+    assert_eq!(decode(&chunk(&written).unwrap()).unwrap().1, written);
+    assert_eq!(rewrite(&new, &mask), Ok(None), "it obeys already");
+}
+
+#[test]
+fn a_full_chunk_has_room_for_stubs_that_are_longer_than_their_operations() {
+    let old = chunk(&log(vec![vec![0]; 600_000])).unwrap();
+    let mask = mask_of(Erasure {
+        prefixes: ["orders/".to_owned()].into(),
+        ..Erasure::default()
+    });
+    let new = rewrite(&old, &mask).unwrap().unwrap();
+    let (head, operations) = decode(&new).unwrap();
+    assert_eq!(head.last, verify(&old).unwrap().0.last);
+    assert!(new.len() > old.len() && operations[2..].iter().all(|operation| operation.is_erased));
+}
+
+fn mask_of(selection: Erasure) -> Mask {
+    Mask::from_iter([&Erasure {
+        from: 1,
+        through: u64::MAX,
+        ..selection
+    }])
 }

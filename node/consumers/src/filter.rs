@@ -27,7 +27,7 @@ pub(crate) fn checked(filter: &ConsumerFilter) -> Result<Arc<ConsumerFilter>, Re
 }
 
 /// Whether the filter selects the operations with this subject.
-pub(crate) fn matches(filter: &ConsumerFilter, subject: &str) -> bool {
+pub fn matches(filter: &ConsumerFilter, subject: &str) -> bool {
     filter.subjects.iter().any(|own| own == subject) || covers_prefix(filter, subject)
 }
 

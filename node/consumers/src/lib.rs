@@ -13,7 +13,7 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
-//! | match | a committed operation that the consumer's filter selects |
+//! | match | a committed operation that the consumer's filter selects, unless it is erased |
 //! | queue | the matches of one subject, or all matches if the order is `log` |
 //! | open queue | a queue with a match that the position has passed, and that is not done |
 //! | worker | a client that pulls leases, and acknowledges them |
@@ -48,6 +48,7 @@ use replicate_log::ConsumersControl;
 
 pub use api::{Call, CallId, Effect, Intake, Refusal, Request, Response, start_of};
 use epoch::Epoch;
+pub use filter::matches;
 use log_clock::LogClock;
 pub use read::{Found, Generation, Purpose, Read, Selection, weight};
 pub use settings::{Order, Settings, check_name};
@@ -90,6 +91,8 @@ struct Context {
     planted: Planted,
     random: ChaCha8Rng,
     last_generation: u64,
+    /// The last committed `$erase` operation, or 0.
+    last_erasure: OperationIndex,
     /// `None` below feature level 5, where the node does not report the time of the log.
     log_clock: Option<LogClock>,
     /// The effects that the next poll returns.
@@ -137,6 +140,7 @@ impl ConsumerCore {
             planted,
             random: ChaCha8Rng::seed_from_u64(seed),
             last_generation: 0,
+            last_erasure: OperationIndex(0),
             log_clock: None,
             effects: Vec::new(),
         };
@@ -249,6 +253,16 @@ impl ConsumerCore {
     pub fn snapshot_taken(&mut self, index: OperationIndex) {
         if let Some(epoch) = &mut self.epoch {
             epoch.store_positions_through(index);
+        }
+    }
+
+    /// Takes the index of the last committed `$erase` operation. The driver calls this before a poll whose commit index includes it.
+    pub fn erasure_committed(&mut self, index: OperationIndex) {
+        if index > self.context.last_erasure {
+            self.context.last_erasure = index;
+            if let Some(epoch) = &mut self.epoch {
+                epoch.forget_operations(&mut self.context);
+            }
         }
     }
 

@@ -40,11 +40,13 @@ pub enum Purpose {
     Refill(Arc<str>),
     /// For the next operations of all open queues that have already read the log up to the first index.
     RefillAll,
+    /// For the `$erase` operations that the consumer does not obey yet.
+    Erasures,
     /// To count the selected operations for the tally with this number. The result is [`Found::Count`].
     Count(u64),
 }
 
-/// A request for the selected operations from an index on. Each gets one result, unless it is replaced or forgotten.
+/// A request for the selected operations from an index on, without stubs. Each gets one result, unless it is replaced or forgotten.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Read {
     /// The name of the consumer.

@@ -14,9 +14,10 @@ use raftlog_storage::identity::{Binary, Identity, RecoveredFrom};
 use raftlog_storage::{Disk, OpenError};
 
 use super::api::SnapshotPolicy;
-use super::history_file::HistoryFile;
+use super::history_file::HistoryStart;
 use super::log_budget::LogBudget;
 use super::recovery;
+use super::small_file::SmallFile;
 
 /// A member whose process does not run, as its data directory describes it.
 #[derive(Debug)]
@@ -114,7 +115,7 @@ impl OfflineMember {
 
     /// Like [`Input::AcceptHistoryLoss`](crate::Input::AcceptHistoryLoss), for a node that does not run.
     pub fn accept_history_loss(disk: &mut dyn Disk) -> Result<(), OpenError> {
-        let mut file = HistoryFile::open(disk)?;
+        let mut file = SmallFile::<HistoryStart>::open(disk)?;
         file.set(None);
         if let Some((_, op)) = file.next_op() {
             disk.execute(&op)?;

@@ -21,6 +21,7 @@ mod open;
 mod recovery;
 mod result_comparison;
 mod saved_snapshot;
+mod small_file;
 mod snapshot;
 mod status;
 mod store;
@@ -189,7 +190,7 @@ impl Node {
             Input::Submit(request) => member.raft_mut().submit(now, request),
             Input::WallClock(wall_clock) => member.raft_mut().set_wall_clock(now, wall_clock),
             Input::VolumeMeasured { bytes, free_bytes } => member.volume_measured(bytes, free_bytes, store),
-            Input::HistoryCopied { id, operations } => member.history_copied(id, operations),
+            Input::HistoryCopied { id, operations } => member.history_copied(id, operations, store),
             Input::AcceptHistoryLoss => member.accept_history_loss(store, outputs),
             Input::RaiseFeatureLevel => member.raft_mut().end_feature_level_delay(now),
             Input::SubjectsFound { id, found } => member.raft_mut().subjects_found(now, id, found),

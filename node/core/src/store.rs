@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use raftlog_application::consensus::Log;
 use raftlog_application::entry::Entry;
-use raftlog_raft::ids::LogIndex;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::log::Base;
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent, Snapshots};
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, Fatal, Op, OpId, OpenError, Outcome, Wal, WalEvent};
 
 use crate::headroom::Headroom;
-use crate::history_file::{CHANGE_HISTORY_FILE, HistoryFile, HistoryStart};
+use crate::history_file::{ErasedThrough, HistoryStart};
+use crate::small_file::{SmallFile, Value as _};
 use crate::snapshot::contents::{self, Contents};
 
 /// The time between two attempts to write to a full disk.
@@ -22,7 +23,8 @@ pub(super) const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Store {
     pub(super) wal: Wal<Entry>,
     pub(super) snapshots: Snapshots,
-    pub(super) history: HistoryFile,
+    pub(super) history: SmallFile<HistoryStart>,
+    pub(super) erased: SmallFile<ErasedThrough>,
     /// Present while the member moves its history, once the volume was measured.
     pub(super) headroom: Option<Headroom>,
 }
@@ -48,7 +50,8 @@ impl Store {
         Ok(Self {
             wal,
             snapshots,
-            history: HistoryFile::open(disk)?,
+            history: SmallFile::open(disk)?,
+            erased: SmallFile::open(disk)?,
             headroom: None,
         })
     }
@@ -59,6 +62,12 @@ impl Store {
             .next_op()
             .or_else(|| self.snapshots.next_op())
             .or_else(|| self.history.next_op())
+            .or_else(|| self.erased.next_op())
+    }
+
+    /// The files obey the erasures up to this index.
+    pub(super) fn erased_through(&self) -> OperationIndex {
+        self.erased.stored().unwrap_or_default().0
     }
 
     /// Whether the rest of the volume is left to the replicator.
@@ -70,7 +79,9 @@ impl Store {
     pub(super) fn refusal(&self, id: OpId, op: &Op) -> Option<DiskError> {
         let is_at_limit = self.wal.disk_bytes() >= self.headroom?.log_bytes_max;
         let grows_log = !Snapshots::is_own(id) && matches!(op, Op::Create { .. } | Op::Fill { .. });
-        (is_at_limit && grows_log).then(|| DiskError {
+        // An erasure needs a new segment, and then frees all others.
+        let is_for_erasure = self.wal.is_leaving_segments() && matches!(op, Op::Create { .. });
+        (is_at_limit && grows_log && !is_for_erasure).then(|| DiskError {
             kind: DiskErrorKind::Full,
             message: "the rest of the volume is left to the replicator".to_owned(),
         })
@@ -82,7 +93,10 @@ impl Store {
         id: OpId,
         result: Result<Outcome, DiskError>,
     ) -> Result<Vec<StoreEvent>, Fatal> {
-        if id == CHANGE_HISTORY_FILE {
+        if id == ErasedThrough::CHANGE {
+            self.erased.complete(result)?;
+            Ok(Vec::new())
+        } else if id == HistoryStart::CHANGE {
             self.history.complete(result)?;
             Ok(Vec::new())
         } else if Snapshots::is_own(id) {
@@ -166,13 +180,17 @@ impl Store {
 
     /// Whether the last write of the log or of a snapshot failed because the disk was full.
     pub(super) fn is_full_disk(&self) -> bool {
-        self.wal.is_full_disk() || self.snapshots.is_full_disk() || self.history.is_full_disk()
+        self.wal.is_full_disk()
+            || self.snapshots.is_full_disk()
+            || self.history.is_full_disk()
+            || self.erased.is_full_disk()
     }
 
     /// Tries the writes again that failed because the disk was full.
     pub(super) fn retry(&mut self) -> Option<WalEvent<Entry>> {
         self.snapshots.retry();
         self.history.retry();
+        self.erased.retry();
         self.wal.retry()
     }
 }

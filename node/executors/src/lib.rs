@@ -32,6 +32,6 @@ pub use parking::fuzz as fuzz_parked_file;
 pub use parking::{Listed, Obstacle, PARKING_FILES, ParkedCounts, ParkedPage, Parking};
 pub use runtime::{
     CallingConfig, Core, ExecMode, Executor, ExecutorConfig, ExecutorFlags, Host, Known, Query, ResultHashes,
-    Setup, Source, Spool, Wanted,
+    Setup, Source, Spool, Wanted, has_dead_letters,
 };
 pub use snapshot_header::{ExecutorKind, STATE_HEADER_BYTES};

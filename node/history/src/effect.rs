@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use crate::log::chunks::DamagedChunk;
 use crate::log::compression::Compression;
+use crate::log::erasure::Search;
 use crate::log::request::Purpose;
 
 /// An action for the caller of the log.
@@ -19,6 +20,8 @@ pub enum LogEffect {
     Disk(OpId, Op),
     /// Run this, and pass the result to [`Log::compressed`](crate::Log::compressed). Only one is pending at a time.
     Compress(Compression),
+    /// Carry this out, and pass the result to [`Log::searched`](crate::Log::searched). Only one is pending at a time.
+    Search(Search),
     /// Call [`Log::woken`](crate::Log::woken) after this delay. Only one delay is pending at a time.
     WakeIn(Duration),
     /// The commit index has moved.
@@ -103,6 +106,13 @@ pub enum LogNotice {
         /// The first operation in the log, or the next if the log is empty.
         first: OperationIndex,
     },
+    /// A pass has removed erased data from the files.
+    Erased {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// It has carried out the erasures up to this index.
+        through: OperationIndex,
+    },
     /// A chunk was found to be damaged.
     Damaged {
         /// The replicator's node.
@@ -139,6 +149,10 @@ impl fmt::Display for LogNotice {
             Self::Compacted { node, first } => write!(
                 f,
                 "Node {node}: its replicator holds operations from index {first} on, earlier ones are in snapshots"
+            ),
+            Self::Erased { node, through } => write!(
+                f,
+                "Node {node}: its replicator has carried out the erasures up to index {through}"
             ),
             Self::Damaged { node, damaged } => write!(f, "Node {node}: {damaged}"),
             Self::PromiseHolds { node } => write!(

@@ -23,7 +23,7 @@ use crate::parameters::Parameters;
 use crate::problem::{Asked, Problem};
 use crate::settings::Settings;
 use crate::shared::Shared;
-use crate::{consumers, json, pages, query, read, submit};
+use crate::{consumers, erasures, json, pages, query, read, submit};
 
 const OPERATIONS: &str = "/v1/operations";
 const SUBMISSIONS: &str = "/v1/submissions";
@@ -46,6 +46,8 @@ GET  /v1/operations        read them; ?from=N&since=TIME&subject=S&prefix=P, and
 GET  /v1/operations/INDEX  the bytes of one operation
 GET  /v1/subjects          list the subjects with their latest operations; ?prefix=P&after=S&data=true
 POST /v1/query             query the executor
+POST /v1/erasures          erase operations: {\"subjects\": [S], \"through\": INDEX}
+GET  /v1/erasures/INDEX    whether all members have removed the data
 GET  /v1/status            the status of this node
 GET  /openapi.json         all parameters and responses
 
@@ -181,6 +183,8 @@ fn routes() -> Vec<(&'static str, MethodRouter<Arc<Shared>>)> {
         (CLOUD_EVENTS, post(submit::cloud_event)),
         (SUBJECTS, get(read::subjects::list)),
         ("/v1/query", post(query::query)),
+        (erasures::ALL, post(erasures::erase)),
+        (erasures::ONE, get(erasures::progress)),
         ("/v1/status", get(describe)),
         ("/openapi.json", get(describe)),
         ("/", get(describe)),
@@ -264,6 +268,8 @@ mod tests {
             (OPERATIONS, "get", read::PARAMETERS),
             ("/v1/operations/{index}", "get", read::SINGLE_PARAMETERS),
             ("/v1/query", "post", query::PARAMETERS),
+            (erasures::ALL, "post", erasures::ERASE_PARAMETERS),
+            (erasures::ONE, "get", erasures::PROGRESS_PARAMETERS),
         ]) {
             let listed = document["paths"][path][method.to_lowercase()]["parameters"]
                 .as_array()

@@ -36,6 +36,22 @@ pub trait Backend: Send + Sync {
         timeout: Duration,
     ) -> Result<(consumer_answer::Response, Share), Status>;
 
+    /// Erases operations, as `Erase` does.
+    async fn erase(
+        &self,
+        client: Client<'_>,
+        request: v1::EraseRequest,
+        timeout: Duration,
+    ) -> Result<v1::EraseResponse, Status>;
+
+    /// The progress of an erasure, as `GetErasure` returns it.
+    async fn erasure(
+        &self,
+        client: Client<'_>,
+        request: v1::GetErasureRequest,
+        timeout: Duration,
+    ) -> Result<v1::GetErasureResponse, Status>;
+
     /// The node's status, as far as this client may see it.
     fn status(&self, client: Option<&Identity>) -> serde_json::Value;
 

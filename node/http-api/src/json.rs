@@ -96,6 +96,9 @@ pub(crate) fn add_operation<M: SerializeMap>(
     object.serialize_entry("headers", &operation.headers)?;
     object.serialize_entry("submitter", &operation.submitter)?;
     add_bytes(object, ["data", "data_base64"], &operation.data)?;
+    if operation.erased {
+        object.serialize_entry("erased", &true)?;
+    }
     if operation.submission_continues {
         object.serialize_entry("submission_continues", &true)?;
     }

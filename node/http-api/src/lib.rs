@@ -11,6 +11,7 @@ mod api;
 mod backend;
 mod body;
 mod consumers;
+mod erasures;
 mod events;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;

@@ -64,7 +64,9 @@ impl Problem {
             reason::UNAUTHENTICATED => StatusCode::UNAUTHORIZED,
             reason::FORBIDDEN => StatusCode::FORBIDDEN,
             reason::NO_SUCH_CONSUMER => StatusCode::NOT_FOUND,
-            reason::CONSUMER_DIFFERS | reason::TOO_MANY_CONSUMERS => StatusCode::CONFLICT,
+            reason::CONSUMER_DIFFERS | reason::TOO_MANY_CONSUMERS | reason::NOT_APPLICABLE => {
+                StatusCode::CONFLICT
+            }
             reason::OUT_OF_RANGE if !metadata.contains_key("first_index") => StatusCode::NOT_FOUND,
             reason::OUT_OF_RANGE | reason::CONDITION_TOO_OLD | reason::WRONG_CLUSTER | reason::OTHER_PAST => {
                 StatusCode::GONE

@@ -149,6 +149,8 @@ pub struct AppendEntriesResponse {
     pub execution_fails: bool,
     /// The highest feature level that the follower's replicator supports, while it is connected.
     pub replicator_level: Option<FeatureLevel>,
+    /// The sender's replicator has an executor, which may keep data outside the log.
+    pub has_executor: bool,
     /// Clients watch the follower's replicator.
     pub is_watched: bool,
 }

@@ -479,6 +479,7 @@ mod tests {
                     last: OperationIndex(3),
                 }),
                 unverified_bytes: 5,
+                erasure: crate::ErasureProgress::default(),
             }),
             last_index: OperationIndex(9),
             commit_index: OperationIndex(8),

@@ -3,9 +3,6 @@
 use raftlog_proto::v1;
 use raftlog_raft::ids::OperationIndex;
 
-/// A replicator answers a member that copies history with about this many bytes at most.
-pub const COPIED_BYTES_MAX: usize = 1 << 20;
-
 /// The history that a replicator has promised to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct KeptHistory {
@@ -21,6 +18,21 @@ pub struct KeptHistory {
     pub damaged: Option<ChunkRange>,
     /// The size of the chunks and segments that the replicator has yet to check.
     pub unverified_bytes: u64,
+    /// How far its files obey the erasures.
+    pub erasure: ErasureProgress,
+}
+
+/// The erasures of a replicator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ErasureProgress {
+    /// The last committed `$erase` operation, or 0.
+    pub last: OperationIndex,
+    /// No file has data that the erasures up to this index have selected. This survives a crash.
+    pub erased_through: OperationIndex,
+    /// The number of `$erase` operations that are not sealed.
+    pub pending: u64,
+    /// The last pass has met a damaged chunk.
+    pub is_blocked: bool,
 }
 
 /// The operations of a chunk, which also name its file.
@@ -41,6 +53,10 @@ impl From<KeptHistory> for v1::KeptHistory {
             log_bytes: history.log_bytes,
             damaged_first: history.damaged.map_or(0, |chunk| chunk.first.0),
             damaged_last: history.damaged.map_or(0, |chunk| chunk.last.0),
+            last_erasure: history.erasure.last.0,
+            erased_through: history.erasure.erased_through.0,
+            pending_erasures: history.erasure.pending,
+            erasure_blocked: history.erasure.is_blocked,
             unverified_bytes: history.unverified_bytes,
         }
     }
@@ -58,6 +74,12 @@ impl From<v1::KeptHistory> for KeptHistory {
             chunk_bytes: history.chunk_bytes,
             log_bytes: history.log_bytes,
             damaged: (history.damaged_first > 0).then_some(damaged),
+            erasure: ErasureProgress {
+                last: OperationIndex(history.last_erasure),
+                erased_through: OperationIndex(history.erased_through),
+                pending: history.pending_erasures,
+                is_blocked: history.erasure_blocked,
+            },
             unverified_bytes: history.unverified_bytes,
         }
     }

@@ -7,6 +7,8 @@
 //! `encode` creates the message of `raftlog.v1`, and `decode` checks a received message.
 
 mod consumers;
+mod copied;
+pub mod erasure;
 mod from_replicator;
 mod hello;
 mod history;
@@ -14,20 +16,23 @@ mod operation;
 mod outputs;
 mod packed;
 mod parking;
+mod record;
 pub mod relayed;
 mod to_replicator;
 
 pub use consumers::{Checkpoint, ConsumersControl};
+pub use copied::{COPIED_BYTES_MAX, CopiedOperations};
 pub use from_replicator::{
     FromReplicator, OperationResult, Position, Progress, QueryRefused, SnapshotChunk, WhyRefused,
 };
 pub use hello::{Hello, PROTOCOL_VERSION, StreamId, parent_from_wire, parent_to_wire};
-pub use history::{COPIED_BYTES_MAX, ChunkRange, KeptHistory};
+pub use history::{ChunkRange, ErasureProgress, KeptHistory};
 pub use operation::{Operation, OperationPosition, STATE_HEADER_BYTES, StateSnapshot};
 pub use outputs::Outputs;
 pub use packed::{ACCEPTS_PACKED_FEED, PackedOperations, unpack_feed};
 pub use parking::{Cause, CommittedParking, ParkingReport};
-pub use to_replicator::{Leading, StartAction, ToReplicator, decode_operations};
+pub use record::InvalidRecord;
+pub use to_replicator::{Leading, StartAction, ToReplicator};
 
 use thiserror::Error;
 

@@ -21,6 +21,8 @@ pub struct Operation {
     pub data: Bytes,
     /// Present from feature level 3 on.
     pub attributes: Option<Attributes>,
+    /// It is a [stub](crate::erasure), and has the hashes of the erased operation.
+    pub is_erased: bool,
 }
 
 /// A position in the log of operations. If two logs have the same position, they are equal up to there.
@@ -80,6 +82,7 @@ impl Operation {
                 running_hash: entry.running_hash,
                 data: operation.data.clone(),
                 attributes: None,
+                is_erased: false,
             }),
             Payload::Submission(submission) => {
                 let mut index = last - submission.operations.count();
@@ -106,6 +109,7 @@ impl Operation {
                         running_hash: hashes.running,
                         data,
                         attributes: Some(attributes),
+                        is_erased: false,
                     });
                 }
             }
@@ -146,8 +150,11 @@ impl Operation {
         FIXED + self.data.len() + self.attributes.as_ref().map_or(0, Attributes::weight)
     }
 
-    /// The running hash that the operation must have if it follows `previous`.
+    /// The running hash that the operation must have if it follows `previous`. That of a stub cannot be checked.
     pub fn expected_hash(&self, previous: OperationPosition) -> u64 {
+        if self.is_erased {
+            return self.running_hash;
+        }
         running_hash(previous.running_hash, self.index, self.term, &self.data)
     }
 }
@@ -191,6 +198,7 @@ impl TryFrom<v1::ReplicatedOperation> for Operation {
             running_hash: operation.running_hash,
             data: operation.data,
             attributes: Some(attributes).filter(|attributes| attributes.hash != 0),
+            is_erased: false,
         })
     }
 }

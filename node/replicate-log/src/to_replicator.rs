@@ -7,8 +7,8 @@ use raftlog_proto::v1::{self, ReplicateLogRequest, start};
 use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::{
-    CommittedParking, ConsumersControl, Malformed, Operation, OperationPosition, PackedOperations,
-    StateSnapshot, packed,
+    CommittedParking, ConsumersControl, CopiedOperations, Malformed, Operation, OperationPosition,
+    PackedOperations, StateSnapshot, packed,
 };
 
 /// A message from a node to its replicator. `O` is the form of its operations: a node sends [`PackedOperations`], and a replicator
@@ -33,8 +33,8 @@ pub enum ToReplicator<O = Vec<Operation>> {
         /// The last committed operation on the node's disk.
         commit: OperationIndex,
     },
-    /// Committed operations that the node has copied from another member. The replicator receives them as [`ToReplicator::Feed`].
-    Copied(Vec<Operation>),
+    /// Committed operations that the node has copied from another member.
+    Copied(CopiedOperations),
     /// Feature level 5 is committed, so a replicator that keeps all operations stores them in chunks. Sent once on each stream.
     SealHistory {
         /// The node keeps all operations. If both do, the replicator promises that; if neither does, its promise ends.
@@ -144,11 +144,7 @@ impl ToReplicator<PackedOperations> {
                 term: leads.unwrap_or(Term(0)).0,
                 execute_after: execute_after.0,
             }),
-            Self::Copied(operations) => Message::Feed(v1::Feed {
-                commit_index: operations.last().map_or(0, |last| last.index.0),
-                operations: operations.into_iter().map(Into::into).collect(),
-                traces: Vec::new(),
-            }),
+            Self::Copied(copied) => Message::Copied(copied.into()),
             Self::SealHistory { retain_all } => Message::SealHistory(v1::SealHistory { retain_all }),
             Self::Parking(parking) => Message::Parking(parking.encode()),
             Self::Consumers(control) => Message::Consumers(control.encode()),
@@ -203,6 +199,7 @@ impl ToReplicator {
                 leads: leading.leads.then_some(Term(leading.term)),
                 execute_after: OperationIndex(leading.execute_after),
             }),
+            Message::Copied(copied) => Self::Copied(copied.into()),
             Message::SealHistory(v1::SealHistory { retain_all }) => Self::SealHistory { retain_all },
             Message::Parking(parking) => Self::Parking(CommittedParking::decode(parking)?),
             Message::Consumers(control) => Self::Consumers(ConsumersControl::decode(control)?),
@@ -236,7 +233,7 @@ impl ToReplicator {
 }
 
 /// Checks the form of each operation, but no hash.
-pub fn decode_operations(received: Vec<v1::ReplicatedOperation>) -> Result<Vec<Operation>, Malformed> {
+fn decode_operations(received: Vec<v1::ReplicatedOperation>) -> Result<Vec<Operation>, Malformed> {
     let mut operations = Vec::with_capacity(received.len());
     for operation in received {
         operations.push(operation.try_into()?);

@@ -54,6 +54,7 @@ pub(crate) struct Config {
     pub(crate) snapshots: SnapshotPolicy,
     /// `None` if the flag is not given: the node then uses the value that its data directory remembers.
     pub(crate) retain_all: Option<bool>,
+    pub(crate) allow_erasure: bool,
     pub(crate) lease_reads: bool,
     /// The feature levels that this binary supports. There is no flag for them.
     pub(crate) supports: Supports,
@@ -161,6 +162,7 @@ impl Config {
                 every_bytes: flags.snapshot_every_bytes,
             },
             retain_all: flags.retain_all,
+            allow_erasure: flags.allow_erasure.unwrap_or(false),
             lease_reads: flags.lease_reads,
             supports: Supports::default(),
             feature_level_delay: flags.feature_level_delay,

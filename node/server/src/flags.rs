@@ -105,6 +105,12 @@ pub(crate) struct Flags {
           default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     pub(crate) retain_all: Option<bool>,
 
+    /// Let clients erase operations with 'raftctl erase'. Set it on all nodes. It needs --retain-all and the executor none, and with access
+    /// rules the permission erase
+    #[arg(long, env = "RAFT_ALLOW_ERASURE", value_name = "true|false", num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
+    pub(crate) allow_erasure: Option<bool>,
+
     /// As leader, answer reads by its lease while it holds a lease. Set this to false where the rates of clocks may differ by more
     /// than 10 %, or where clocks stop while a host is paused
     #[arg(long, env = "RAFT_LEASE_READS", value_name = "true|false", default_value_t = true,

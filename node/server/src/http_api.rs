@@ -19,6 +19,7 @@ use tonic::body::Body;
 use tonic::{Request, Status};
 
 use crate::grpc::consumers::ConsumerRouter;
+use crate::grpc::erasures::ErasureService;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::origin::Origin;
 use crate::grpc::submit::append::fail;
@@ -28,6 +29,7 @@ use crate::telemetry::probe::NodeProbe;
 pub(crate) struct HttpBackend {
     pub(crate) operations: OperationsService,
     pub(crate) consumers: Arc<ConsumerRouter>,
+    pub(crate) erasures: ErasureService,
     pub(crate) relay: Relay,
     pub(crate) probe: Arc<NodeProbe>,
 }
@@ -76,6 +78,26 @@ impl Backend for HttpBackend {
             (Some(span), Err(status)) => span.fail(status.message()),
         }
         answer
+    }
+
+    async fn erase(
+        &self,
+        client: Client<'_>,
+        request: v1::EraseRequest,
+        timeout: Duration,
+    ) -> Result<v1::EraseResponse, Status> {
+        self.erasures.begin(request, &self.origin(client, timeout)?).await
+    }
+
+    async fn erasure(
+        &self,
+        client: Client<'_>,
+        request: v1::GetErasureRequest,
+        timeout: Duration,
+    ) -> Result<v1::GetErasureResponse, Status> {
+        self.erasures
+            .progress(request, &self.origin(client, timeout)?)
+            .await
     }
 
     fn status(&self, client: Option<&Identity>) -> serde_json::Value {

@@ -42,6 +42,7 @@ use crate::driver::formation::Formation;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::cluster::download::DOWNLOADS_MAX;
 use crate::grpc::consumers::ConsumerRouter;
+use crate::grpc::erasures::ErasureService;
 use crate::grpc::forward::Forwarder;
 use crate::grpc::health::Health;
 use crate::grpc::limits::Limits;
@@ -342,6 +343,7 @@ fn start(
         ),
         history: MemberHistory::new(
             core.clone(),
+            config.data_dir.clone(),
             guard.clone(),
             addresses.dialer.clone(),
             connected.subscribe(),
@@ -375,6 +377,7 @@ fn start(
         let backend = HttpBackend {
             operations: services.operations.clone(),
             consumers: Arc::clone(&services.consumers),
+            erasures: services.erasures.clone(),
             relay: services.relay.clone(),
             probe: Arc::clone(&probe),
         };
@@ -574,6 +577,7 @@ fn services(
         forwarder,
         guard: guard.clone(),
     };
+    let erasures = ErasureService::new(operations.clone(), Arc::clone(&history));
     let raft = RaftService {
         core,
         addresses,
@@ -588,6 +592,7 @@ fn services(
     Services {
         operations,
         consumers: Arc::new(consumers),
+        erasures,
         cluster,
         raft,
         relay,

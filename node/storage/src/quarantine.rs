@@ -54,6 +54,25 @@ pub fn holds_removed(directory: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
+/// Why a directory may have data that no erasure reaches.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the texts describe the variants")]
+pub enum LeftOver {
+    #[error("{}/{COMPLETE}* has files from before a removal or recovery: delete that directory, if you can lose what only it has", .0.display())]
+    Found(PathBuf),
+    #[error("cannot list {}: {}; check the volume", .0.display(), .1)]
+    Unknown(PathBuf, io::Error),
+}
+
+/// Checks that no files were moved aside in this directory.
+pub fn check_none(directory: &Path) -> Result<(), LeftOver> {
+    match holds_removed(directory) {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(LeftOver::Found(directory.to_owned())),
+        Err(error) => Err(LeftOver::Unknown(directory.to_owned(), error)),
+    }
+}
+
 fn complete(directory: &Path, incomplete: &Path) -> io::Result<PathBuf> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;

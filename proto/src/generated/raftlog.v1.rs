@@ -874,6 +874,9 @@ pub struct HistoryStatus {
     pub node_first_index: u64,
     #[prost(uint64, tag = "6")]
     pub node_log_bytes: u64,
+    /// Node and replicator have carried out all erasures up to this index; 0 while the replicator does not report.
+    #[prost(uint64, tag = "7")]
+    pub erased_through: u64,
 }
 /// The history that a replicator has promised to keep.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -898,6 +901,18 @@ pub struct KeptHistory {
     /// The size of the chunks and segments that the replicator has yet to check.
     #[prost(uint64, tag = "7")]
     pub unverified_bytes: u64,
+    /// The index of the last committed $erase operation; 0 if there is none.
+    #[prost(uint64, tag = "8")]
+    pub last_erasure: u64,
+    /// The replicator has carried out all erasures up to this index.
+    #[prost(uint64, tag = "9")]
+    pub erased_through: u64,
+    /// The number of $erase operations that are not sealed yet.
+    #[prost(uint64, tag = "10")]
+    pub pending_erasures: u64,
+    /// A damaged chunk keeps an erasure from finishing.
+    #[prost(bool, tag = "11")]
+    pub erasure_blocked: bool,
 }
 /// A condition for readiness that a node does not meet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2418,6 +2433,10 @@ pub struct LoggedOperation {
     /// only from version 0.3.0 on. docs/reference/client-api.md says how to get it from an earlier version.
     #[prost(string, tag = "11")]
     pub resume_token: ::prost::alloc::string::String,
+    /// The operation is a stub: it was erased. Its data are "erased", and its only header is erased: true. All other fields are those of the
+    /// original, so the hashes cannot be computed from it.
+    #[prost(bool, tag = "12")]
+    pub erased: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -2473,6 +2492,9 @@ pub struct WatchResponse {
     /// As in ReadResponse.
     #[prost(uint64, tag = "5")]
     pub since_index: u64,
+    /// The operations obey the $erase operation with this index, and all earlier ones. A cache of earlier messages is outdated when it rises.
+    #[prost(uint64, tag = "6")]
+    pub last_erasure: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
@@ -5033,6 +5055,484 @@ pub mod consumers_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EraseRequest {
+    /// An operation is selected if it matches any of these. They have 1 to 1,000 entries in all. None is empty or begins with $.
+    #[prost(string, repeated, tag = "1")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub prefixes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub indexes: ::prost::alloc::vec::Vec<u64>,
+    /// Only operations from before this Unix time in microseconds.
+    #[prost(uint64, optional, tag = "4")]
+    pub before_micros: ::core::option::Option<u64>,
+    /// Only operations up to this index, which the log has reached. Only a dry run may leave it out, and then gets the commit index.
+    #[prost(uint64, tag = "5")]
+    pub through: u64,
+    /// Check the request and find its range, but erase nothing.
+    #[prost(bool, tag = "6")]
+    pub dry_run: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EraseResponse {
+    /// The index of the $erase operation; 0 after a dry run.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The first operation that is selected, which may be a stub already; 0 if there is none.
+    #[prost(uint64, tag = "2")]
+    pub first_index: u64,
+    /// No later operation is selected. With before_micros, it may be below the value in the request.
+    #[prost(uint64, tag = "3")]
+    pub through: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetErasureRequest {
+    /// The index of an $erase operation, or 0 for the latest. Fails with OUT_OF_RANGE if another operation has this index.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The members remove the data now, instead of within ten minutes.
+    #[prost(bool, tag = "2")]
+    pub hurry: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetErasureResponse {
+    /// The index of the $erase operation; 0 if the log has none.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// Every member is done with it and with all earlier erasures. This says nothing about removed members, archives and backups.
+    #[prost(bool, tag = "2")]
+    pub done: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<MemberErasure>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberErasure {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(enumeration = "ErasureState", tag = "2")]
+    pub state: i32,
+    /// The member has carried out all erasures up to this index.
+    #[prost(uint64, tag = "3")]
+    pub erased_through: u64,
+    /// One line for people, unless the member is done. Its wording may change.
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ErasureState {
+    /// The member or its replicator does not answer.
+    Unspecified = 0,
+    /// The member will finish by itself.
+    Pending = 1,
+    /// The member cannot finish until a person acts.
+    Blocked = 2,
+    /// None of its files has the data.
+    Done = 3,
+}
+impl ErasureState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ERASURE_STATE_UNSPECIFIED",
+            Self::Pending => "ERASURE_STATE_PENDING",
+            Self::Blocked => "ERASURE_STATE_BLOCKED",
+            Self::Done => "ERASURE_STATE_DONE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ERASURE_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "ERASURE_STATE_PENDING" => Some(Self::Pending),
+            "ERASURE_STATE_BLOCKED" => Some(Self::Blocked),
+            "ERASURE_STATE_DONE" => Some(Self::Done),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "grpc")]
+pub mod erasures_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Erases the data and headers of operations while the cluster runs. Served by any node, at the port for clients. With access rules, both
+    /// calls need the permission erase.
+    #[derive(Debug, Clone)]
+    pub struct ErasuresClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ErasuresClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ErasuresClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ErasuresClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ErasuresClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Appends an operation with the subject $erase. From its commit on, reads return stubs instead of the selected operations. The call is
+        /// forwarded to the leader, one hop. It is safe to repeat: through keeps it from erasing anything newer.
+        pub async fn erase(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EraseRequest>,
+        ) -> std::result::Result<tonic::Response<super::EraseResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Erasures/Erase",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("raftlog.v1.Erasures", "Erase"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Asks every member whether its files still have data that an erasure has selected. The call is forwarded to the leader, one hop.
+        pub async fn get_erasure(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetErasureRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetErasureResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Erasures/GetErasure",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Erasures", "GetErasure"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "grpc")]
+pub mod erasures_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ErasuresServer.
+    #[async_trait]
+    pub trait Erasures: std::marker::Send + std::marker::Sync + 'static {
+        /// Appends an operation with the subject $erase. From its commit on, reads return stubs instead of the selected operations. The call is
+        /// forwarded to the leader, one hop. It is safe to repeat: through keeps it from erasing anything newer.
+        async fn erase(
+            &self,
+            request: tonic::Request<super::EraseRequest>,
+        ) -> std::result::Result<tonic::Response<super::EraseResponse>, tonic::Status>;
+        /// Asks every member whether its files still have data that an erasure has selected. The call is forwarded to the leader, one hop.
+        async fn get_erasure(
+            &self,
+            request: tonic::Request<super::GetErasureRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetErasureResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Erases the data and headers of operations while the cluster runs. Served by any node, at the port for clients. With access rules, both
+    /// calls need the permission erase.
+    #[derive(Debug)]
+    pub struct ErasuresServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ErasuresServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ErasuresServer<T>
+    where
+        T: Erasures,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/raftlog.v1.Erasures/Erase" => {
+                    #[allow(non_camel_case_types)]
+                    struct EraseSvc<T: Erasures>(pub Arc<T>);
+                    impl<T: Erasures> tonic::server::UnaryService<super::EraseRequest>
+                    for EraseSvc<T> {
+                        type Response = super::EraseResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EraseRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Erasures>::erase(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EraseSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Erasures/GetErasure" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetErasureSvc<T: Erasures>(pub Arc<T>);
+                    impl<
+                        T: Erasures,
+                    > tonic::server::UnaryService<super::GetErasureRequest>
+                    for GetErasureSvc<T> {
+                        type Response = super::GetErasureResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetErasureRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Erasures>::get_erasure(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetErasureSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ErasuresServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "raftlog.v1.Erasures";
+    impl<T> tonic::server::NamedService for ErasuresServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadOwnResultsRequest {
     /// Only the replicator that is paired with this member answers.
@@ -5076,7 +5576,7 @@ pub struct HistoryQuestion {
     pub to_index: u64,
     #[prost(oneof = "history_question::Selection", tags = "3, 4")]
     pub selection: ::core::option::Option<history_question::Selection>,
-    #[prost(oneof = "history_question::Wanted", tags = "5, 6, 7, 8")]
+    #[prost(oneof = "history_question::Wanted", tags = "5, 6, 7, 8, 9, 10")]
     pub wanted: ::core::option::Option<history_question::Wanted>,
 }
 /// Nested message and enum types in `HistoryQuestion`.
@@ -5089,7 +5589,7 @@ pub mod history_question {
         #[prost(string, tag = "4")]
         Subject(::prost::alloc::string::String),
     }
-    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Wanted {
         /// The selected operations, up to about this many bytes.
         #[prost(uint32, tag = "5")]
@@ -5103,9 +5603,15 @@ pub mod history_question {
         /// All operations, also those with reserved subjects, as HistoryPart.copied: about 1 MiB at most. The selection does not matter.
         #[prost(bool, tag = "8")]
         Copy(bool),
+        /// The range of this erasure, as HistoryPart.range. Selection and indexes do not matter.
+        #[prost(message, tag = "9")]
+        ErasureRange(super::EraseRequest),
+        /// The progress of this erasure, as HistoryPart.erasure, once to_index is committed. The selection does not matter.
+        #[prost(message, tag = "10")]
+        Erasure(super::GetErasureRequest),
     }
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryAnswer {
     /// Absent: it cannot be told now.
     #[prost(oneof = "history_answer::Outcome", tags = "1, 2")]
@@ -5114,7 +5620,7 @@ pub struct HistoryAnswer {
 /// Nested message and enum types in `HistoryAnswer`.
 pub mod history_answer {
     /// Absent: it cannot be told now.
-    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Outcome {
         #[prost(message, tag = "1")]
         Part(super::HistoryPart),
@@ -5123,7 +5629,7 @@ pub mod history_answer {
         FirstIndex(u64),
     }
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryPart {
     /// The answer covers the range up to here.
     #[prost(uint64, tag = "1")]
@@ -5134,8 +5640,27 @@ pub struct HistoryPart {
     #[prost(uint64, tag = "3")]
     pub count: u64,
     /// The answer to HistoryQuestion.copy: consecutive operations from from_index on.
-    #[prost(message, repeated, tag = "4")]
-    pub copied: ::prost::alloc::vec::Vec<ReplicatedOperation>,
+    #[prost(message, optional, tag = "4")]
+    pub copied: ::core::option::Option<CopiedOperations>,
+    #[prost(message, optional, tag = "5")]
+    pub range: ::core::option::Option<EraseResponse>,
+    /// With this field, through_index is the index of the $erase operation, or 0 if there is none.
+    #[prost(message, optional, tag = "6")]
+    pub erasure: ::core::option::Option<MemberErasure>,
+}
+/// Committed operations on their way from one replicator to another. The nodes between them do not decode the records.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedOperations {
+    #[prost(uint64, tag = "1")]
+    pub first_index: u64,
+    #[prost(uint64, tag = "2")]
+    pub last_index: u64,
+    /// The commit index of the source. The operations obey all erasures up to it.
+    #[prost(uint64, tag = "3")]
+    pub source_commit_index: u64,
+    /// Each operation as in a replicator's log on disk, after its length in 4 bytes, little-endian.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub records: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadOwnHistoryRequest {
@@ -5145,7 +5670,7 @@ pub struct ReadOwnHistoryRequest {
     #[prost(message, optional, tag = "2")]
     pub question: ::core::option::Option<HistoryQuestion>,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeliverHistoryRequest {
     #[prost(fixed64, tag = "1")]
     pub id: u64,
@@ -5298,7 +5823,7 @@ pub struct LookUpSubjectsResponse {
 pub struct ReplicateLogRequest {
     #[prost(
         oneof = "replicate_log_request::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 22, 23, 24"
     )]
     pub message: ::core::option::Option<replicate_log_request::Message>,
 }
@@ -5336,6 +5861,8 @@ pub mod replicate_log_request {
         OutputsWanted(super::OutputsWanted),
         #[prost(message, tag = "23")]
         SealHistory(super::SealHistory),
+        #[prost(message, tag = "24")]
+        Copied(super::CopiedOperations),
     }
 }
 /// The first message of the stream.
@@ -6996,6 +7523,9 @@ pub struct AppendEntriesResponse {
     /// uncommitted. 0 from versions without such a reserve.
     #[prost(uint64, tag = "19")]
     pub reserved_bytes: u64,
+    /// The sender's replicator has last reported another executor than none, so the leader refuses erasures.
+    #[prost(bool, tag = "20")]
+    pub has_executor: bool,
 }
 /// Where to look for the last common entry (Raft paper, section 5.3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -65,6 +65,7 @@ fn log() -> Option<MemoryDisk> {
             running_hash: 0,
             data: vec![1; RECORD_BYTES].into(),
             attributes: None,
+            is_erased: false,
         });
         wal.append(Append {
             records: vec![record],

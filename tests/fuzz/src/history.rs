@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use raftlog_application::attributes::{Attributes, Envelope};
-use raftlog_chunk::{ChunkBuilder, record::STUB_DATA};
-use replicate_log::{Operation, OperationPosition};
+use raftlog_chunk::ChunkBuilder;
+use replicate_log::{Operation, OperationPosition, erasure::STUB_DATA};
 
 /// The layout of a chunk with one block.
 const PAGE_CRC: usize = 94;
@@ -40,12 +40,9 @@ fn check(chunk: Vec<u8>) {
     assert_eq!(operations.len() as u64, head.last.index.since(head.before.index));
     let mut builder = ChunkBuilder::after(head.before);
     for operation in operations.iter().cloned() {
-        let pushed = if operation.data == STUB_DATA {
-            builder.push_stub(operation)
-        } else {
-            builder.push(operation)
-        };
-        pushed.expect("decoded operations continue each other");
+        builder
+            .push(operation)
+            .expect("decoded operations continue each other");
     }
     let again = builder
         .finish(head.owner)
@@ -67,16 +64,18 @@ pub(crate) fn seed(data: &[u8]) -> Vec<u8> {
         running_hash: 0,
         data: data.to_vec().into(),
         attributes: Some(attributes),
+        is_erased: false,
     };
     operation.running_hash = operation.expected_hash(before);
     let stub = Operation {
         index: operation.index + 1,
         data: STUB_DATA.into(),
+        is_erased: true,
         ..operation.clone()
     };
     let mut builder = ChunkBuilder::after(before);
     builder.push(operation).expect("it continues the log");
-    builder.push_stub(stub).expect("it continues the log");
+    builder.push(stub).expect("it continues the log");
     let chunk = builder.finish(1).expect("it is valid").to_vec();
     assert_eq!(with_valid_crcs(chunk.clone()), chunk, "the layout is up to date");
     chunk

@@ -209,6 +209,7 @@ impl Rig {
                 hash: attributes.expected_hash(last.attributes_hash),
                 ..attributes
             }),
+            is_erased: false,
         };
         let message = ToReplicator::Feed {
             operations: vec![operation],

@@ -15,6 +15,7 @@
 //! - [`events`] appends and reads with subjects. [`accounts`] has clients that rely on conditions, and their checker.
 //! - [`curl`] has clients of the HTTP API, and [`manual`] runs the examples of the manual.
 //! - [`drivers`] calls the SDKs of all languages in the same way.
+//! - [`secrets`] searches files for data that should be gone.
 //! - [`wait`] polls a condition until a deadline, or checks that it holds for a while. Tests do not sleep instead.
 
 pub mod accounts;
@@ -53,6 +54,7 @@ pub mod relay;
 pub mod released;
 pub mod room;
 pub mod s3;
+pub mod secrets;
 pub mod seed;
 pub mod stateless;
 pub mod streams;

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     chain::{Chain, Object},
     contents::Listed,
+    erasures::Erasures,
     error::{Error, unless_temporary},
     names::LogName,
     object::{ArchivePosition, Format, Head, Kind},
@@ -44,6 +45,8 @@ pub(super) struct Copying<'a, S> {
     last_object: Option<LogName>,
     /// The last operation in the archive before the latest gap, with or without its attributes.
     covered: u64,
+    /// The erasures that were read, and have no rule yet. They are written at once, and before their operations.
+    erasures: Erasures,
 }
 
 impl<'a, S: Source> Copying<'a, S> {
@@ -61,6 +64,7 @@ impl<'a, S: Source> Copying<'a, S> {
             gap_snapshot: 0,
             last_object: resume.object,
             covered: 0,
+            erasures: Erasures::new(),
         }
     }
 
@@ -101,6 +105,9 @@ impl<'a, S: Source> Copying<'a, S> {
 
     /// When the next segment is written. A snapshot waits for the operations up to `awaited`.
     fn due(&self, awaited: u64) -> Option<Instant> {
+        if !self.erasures.is_empty() {
+            return Some(self.retry_at);
+        }
         let due = self.chain.due()?;
         if self.end().index < awaited && awaited <= self.chain.last().index {
             return Some(self.retry_at);
@@ -133,14 +140,19 @@ impl<'a, S: Source> Copying<'a, S> {
             {
                 return Ok(Some(ended));
             }
-            self.chain.take(Operation::from_logged(operation, time)?, now)?;
+            let operation = Operation::from_logged(operation, time)?;
+            let erasure = operation
+                .erasure()
+                .map(|erasure| (operation.position.index, erasure));
+            self.chain.take(operation, now)?;
+            self.erasures.extend(erasure);
         }
         Ok(None)
     }
 
     /// Tries to write until no whole submission waits.
     async fn flush(&mut self) -> Step {
-        while self.chain.due().is_some() {
+        while self.chain.due().is_some() || !self.erasures.is_empty() {
             sleep_until(self.retry_at).await;
             if let Some(ended) = self.try_write().await? {
                 return Ok(Some(ended));
@@ -166,6 +178,10 @@ impl<'a, S: Source> Copying<'a, S> {
 
     /// Writes the operations that wait.
     pub(super) async fn write(&mut self) -> Step {
+        while let Some(entry) = self.erasures.first_entry() {
+            self.session.store_rule(*entry.key(), entry.get()).await?;
+            entry.remove();
+        }
         while let Some(segment) = self.chain.segment(self.session.seen_level.get()) {
             if let Some(ended) = self.create(segment).await? {
                 return Ok(Some(ended));
@@ -187,6 +203,7 @@ impl<'a, S: Source> Copying<'a, S> {
         let Session { store, cluster, .. } = *self.session;
         let contents = store.contents(cluster).await?;
         self.covered = unless_temporary(store.end(&contents).await)?.map_or(0, |end| end.index);
+        self.session.store_missed_rules(&contents).await?;
         let gap = self.session.prepare_gap(next).await?;
         // If the replicators drop operations faster than they are read, only a snapshot makes the cluster restorable again.
         let is_overtaken = next <= self.gap_snapshot;

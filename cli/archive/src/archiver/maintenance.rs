@@ -104,12 +104,18 @@ impl<S: Source> Session<'_, S> {
     }
 
     /// Archives a snapshot, once `reach` has brought the archived log up to it, and if it belongs to that log.
-    async fn archive_snapshot(&self, reach: impl AsyncFnOnce(u64) -> Result<(), Error>) -> Result<(), Error> {
+    pub(super) async fn archive_snapshot(
+        &self,
+        reach: impl AsyncFnOnce(u64) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let _uploading = self.uploading.lock().await;
         let now = (self.wall)();
         let pending = Pending::take(self.source, self.cluster).await?;
         let position = pending.position();
         reach(position.index).await?;
-        self.check_history(position).await?;
+        let contents = self.store.contents(self.cluster).await?;
+        self.check_history(&contents, position).await?;
+        self.store_missed_rules(&contents).await?;
         self.note_retain_all().await?;
         pending.archive(self.store, now, Place::InLog).await?;
         (self.report)(Event::Snapshot(position));
@@ -117,7 +123,7 @@ impl<S: Source> Session<'_, S> {
     }
 
     /// Has the operations up to this index written as soon as they are read, and waits for them.
-    async fn wait_for_log(&self, index: u64) -> Result<(), Error> {
+    pub(super) async fn wait_for_log(&self, index: u64) -> Result<(), Error> {
         self.awaited.send_replace(index);
         let mut archived = self.archived.subscribe();
         while *archived.borrow_and_update() < index {
@@ -128,9 +134,8 @@ impl<S: Source> Session<'_, S> {
         Ok(())
     }
 
-    async fn check_history(&self, snapshot: ArchivePosition) -> Result<(), Error> {
-        let contents = self.store.contents(self.cluster).await?;
-        if snapshot::matches_log(self.store, &contents, snapshot).await? {
+    async fn check_history(&self, contents: &Contents, snapshot: ArchivePosition) -> Result<(), Error> {
+        if snapshot::matches_log(self.store, contents, snapshot).await? {
             return Ok(());
         }
         Err(Error::lasting(format!(
@@ -168,12 +173,12 @@ impl<S: Source> Session<'_, S> {
         retention::apply(self.store, self.cluster, self.time_before(keep)).await
     }
 
-    /// The start of the retention period. A wall clock that jumps ahead does not make objects older.
-    fn time_before(&self, keep: Duration) -> i64 {
+    /// The start of a period that ends now. A wall clock that jumps ahead does not make objects older.
+    pub(super) fn time_before(&self, period: Duration) -> i64 {
         let milliseconds = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
         let Start { steady, wall } = self.started;
         let now = wall.saturating_add(milliseconds(steady.elapsed()));
-        now.min((self.wall)()).saturating_sub(milliseconds(keep))
+        now.min((self.wall)()).saturating_sub(milliseconds(period))
     }
 
     /// The time until the next snapshot. It is due at once if the newest cannot be read, if the log after it is gone, or if the clock was

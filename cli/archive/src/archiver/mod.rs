@@ -5,6 +5,7 @@
 
 mod consumers;
 mod copying;
+mod erasing;
 mod gap;
 mod maintenance;
 mod repair;
@@ -21,7 +22,7 @@ use futures::{FutureExt as _, future::FusedFuture};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_time::Backoff;
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Mutex, Notify, watch},
     time::{Instant, sleep, timeout},
 };
 
@@ -55,6 +56,8 @@ pub struct Settings {
     /// The retention period: a cluster can be restored at least this far back. Older objects are deleted after a snapshot. `None` keeps
     /// everything.
     pub keep: Option<Duration>,
+    /// The time for which objects keep the data of an erasure, so that a restore can undo it.
+    pub erase_after: Duration,
     /// End after the operations that are committed at the start, and at the first failure.
     pub once: bool,
 }
@@ -90,6 +93,12 @@ pub enum Event {
     Unrestorable(Error),
     /// The operations from the first to the second had disappeared from the archive, and were archived again.
     Repaired(u64, u64),
+    /// Reads and restores obey the erasure with this index from now on.
+    ErasureStored(u64),
+    /// No object has the data of the erasure with this index any more.
+    ErasureApplied(u64),
+    /// Erased data remain for this reason, and it will be tried again; or, with `None`, that has succeeded.
+    ErasureProblem(Option<Error>),
     /// Nothing is archived for this reason. It will be tried again.
     Failing(Error),
 }
@@ -153,6 +162,10 @@ struct Session<'a, S> {
     needs_snapshot: watch::Sender<bool>,
     /// Notified after each attempt to archive a snapshot.
     snapshot_tried: Notify,
+    /// Held while a snapshot is on its way to the archive, so that an erasure does not overlook it.
+    uploading: Mutex<()>,
+    /// Notified when the archive gets a rule.
+    rule_stored: Notify,
     patience: &'a Patience,
 }
 
@@ -311,6 +324,8 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             awaited: watch::Sender::new(0),
             needs_snapshot: watch::Sender::new(false),
             snapshot_tried: Notify::new(),
+            uploading: Mutex::new(()),
+            rule_stored: Notify::new(),
             patience,
         };
         report(Event::Begun(cluster, end));
@@ -331,6 +346,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             if self.settings.once && matches!(ended, Ended::Complete) && copying.end().index > 0 {
                 session.maintain_once(&contents, &mut copying).await?;
                 session.repair_once(&contents, &mut copying).await?;
+                Box::pin(session.erase_once(&contents, &mut copying)).await?;
             }
             consumers.map(|()| ended)
         };
@@ -339,6 +355,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             ended = copy => return ended,
             never = session.maintain_regularly(&contents), if !self.settings.once => match never {},
             never = session.archive_consumers_regularly(), if !self.settings.once => match never {},
+            never = Box::pin(session.erase_regularly(&contents)), if !self.settings.once => match never {},
             error = session.repair_regularly(&contents), if !self.settings.once => return Err(error),
             () = stop => {}
         }

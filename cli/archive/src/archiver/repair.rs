@@ -220,7 +220,11 @@ impl<S: Source> Session<'_, S> {
                 if chain.is_full() {
                     self.write_all(&mut chain).await?;
                 }
-                match chain.take(Operation::from_logged(operation, time)?, Duration::ZERO) {
+                let operation = Operation::from_logged(operation, time)?;
+                if let Some(erasure) = operation.erasure() {
+                    self.store_rule(operation.position.index, &erasure).await?;
+                }
+                match chain.take(operation, Duration::ZERO) {
                     Err(Mismatch::Attributes { .. }) if chain.last().attributes_hash == 0 => {
                         return Ok(false);
                     }

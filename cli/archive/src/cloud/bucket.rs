@@ -11,13 +11,13 @@ use futures::TryStreamExt as _;
 use http::StatusCode;
 use object_store::{
     Error as StoreError, GetOptions, GetRange, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload,
-    RetryConfig, path::Path,
+    RetryConfig, UpdateVersion, path::Path,
 };
 
 use super::{failure::Failure, refusal::Refusal};
 use crate::{
     BucketLocation, Error,
-    objects::{ArchiveFuture, Created, Objects},
+    objects::{ArchiveFuture, Created, Objects, Replaced},
 };
 
 /// How often, and how long, a failed request is sent again.
@@ -85,13 +85,10 @@ impl<S: ObjectStore> Bucket<S> {
         }
     }
 
-    async fn put(&self, path: &Path, object: Bytes) -> Result<(), StoreError> {
+    async fn put(&self, path: &Path, object: Bytes, mode: PutMode) -> Result<(), StoreError> {
         let put = async |store: &S| {
             let payload = PutPayload::from_bytes(object.clone());
-            store
-                .put_opts(path, payload, PutMode::Create.into())
-                .await
-                .map(drop)
+            store.put_opts(path, payload, mode.clone().into()).await.map(drop)
         };
         let Some((checksummed, is_needed)) = &self.checksummed else {
             return put(&self.store).await;
@@ -166,10 +163,39 @@ impl<S: ObjectStore> Objects for Bucket<S> {
 
     fn create<'a>(&'a self, name: &'a str, object: Bytes) -> ArchiveFuture<'a, Created> {
         Box::pin(async move {
-            match self.put(&self.path(name), object).await {
+            match self.put(&self.path(name), object, PutMode::Create).await {
                 Ok(()) => Ok(Created::Now),
                 Err(StoreError::AlreadyExists { .. }) => Ok(Created::Before),
                 Err(error) => Err(self.failed(Action::Write, Some(name), &error)),
+            }
+        })
+    }
+
+    fn replace<'a>(&'a self, name: &'a str, old: Bytes, new: Bytes) -> ArchiveFuture<'a, Replaced> {
+        Box::pin(async move {
+            let path = self.path(name);
+            let unread = |error| self.failed(Action::Read, Some(name), &error);
+            let found = self
+                .store
+                .get_opts(&path, GetOptions::default())
+                .await
+                .map_err(unread)?;
+            let version = UpdateVersion {
+                e_tag: found.meta.e_tag.clone(),
+                version: found.meta.version.clone(),
+            };
+            if found.meta.size != old.len() as u64 || found.bytes().await.map_err(unread)? != old {
+                return Ok(Replaced::Conflict);
+            }
+            match self.put(&path, new, PutMode::Update(version)).await {
+                Ok(()) => Ok(Replaced::Now),
+                Err(StoreError::Precondition { .. }) => Ok(Replaced::Conflict),
+                Err(error) => {
+                    let error = self.failed(Action::Write, Some(name), &error);
+                    Err(Error::temporary(format!(
+                        "{error}; an erasure has to overwrite objects"
+                    )))
+                }
             }
         })
     }

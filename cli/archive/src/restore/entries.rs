@@ -61,6 +61,11 @@ impl Entries {
         self.marked.take()
     }
 
+    /// Whether the log has the running hashes of the archived cluster.
+    pub(super) fn has_all_data(&self) -> bool {
+        self.has_all_data
+    }
+
     /// The last entry.
     pub(super) fn last(&self) -> LogPosition {
         self.last
@@ -127,22 +132,23 @@ impl Entries {
                 self.raise_level(term, FeatureLevel::ATTRIBUTES)?;
             }
             // Snapshots of a lower level would lose the number of outputs, and the new cluster would append them again.
-            let is_output = last
-                .attributes
-                .as_ref()
-                .is_some_and(|it| it.submitter.is_state_machine());
-            if is_output {
+            if last.is_output() {
                 self.raise_level(term, FeatureLevel::OUTPUTS)?;
             }
             if submission.iter().any(Operation::has_many_headers) {
                 self.raise_level(term, FeatureLevel::MORE_HEADERS)?;
+            }
+            if last.erasure().is_some() {
+                self.raise_level(term, FeatureLevel::CHUNKS)?;
             }
             let payload = self.payload(submission, last)?;
             self.push(term, payload)?;
             if position.index == self.mark {
                 self.marked = Some((self.last, self.state.clone()));
             }
-            self.has_all_data &= !submission.iter().any(|operation| self.erasure.matches(operation));
+            self.has_all_data &= !submission
+                .iter()
+                .any(|operation| operation.is_erased || self.erasure.matches(operation));
             let state = &self.state;
             let has_other_hashes = state.running_hash != position.running_hash
                 || (self.has_all_attributes && state.attributes_hash != position.attributes_hash);

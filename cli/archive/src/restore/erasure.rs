@@ -14,12 +14,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raftlog_application::attributes::Envelope;
+use replicate_log::erasure::{STUB_DATA, stub_envelope};
 
 use super::Restore;
-use crate::{consumers, error::Error, object::Head, operations, segment::Operation};
-
-/// The data of an erased operation, and the name of its only header.
-const ERASED: &str = "erased";
+use crate::{
+    consumers,
+    error::Error,
+    segment::{Operation, Segment},
+};
 
 /// The operations to erase.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,28 +46,17 @@ pub struct Erased {
 
 impl Erasure {
     pub(super) fn matches(&self, operation: &Operation) -> bool {
-        self.indexes.contains(&operation.position.index) || self.subjects.contains(subject(operation))
+        self.indexes.contains(&operation.position.index) || self.subjects.contains(operation.subject())
     }
 
     /// The envelope and the data with which an operation is restored.
     pub(super) fn content(&self, operation: &Operation) -> (Envelope, Bytes) {
         if self.matches(operation) {
-            let envelope = Envelope::new(subject(operation), [(ERASED, "true")]);
-            return (
-                envelope.expect("the subject is that of an envelope"),
-                ERASED.into(),
-            );
+            return (stub_envelope(operation.subject()), STUB_DATA.into());
         }
         let envelope = operation.attributes.as_ref().map(|own| own.envelope.clone());
         (envelope.unwrap_or_default(), operation.data.clone())
     }
-}
-
-fn subject(operation: &Operation) -> &str {
-    operation
-        .attributes
-        .as_ref()
-        .map_or("", |own| own.envelope.subject())
 }
 
 impl Restore<'_> {
@@ -76,22 +67,19 @@ impl Restore<'_> {
         let mut unmatched = erasure.subjects.clone();
         let mut count = 0;
         let mut hashes_from = erasure.indexes.first().copied().unwrap_or(u64::MAX);
-        let mut take = |_: &Head, operations: Vec<Operation>| {
-            for operation in operations.iter().filter(|operation| erasure.matches(operation)) {
-                unmatched.remove(subject(operation));
+        let mut take = |segment: Segment| {
+            for operation in segment
+                .operations
+                .iter()
+                .filter(|operation| erasure.matches(operation))
+            {
+                unmatched.remove(operation.subject());
                 count += 1;
                 hashes_from = hashes_from.min(operation.position.index);
             }
             Ok::<_, Error>(())
         };
-        operations::read(
-            self.store,
-            &self.contents,
-            self.first..=self.target.index,
-            None,
-            &mut take,
-        )
-        .await?;
+        self.read(self.first..=self.target.index, None, &mut take).await?;
         let knows_all_subjects = self.first == 1 && self.plain.is_empty();
         if let Some(subject) = unmatched.first().filter(|_| knows_all_subjects) {
             return Err(Error::lasting(format!(

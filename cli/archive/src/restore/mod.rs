@@ -22,6 +22,7 @@ mod erasure;
 mod feature_level;
 mod history;
 mod moved;
+mod rules;
 mod sealing;
 mod tables;
 mod target;
@@ -29,9 +30,8 @@ mod target;
 use std::ops::RangeInclusive;
 
 use futures::TryStreamExt as _;
-use raftlog_application::entry::OPERATIONS_MAX;
 use raftlog_application::parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED};
-use raftlog_application::replicated_state::{Decoder, ReplicatedState};
+use raftlog_application::replicated_state::ReplicatedState;
 use raftlog_application::restored::id_after_erasure;
 use raftlog_consumers::stored;
 use raftlog_raft::feature::FeatureLevel;
@@ -46,12 +46,13 @@ use crate::{
     consumers::{self, Exported, StoredConsumers},
     contents::{self, Contents, Listed},
     delivery::{self, Delivery, Executor},
+    erasures::Rules,
     error::{Error, unless_temporary},
     names::{self, SnapshotName},
     object::{ArchivePosition, Format},
     operations,
     segment::Segment,
-    snapshot::{self, Manifest, Metadata, PART_BYTES},
+    snapshot::{self, Manifest, Metadata, read_metadata, read_replicated_state},
     store::Store,
     survey::{Flaw, Survey},
 };
@@ -59,6 +60,7 @@ use buffered::Buffered;
 use directory::{Directory, Receiving};
 use entries::Entries;
 pub use erasure::{Erased, Erasure};
+pub use rules::Undone;
 pub use tables::Doubts;
 use tables::Search;
 use target::Choice;
@@ -104,6 +106,10 @@ pub struct Restore<'a> {
     pub delivery: Option<(Executor, Delivery)>,
     /// Set by [`Restore::erase`].
     pub erased: Option<Erased>,
+    /// The erasures of the archived cluster, also those after the target.
+    rules: Rules,
+    /// Set by [`Restore::ignore_erasures`].
+    pub undone: Option<Undone>,
     /// The first operation that can be restored.
     first: u64,
     /// Operations are restored for clients to read.
@@ -261,6 +267,8 @@ impl<'a> Restore<'a> {
                 &nearest.manifest.executor,
             ),
             erased: None,
+            rules: Rules::read(store, contents).await?,
+            undone: None,
             has_history: true,
             plain: survey.plain_from(doubtful_from).collect(),
             retains_all: contents.retains_all,
@@ -283,6 +291,7 @@ impl<'a> Restore<'a> {
         let of_consumers = chosen.consumers.as_ref().and_then(feature_level::of_consumers);
         restore.level = restore.level.max(of_consumers);
         restore.consumers = chosen.consumers;
+        restore.fit_to_erasures();
         Ok(restore)
     }
 
@@ -359,6 +368,7 @@ impl<'a> Restore<'a> {
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),
     ) -> Result<Restored, Error> {
+        self.check_erasures()?;
         let mut disk = Buffered::new(disk);
         if self.retains_all {
             retain_all::remember(&mut disk).map_err(|error| Error::lasting(error.to_string()))?;
@@ -446,7 +456,7 @@ impl<'a> Restore<'a> {
         random: &mut dyn rand::Rng,
     ) -> Result<Restored, Error> {
         let mut cluster = ClusterId::random(random);
-        if self.erased.is_some() {
+        if self.erased.is_some() || !entries.has_all_data() {
             cluster = id_after_erasure(self.parent()?, cluster);
         }
         Ok(Restored {
@@ -685,14 +695,27 @@ impl<'a> Restore<'a> {
             take(segment)
         };
         let start = self.start();
-        operations::read_segments(
-            self.store,
-            &self.contents,
-            start.index.min(after) + 1..=last,
+        let wanted = start.index.min(after) + 1..=last;
+        self.read(
+            wanted,
             Some(start).filter(|start| start.index <= after),
             &mut take,
         )
         .await
+    }
+
+    /// Passes on the `wanted` operations, which must continue `last`.
+    async fn read(
+        &self,
+        wanted: RangeInclusive<u64>,
+        last: Option<ArchivePosition>,
+        take: &mut impl FnMut(Segment) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut take = |segment: Segment| {
+            self.check_rules_of(&segment)?;
+            take(segment)
+        };
+        operations::read_segments(self.store, &self.contents, &self.rules, wanted, last, &mut take).await
     }
 }
 
@@ -758,46 +781,4 @@ async fn first_matching(
         }
     }
     Ok(None)
-}
-
-async fn read_metadata(
-    store: &Store,
-    cluster: u64,
-    name: SnapshotName,
-) -> Result<(Manifest, Metadata), Error> {
-    let (head, manifest) = snapshot::read_manifest(store, cluster, name).await?;
-    let corrupt = |why| store.corrupt(&names::manifest(cluster, name), why);
-    let metadata =
-        snapshot::metadata(&manifest).ok_or_else(|| corrupt("its metadata are of another version"))?;
-    let per_entry = match head.format {
-        Format::Plain => 1,
-        Format::Attributes => OPERATIONS_MAX as u64,
-    };
-    if metadata.position != head.after
-        || metadata.position.index > manifest.last_log_index.saturating_mul(per_entry)
-    {
-        return Err(corrupt("its metadata are those of another snapshot"));
-    }
-    Ok((manifest, metadata))
-}
-
-/// Reads the end of a snapshot, which is its replicated state.
-async fn read_replicated_state(
-    store: &Store,
-    cluster: u64,
-    name: SnapshotName,
-    manifest: &Manifest,
-    metadata: Metadata,
-) -> Result<ReplicatedState, Error> {
-    let mut decoder = Decoder::new(LogIndex(manifest.last_log_index));
-    let begins = usize::try_from(metadata.state_bytes).unwrap_or(usize::MAX);
-    for number in begins / PART_BYTES..manifest.parts.len() {
-        let mut part = snapshot::read_part(store, cluster, name, manifest, number).await?;
-        let before = begins.saturating_sub(number * PART_BYTES).min(part.len());
-        decoder.push(part.split_off(before));
-    }
-    decoder.finish().map_err(|error| {
-        let name = names::manifest(cluster, name);
-        store.corrupt(&name, &format!("its replicated state is {error}"))
-    })
 }

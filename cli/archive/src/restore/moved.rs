@@ -1,8 +1,7 @@
 //! Restores a member whose history has moved to its replicator, which gets all operations as chunks.
 //!
-//! The entries are computed as in any restore, so hashes, consumers and erasures are the same. But the node gets a snapshot instead of
-//! them. For an executor without state, that snapshot is made at the target. A state machine has only the snapshots of the archive, so
-//! its node also gets the entries after the newest.
+//! The node gets a snapshot instead of their entries. For an executor without state, that snapshot is made at the target, and stubs keep
+//! their hashes. A state machine has only the snapshots of the archive, so its node also gets the entries after the newest.
 //!
 //! The node's record of the moved history is written before any chunk, and its identity last. So a directory with that record and without
 //! an identity shows that a restore was interrupted, and no node starts before its replicator has everything.
@@ -11,8 +10,8 @@ use raftlog_core::HistoryStart;
 use raftlog_raft::{feature::FeatureLevel, ids::MemberId, membership::Member};
 use raftlog_storage::Disk;
 
-use super::{Buffered, Directory, LARGEST_VOLUME, Restore, Restored, sealing::Sealing};
-use crate::{error::Error, operations, segment::Segment};
+use super::{Buffered, Directory, Entries, LARGEST_VOLUME, Restore, Restored, sealing::Sealing};
+use crate::{error::Error, segment::Segment};
 
 impl Restore<'_> {
     /// Whether [`Restore::write_moved`] applies. The node of a state machine can give up no operation without a snapshot after it.
@@ -35,6 +34,7 @@ impl Restore<'_> {
         seen: &mut dyn FnMut(u64),
     ) -> Result<Restored, Error> {
         assert!(self.can_move_history(), "the cluster keeps its history in chunks");
+        self.check_erasures()?;
         let beginning = self.beginning(LARGEST_VOLUME, random).await?;
         let start = HistoryStart {
             entry: beginning.entry.index,
@@ -44,19 +44,24 @@ impl Restore<'_> {
         let mut directory = Directory::create(&mut disk, MemberId::random(random))?;
         directory.record_moved(start)?;
         let mut sealing = Sealing::new(replicator, MemberId::random(random), start.position);
-        let mut entries = self.entries_after(beginning);
-
         let snapshot = self
             .within_log()
             .map_or(self.target, |newest| newest.metadata.position);
-        let mut take = |segment: Segment| {
-            entries.add(&segment.operations)?;
-            seen(segment.head.object_bytes());
-            sealing.add(&entries.take(), &segment.blocks)
+        let needs_entries =
+            self.is_replayed() || self.erased.is_some() || self.without_attributes().is_some();
+        let mut entries = if needs_entries {
+            let mut entries = self.entries_after(beginning);
+            let mut take = |segment: Segment| {
+                entries.add(&segment.operations)?;
+                seen(segment.head.object_bytes());
+                sealing.add_entries(&entries.take(), &segment)
+            };
+            self.read_from_base(start.position.index.0, snapshot.index, &mut take)
+                .await?;
+            entries
+        } else {
+            self.seal_unchanged(&mut sealing, random, seen).await?
         };
-        self.read_from_base(start.position.index.0, snapshot.index, &mut take)
-            .await?;
-
         if self.is_replayed() {
             let state = entries.state().clone();
             self.copy_newest_state(&mut directory, entries.last(), state, seen)
@@ -66,11 +71,11 @@ impl Restore<'_> {
                 entries.add(&segment.operations)?;
                 seen(segment.head.object_bytes());
                 let new = entries.take();
-                sealing.add(&new, &segment.blocks)?;
+                sealing.add_entries(&new, &segment)?;
                 directory.append(new)
             };
             let rest = snapshot.index + 1..=self.target.index;
-            operations::read_segments(self.store, &self.contents, rest, Some(snapshot), &mut take).await?;
+            self.read(rest, Some(snapshot), &mut take).await?;
             self.add_last_entries(&mut entries)?;
             directory.append(entries.take())?;
         } else {
@@ -84,5 +89,27 @@ impl Restore<'_> {
         sealing.finish(node.node, restored.cluster)?;
         directory.finish(restored, self.parent()?, node)?;
         Ok(restored)
+    }
+
+    /// Seals the operations up to the target with their archived hashes. Returns an empty log that continues there.
+    async fn seal_unchanged(
+        &self,
+        sealing: &mut Sealing<'_>,
+        random: &mut dyn rand::Rng,
+        seen: &mut dyn FnMut(u64),
+    ) -> Result<Entries, Error> {
+        let after = sealing.last().index.0;
+        let mut end = self.executed_through(self.target.index, random).await?;
+        let mut take = |segment: Segment| {
+            end.state.outputs += segment
+                .operations
+                .iter()
+                .filter(|operation| operation.is_output())
+                .count() as u64;
+            seen(segment.head.object_bytes());
+            sealing.add_segment(segment)
+        };
+        self.read_from_base(after, self.target.index, &mut take).await?;
+        Ok(self.entries_after(end))
     }
 }

@@ -1,7 +1,7 @@
-//! Writes the operations of restored entries into the chunks of a replicator.
+//! Writes the restored operations into the chunks of a replicator.
 //!
 //! Compression would take most of the time of a restore. So a block of the archive is copied as it is, if the restored log has the same
-//! hashes before and after it. From the first erased operation on, no block has them.
+//! hashes before and after it. A block with the data of an erasure does not get here.
 
 use raftlog_application::entry::Entry;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
@@ -9,7 +9,10 @@ use raftlog_replicator_log::{DirectoryWriter, OfflineError};
 use raftlog_storage::Disk;
 use replicate_log::{Operation, OperationPosition};
 
-use crate::{error::Error, segment::compressed::StoredBlock};
+use crate::{
+    error::Error,
+    segment::{Segment, compressed::StoredBlock},
+};
 
 /// Shorter blocks, which the archive of a quiet cluster has, take less space if they are compressed again together.
 const COPIED_BYTES_MIN: usize = 16 << 10;
@@ -32,13 +35,25 @@ impl<'a> Sealing<'a> {
         self.writer.last()
     }
 
-    /// Adds the operations of the next entries, which come from a segment with these blocks.
-    pub(super) fn add(&mut self, entries: &[Entry], blocks: &[StoredBlock]) -> Result<(), Error> {
-        let mut operations = Vec::with_capacity(entries.len());
+    /// Adds the operations of the next entries, which were made of this segment.
+    pub(super) fn add_entries(&mut self, entries: &[Entry], segment: &Segment) -> Result<(), Error> {
+        let mut operations = Vec::with_capacity(segment.operations.len());
         for entry in entries {
             Operation::extend_from(&mut operations, entry);
         }
-        let mut rest = operations.as_slice();
+        for (operation, archived) in operations.iter_mut().zip(&segment.operations) {
+            operation.is_erased = archived.is_erased;
+        }
+        self.add(&operations, &segment.blocks)
+    }
+
+    /// Adds the operations of a segment as they are.
+    pub(super) fn add_segment(&mut self, segment: Segment) -> Result<(), Error> {
+        let operations: Vec<_> = segment.operations.into_iter().map(Operation::from).collect();
+        self.add(&operations, &segment.blocks)
+    }
+
+    fn add(&mut self, mut rest: &[Operation], blocks: &[StoredBlock]) -> Result<(), Error> {
         for StoredBlock { block, stored } in blocks {
             let count = rest.partition_point(|operation| operation.index <= block.last.index);
             let (own, later) = rest.split_at(count);

@@ -8,10 +8,9 @@
 use bytes::{Buf as _, Bytes};
 use prost::encoding::encode_varint;
 use raftlog_chunk::{Block, ChunkBuilder, Damage, record::get_number};
-use raftlog_raft::ids::{OperationIndex, Term};
 use replicate_log::OperationPosition;
 
-use super::{Operation, unzigzag, zigzag};
+use super::{Operation, Segment, unzigzag, zigzag};
 use crate::chain::{OPERATION_OVERHEAD, SEGMENT_BYTES};
 use crate::object::{DecodeError, Encoding, Format, Head, OBJECT_BYTES_MAX};
 
@@ -32,11 +31,8 @@ struct Body {
     blocks: Vec<StoredBlock>,
 }
 
-/// The compressed form of the segment with that head. `None` for a plain segment, and if a reader would not get these operations back.
+/// The compressed form of the segment with that head. `None` if a reader would not get these operations back.
 pub(super) fn encode(uncompressed: &Head, operations: &[Operation]) -> Option<Vec<u8>> {
-    if uncompressed.format == Format::Plain {
-        return None;
-    }
     let mut body = Vec::new();
     put_times(operations, &mut body);
     let before = uncompressed.before.with_term(operations.first()?.term);
@@ -76,28 +72,22 @@ fn put_chunks(
             out.extend_from_slice(&builder.finish(cluster)?);
             builder = ChunkBuilder::after(last);
         }
-        builder.push(replicate_log::Operation {
-            index: OperationIndex(operation.position.index),
-            term: Term(operation.term),
-            running_hash: operation.position.running_hash,
-            data: operation.data.clone(),
-            attributes: operation.attributes.clone(),
-        })?;
+        builder.push(operation.clone().into())?;
     }
     out.extend_from_slice(&builder.finish(cluster)?);
     Ok(())
 }
 
 /// Expands a body.
-pub(super) fn get_operations(head: &Head, body: Bytes) -> Result<Vec<Operation>, DecodeError> {
+pub(super) fn expand(head: &Head, body: Bytes) -> Result<Segment, DecodeError> {
     let Body { received, blocks } = split(head, body)?;
     let mut operations = Vec::with_capacity(received.len());
     let mut times = received.into_iter();
-    for StoredBlock { block, stored } in blocks {
-        for (operation, received) in block.expand(stored)?.zip(&mut times) {
+    for StoredBlock { block, stored } in &blocks {
+        for (operation, received) in block.expand(stored.clone())?.zip(&mut times) {
             let operation = operation?;
-            if operation.attributes.is_none() {
-                return Err(corrupt("an operation lacks its attributes"));
+            if operation.attributes.is_some() != (head.format == Format::Attributes) {
+                return Err(corrupt("an operation has another format than its head"));
             }
             operations.push(Operation {
                 position: operation.position().into(),
@@ -105,18 +95,15 @@ pub(super) fn get_operations(head: &Head, body: Bytes) -> Result<Vec<Operation>,
                 received,
                 data: operation.data,
                 attributes: operation.attributes,
+                is_erased: operation.is_erased,
             });
         }
     }
-    Ok(operations)
-}
-
-/// The blocks of an object of the log. It has none unless it is compressed.
-pub(crate) fn blocks(head: &Head, body: Bytes) -> Result<Vec<StoredBlock>, DecodeError> {
-    match head.encoding {
-        Encoding::Basic | Encoding::ManyHeaders => Ok(Vec::new()),
-        Encoding::Compressed { .. } => Ok(split(head, body)?.blocks),
-    }
+    Ok(Segment {
+        head: *head,
+        operations,
+        blocks,
+    })
 }
 
 fn split(head: &Head, mut body: Bytes) -> Result<Body, DecodeError> {
@@ -254,7 +241,7 @@ mod tests {
                 "it has more operations than any segment",
             ),
         ] {
-            let read = get_operations(&Head { after, ..head }, body.clone().into());
+            let read = expand(&Head { after, ..head }, body.clone().into());
             assert_eq!(read.err(), Some(corrupt(why)));
         }
     }

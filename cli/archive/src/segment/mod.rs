@@ -5,7 +5,8 @@
 //! varints of Protocol Buffers, those of times signed in `ZigZag` encoding.
 //!
 //! In the format with attributes, the fields of a [record](raftlog_chunk::record) from the time to the envelope precede the length of the
-//! data. Such a segment ends at the end of a submission. From feature level 5 on, it is [compressed] if that makes it shorter.
+//! data. Such a segment ends at the end of a submission. From feature level 5 on, it is [compressed] if that makes it shorter. A segment
+//! with stubs always is, because only chunks store their hashes.
 
 pub mod compressed;
 
@@ -19,6 +20,7 @@ use raftlog_chunk::record::{Flaw, get_attributes, get_bytes, get_number, put_att
 use raftlog_proto::v1::LoggedOperation;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_time::UnixMicros;
+use replicate_log::erasure::{ERASE_SUBJECT, Erasure, make_stub};
 
 use crate::{
     error::Error,
@@ -50,6 +52,8 @@ pub struct Operation {
     pub data: Bytes,
     /// `None` before feature level 3, and in plain segments. Their hash is that in `position`.
     pub attributes: Option<Attributes>,
+    /// It is a stub, and has the hashes of the erased operation.
+    pub is_erased: bool,
 }
 
 impl Operation {
@@ -86,7 +90,34 @@ impl Operation {
             received,
             data: logged.data,
             attributes,
+            is_erased: logged.erased,
         })
+    }
+
+    /// Its subject, which may be empty.
+    pub(crate) fn subject(&self) -> &str {
+        self.attributes.as_ref().map_or("", |own| own.envelope.subject())
+    }
+
+    /// The erasure that it is, if any.
+    pub(crate) fn erasure(&self) -> Option<Erasure> {
+        if !self.attributes.as_ref()?.envelope.has_subject(ERASE_SUBJECT) {
+            return None;
+        }
+        Erasure::decode(OperationIndex(self.position.index), &self.data)
+    }
+
+    /// Turns it into a stub.
+    pub(crate) fn erase(&mut self) {
+        make_stub(&mut self.data, self.attributes.as_mut());
+        self.is_erased = true;
+    }
+
+    /// Whether a state machine has appended it.
+    pub(crate) fn is_output(&self) -> bool {
+        self.attributes
+            .as_ref()
+            .is_some_and(|own| own.submitter.is_state_machine())
     }
 
     /// Whether it is the last operation of its submission.
@@ -112,13 +143,29 @@ impl Operation {
         self.data.len() + self.attributes.as_ref().map_or(0, Attributes::weight)
     }
 
-    /// The position that it must have if it follows `before`.
+    /// The position that it must have if it follows `before`. That of a stub cannot be checked.
     pub fn position_after(&self, before: ArchivePosition) -> ArchivePosition {
+        if self.is_erased {
+            return self.position;
+        }
         let mut position = next(before, self.term, &self.data);
         if let Some(attributes) = &self.attributes {
             position.attributes_hash = attributes.expected_hash(before.attributes_hash);
         }
         position
+    }
+}
+
+impl From<Operation> for replicate_log::Operation {
+    fn from(operation: Operation) -> Self {
+        Self {
+            index: OperationIndex(operation.position.index),
+            term: Term(operation.term),
+            running_hash: operation.position.running_hash,
+            data: operation.data,
+            attributes: operation.attributes,
+            is_erased: operation.is_erased,
+        }
     }
 }
 
@@ -140,6 +187,7 @@ impl From<Operation> for LoggedOperation {
             submission_continues: attributes.continues,
             attributes_hash: attributes.hash,
             resume_token: String::new(),
+            erased: operation.is_erased,
         }
     }
 }
@@ -199,10 +247,17 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
 }
 
 /// Like [`encode`], but the segment is compressed if that makes it shorter. Only binaries with feature level 5 can then read it.
+/// Only this function can store stubs.
 pub fn encode_compressed(cluster: u64, before: ArchivePosition, operations: &[Operation]) -> Option<Vec<u8>> {
     let uncompressed = encode(cluster, before, operations)?;
-    let head = Head::decode(&uncompressed).ok();
-    let compressed = head.and_then(|head| compressed::encode(&head, operations));
+    let head = Head::decode(&uncompressed).ok()?;
+    if operations.iter().any(|operation| operation.is_erased) {
+        return compressed::encode(&head, operations);
+    }
+    if head.format == Format::Plain {
+        return Some(uncompressed);
+    }
+    let compressed = compressed::encode(&head, operations);
     let shorter = compressed.filter(|object| object.len() < uncompressed.len());
     Some(shorter.unwrap_or(uncompressed))
 }
@@ -221,12 +276,34 @@ fn own_times(operations: &[Operation]) -> (UnixMicros, UnixMicros) {
     (time(operations.first()), time(operations.last()))
 }
 
-/// Reads a segment whose head was checked with its body, and checks that its operations lead from the hashes before it to those after it.
+impl Segment {
+    /// Reads an object of the log whose head was checked with its body. A gap has no operations.
+    pub(crate) fn decode(head: &Head, body: Bytes) -> Result<Self, DecodeError> {
+        let uncompressed = |operations| Self {
+            head: *head,
+            operations,
+            blocks: Vec::new(),
+        };
+        let segment = match (head.kind, head.encoding) {
+            (Kind::Gap, _) => return Ok(uncompressed(Vec::new())),
+            (Kind::Snapshot, _) => return Err(DecodeError::Corrupt("it is a manifest".to_owned())),
+            (Kind::Segment, Encoding::Basic | Encoding::ManyHeaders) => {
+                uncompressed(get_operations(head, body)?)
+            }
+            (Kind::Segment, Encoding::Compressed { .. }) => compressed::expand(head, body)?,
+        };
+        check(head, &segment.operations)?;
+        Ok(segment)
+    }
+}
+
+/// Reads the operations of an object of the log, and checks them.
 pub fn decode(head: &Head, body: Bytes) -> Result<Vec<Operation>, DecodeError> {
-    let operations = match head.encoding {
-        Encoding::Basic | Encoding::ManyHeaders => get_operations(head, body)?,
-        Encoding::Compressed { .. } => compressed::get_operations(head, body)?,
-    };
+    Ok(Segment::decode(head, body)?.operations)
+}
+
+/// Checks that the operations end as the head says.
+fn check(head: &Head, operations: &[Operation]) -> Result<(), DecodeError> {
     let position = operations.last().map_or(head.before, |last| last.position);
     if position != head.after {
         return Err(DecodeError::Corrupt(format!(
@@ -240,12 +317,12 @@ pub fn decode(head: &Head, body: Bytes) -> Result<Vec<Operation>, DecodeError> {
     if !operations.last().is_some_and(Operation::ends_submission) {
         return Err(DecodeError::Corrupt("it ends inside a submission".to_owned()));
     }
-    if own_times(&operations) != head.own_times {
+    if own_times(operations) != head.own_times {
         return Err(DecodeError::Corrupt(
             "its head has other times than its operations".to_owned(),
         ));
     }
-    Ok(operations)
+    Ok(())
 }
 
 /// Decodes an uncompressed body.
@@ -281,16 +358,8 @@ fn get_operation(from: &mut Bytes, format: Format, previous: Option<&Operation>)
         received,
         data: get_bytes(from)?,
         attributes,
+        is_erased: false,
     })
-}
-
-/// Reads the operations of any object of the log. A gap has none.
-pub fn decode_any(head: &Head, body: Bytes) -> Result<Vec<Operation>, DecodeError> {
-    match head.kind {
-        Kind::Segment => decode(head, body),
-        Kind::Gap => Ok(Vec::new()),
-        Kind::Snapshot => Err(DecodeError::Corrupt("it is a manifest".to_owned())),
-    }
 }
 
 /// The position after the next operation, if that has no attributes.
@@ -343,6 +412,7 @@ pub(crate) mod tests {
                     received: received + position.index.cast_signed(),
                     data,
                     attributes: None,
+                    is_erased: false,
                 }
             })
             .collect()

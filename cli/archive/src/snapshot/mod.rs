@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::{Stream, TryStreamExt as _};
-use raftlog_application::replicated_state::Parent;
+use raftlog_application::entry::OPERATIONS_MAX;
+use raftlog_application::replicated_state::{Decoder, Parent, ReplicatedState};
+use raftlog_raft::ids::LogIndex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -14,7 +16,7 @@ use crate::{
     contents::Contents,
     error::{Error, unless_temporary},
     names::{self, SnapshotName},
-    object::{ArchivePosition, Head, Kind},
+    object::{ArchivePosition, Format, Head, Kind},
     segment::position_at,
     store::Store,
 };
@@ -240,6 +242,48 @@ pub fn metadata(manifest: &Manifest) -> Option<Metadata> {
     let digits = manifest.metadata.as_bytes().chunks(2);
     let bytes = digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
     Metadata::decode(&bytes.collect::<Option<Vec<u8>>>()?)
+}
+
+/// Reads the manifest of a snapshot with its metadata.
+pub(crate) async fn read_metadata(
+    store: &Store,
+    cluster: u64,
+    name: SnapshotName,
+) -> Result<(Manifest, Metadata), Error> {
+    let (head, manifest) = read_manifest(store, cluster, name).await?;
+    let corrupt = |why| store.corrupt(&names::manifest(cluster, name), why);
+    let metadata = metadata(&manifest).ok_or_else(|| corrupt("its metadata are of another version"))?;
+    let per_entry = match head.format {
+        Format::Plain => 1,
+        Format::Attributes => OPERATIONS_MAX as u64,
+    };
+    if metadata.position != head.after
+        || metadata.position.index > manifest.last_log_index.saturating_mul(per_entry)
+    {
+        return Err(corrupt("its metadata are those of another snapshot"));
+    }
+    Ok((manifest, metadata))
+}
+
+/// Reads the end of a snapshot, which is its replicated state.
+pub(crate) async fn read_replicated_state(
+    store: &Store,
+    cluster: u64,
+    name: SnapshotName,
+    manifest: &Manifest,
+    metadata: Metadata,
+) -> Result<ReplicatedState, Error> {
+    let mut decoder = Decoder::new(LogIndex(manifest.last_log_index));
+    let begins = usize::try_from(metadata.state_bytes).unwrap_or(usize::MAX);
+    for number in begins / PART_BYTES..manifest.parts.len() {
+        let mut part = read_part(store, cluster, name, manifest, number).await?;
+        let before = begins.saturating_sub(number * PART_BYTES).min(part.len());
+        decoder.push(part.split_off(before));
+    }
+    decoder.finish().map_err(|error| {
+        let name = names::manifest(cluster, name);
+        store.corrupt(&name, &format!("its replicated state is {error}"))
+    })
 }
 
 #[cfg(test)]

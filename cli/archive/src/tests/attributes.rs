@@ -35,7 +35,7 @@ pub(super) async fn archive_as_released(store: &Store, after: usize, last: u64) 
     assert_eq!(store.create(&name, object.into()).await, Ok(Created::Now));
 }
 
-async fn read(store: &Store, wanted: std::ops::RangeInclusive<u64>) -> Vec<LoggedOperation> {
+pub(super) async fn read(store: &Store, wanted: std::ops::RangeInclusive<u64>) -> Vec<LoggedOperation> {
     let contents = store.contents(CLUSTER).await.unwrap();
     let mut all = Vec::new();
     let mut take = |_: &Head, operations: Vec<Operation>| {
@@ -122,7 +122,7 @@ pub(super) async fn replay(restore: &Restore<'_>) -> (u64, ReplicatedState) {
     );
     assert_eq!(
         written.running_hash == restore.target.running_hash,
-        restore.erased.is_none()
+        restore.erased.is_none() && restore.obeyed_erasures().next().is_none()
     );
     (after, state)
 }

@@ -12,12 +12,13 @@ mod histories;
 mod level_5;
 mod outputs;
 mod repairs;
+mod rules;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -39,7 +40,7 @@ use crate::{
     delivery::Progress,
     inventory, names,
     object::{ArchivePosition, Head},
-    objects::{ArchiveFuture, Created, Objects},
+    objects::{ArchiveFuture, Created, Objects, Replaced},
     restore::{Restore, Target},
     segment::{self, Operation},
     snapshot::{Metadata, Pending},
@@ -273,6 +274,8 @@ struct Memory {
     full_until: Option<Instant>,
     /// The objects in cold storage.
     cold: Mutex<BTreeSet<String>>,
+    /// Replacements fail.
+    is_locked: AtomicBool,
     /// Number of reads.
     reads: AtomicU64,
 }
@@ -310,6 +313,21 @@ impl Objects for Memory {
             }
         };
         Box::pin(async { created })
+    }
+
+    fn replace<'a>(&'a self, name: &'a str, old: Bytes, new: Bytes) -> ArchiveFuture<'a, Replaced> {
+        Box::pin(async move {
+            // Lets the other archiver run.
+            tokio::task::yield_now().await;
+            if self.is_locked.load(Ordering::Relaxed) {
+                return Err(Error::temporary("it is locked"));
+            }
+            if self.objects().get(name) != Some(&old) {
+                return Ok(Replaced::Conflict);
+            }
+            self.objects().insert(name.to_owned(), new);
+            Ok(Replaced::Now)
+        })
     }
 
     fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> ArchiveFuture<'a, Option<Bytes>> {
@@ -370,6 +388,7 @@ fn settings(once: bool) -> Settings {
         flush_interval: Duration::from_mins(1),
         snapshot_every: Duration::from_hours(1),
         keep: None,
+        erase_after: Duration::from_hours(7 * 24),
         once,
     }
 }

@@ -12,6 +12,7 @@ mod data;
 pub(crate) mod deliver;
 pub(crate) mod demo;
 pub(crate) mod dev;
+pub(crate) mod erase;
 pub(crate) mod executor;
 pub(crate) mod explain;
 pub(crate) mod feature_level;
@@ -137,6 +138,11 @@ pub(crate) enum Command {
     /// Subjects, conditions and atomic appends need level 3. An upgraded cluster raises its level by itself, once all members have
     /// supported it for --feature-level-delay.
     FeatureLevel(feature_level::FeatureLevelArgs),
+    /// Erase the data and headers of operations, while the cluster runs
+    ///
+    /// Shows what matches, and asks for confirmation. Each operation stays as a stub with its index, subject and time. The nodes need
+    /// --allow-erasure, and the caller needs the permission erase.
+    Erase(Box<erase::EraseArgs>),
     /// Give up history that no member has; `status` shows the copies and their size
     #[command(subcommand)]
     History(history::HistoryCommand),

@@ -21,7 +21,7 @@ const RULES_MAX: usize = 1_000;
 /// The permissions that a worker of a consumer needs: a lease has operations.
 pub(crate) const TO_CONSUME: [Permission; 2] = [Permission::Consume, Permission::Read];
 
-/// A permission. `admin` includes the others.
+/// A permission. `admin` includes the others, except `erase`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Permission {
@@ -31,10 +31,12 @@ pub enum Permission {
     Read = 2,
     /// Take and download snapshots.
     Backup = 4,
-    /// Everything, including changes of the cluster.
+    /// Everything but erasure, including changes of the cluster.
     Admin = 8,
     /// Create consumers, and use and manage one's own. It counts only together with [`Self::Read`].
     Consume = 16,
+    /// Erase operations. No other permission includes it, so an upgrade gives it to nobody.
+    Erase = 32,
 }
 
 impl fmt::Display for Permission {
@@ -45,6 +47,7 @@ impl fmt::Display for Permission {
             Self::Backup => "backup",
             Self::Admin => "admin",
             Self::Consume => "consume",
+            Self::Erase => "erase",
         })
     }
 }
@@ -53,7 +56,7 @@ impl fmt::Display for Permission {
 pub(crate) struct Permissions(u8);
 
 impl Permissions {
-    pub(crate) const ALL: Self = Self(Permission::Admin as u8);
+    pub(crate) const ALL: Self = Self(Permission::Admin as u8 | Permission::Erase as u8);
 
     fn of(permissions: &[Permission]) -> Self {
         Self(
@@ -64,7 +67,8 @@ impl Permissions {
     }
 
     pub(crate) fn include(self, permission: Permission) -> bool {
-        self.0 & (permission as u8 | Permission::Admin as u8) != 0
+        let has = |permission: Permission| self.0 & permission as u8 != 0;
+        has(permission) || permission != Permission::Erase && has(Permission::Admin)
     }
 }
 

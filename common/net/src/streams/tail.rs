@@ -19,6 +19,9 @@ pub trait TailBatch {
 
     /// The memory that it uses.
     fn bytes(&self) -> usize;
+
+    /// The last erasure that its operations are known to obey.
+    fn last_erasure(&self) -> u64;
 }
 
 /// The memory of all tails.
@@ -50,6 +53,8 @@ pub struct Tail<B: TailBatch> {
     of: Arc<Tails<B>>,
     id: u64,
     is_reading: AtomicBool,
+    /// All batches obey the erasures up to this index. It changes only under the lock of the batches.
+    last_erasure: AtomicU64,
     /// Wakes all who wait for the response that reads. A lock would hand itself to them one by one.
     has_read: Notify,
 }
@@ -78,6 +83,7 @@ impl<B: TailBatch> Tails<B> {
             of: Arc::clone(self),
             id: self.last_id.fetch_add(1, Ordering::Relaxed),
             is_reading: AtomicBool::new(false),
+            last_erasure: AtomicU64::new(0),
             has_read: Notify::new(),
         })
     }
@@ -88,6 +94,11 @@ impl<B: TailBatch> Tails<B> {
 }
 
 impl<B: TailBatch> Kept<B> {
+    fn remove_tail(&mut self, id: u64) {
+        let own = self.batches.extract_if((id, 0)..=(id, u64::MAX), |_, _| true);
+        self.bytes -= own.map(|(_, (_, batch))| batch.bytes()).sum::<usize>();
+    }
+
     fn remove(&mut self, key: Key) {
         self.bytes -= self.batches.remove(&key).map_or(0, |(_, batch)| batch.bytes());
     }
@@ -125,9 +136,26 @@ impl<B: TailBatch> Tail<B> {
         }
     }
 
-    /// Adds a batch that begins after the index `after`.
+    /// The last erasure that the tail has learned of.
+    pub fn last_erasure(&self) -> u64 {
+        self.last_erasure.load(Ordering::Acquire)
+    }
+
+    /// Drops all batches if this erasure is new.
+    pub fn obey(&self, erasure: u64) {
+        if erasure > self.last_erasure() {
+            let mut kept = self.of.kept();
+            kept.remove_tail(self.id);
+            self.last_erasure.fetch_max(erasure, Ordering::AcqRel);
+        }
+    }
+
+    /// Adds a batch that begins after the index `after`, unless it was read before an erasure.
     pub fn push(&self, after: u64, batch: Arc<B>) {
         let mut kept = self.of.kept();
+        if batch.last_erasure() < self.last_erasure() {
+            return;
+        }
         let key = (self.id, batch.through());
         kept.remove(key);
         kept.bytes += batch.bytes();
@@ -143,11 +171,7 @@ impl<B: TailBatch> Tail<B> {
 
 impl<B: TailBatch> Drop for Tail<B> {
     fn drop(&mut self) {
-        let kept = &mut *self.of.kept();
-        let own = kept
-            .batches
-            .extract_if((self.id, 0)..=(self.id, u64::MAX), |_, _| true);
-        kept.bytes -= own.map(|(_, (_, batch))| batch.bytes()).sum::<usize>();
+        self.of.kept().remove_tail(self.id);
     }
 }
 
@@ -168,6 +192,10 @@ mod tests {
 
     /// Has one byte, and ends at this index.
     impl TailBatch for u64 {
+        fn last_erasure(&self) -> u64 {
+            0
+        }
+
         fn through(&self) -> u64 {
             *self
         }

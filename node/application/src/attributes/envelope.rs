@@ -45,10 +45,18 @@ pub enum InvalidEnvelope {
 
 /// Checks the length and the characters of a subject, or of a prefix of subjects.
 pub fn check_subject(subject: &str) -> Result<(), InvalidEnvelope> {
-    if subject.len() > SUBJECT_BYTES_MAX || subject.contains(char::is_control) {
+    if subject.len() > SUBJECT_BYTES_MAX || has_control(subject) {
         return Err(InvalidEnvelope::Subject);
     }
     Ok(())
+}
+
+/// Whether a text has a control character. Every read checks that, and most texts are printable ASCII, which needs no decoding.
+fn has_control(text: &str) -> bool {
+    let is_printable = text
+        .bytes()
+        .fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    !is_printable && text.contains(char::is_control)
 }
 
 /// A valid subject and valid headers in their only encoding, so that equal envelopes have equal bytes and hashes. Without either, it is
@@ -106,6 +114,12 @@ impl Envelope {
     /// The subject; empty if there is none.
     pub fn subject(&self) -> &str {
         next_text(&mut self.as_bytes()).unwrap_or_default()
+    }
+
+    /// Like a comparison with [`Envelope::subject`], without its second check of the text.
+    #[inline]
+    pub fn has_subject(&self, subject: &str) -> bool {
+        Self::subject_of(self.as_bytes()) == subject.as_bytes()
     }
 
     /// The bytes of the subject in an encoding.
@@ -177,7 +191,7 @@ fn check_headers<'a>(
         {
             return Err(InvalidEnvelope::HeaderName);
         }
-        if value.contains(char::is_control) {
+        if has_control(value) {
             return Err(InvalidEnvelope::HeaderValue);
         }
         if name <= previous {

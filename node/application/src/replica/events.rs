@@ -148,6 +148,11 @@ impl Replica {
         self.raft.set_executes_all(executes_all);
     }
 
+    /// Reports whether the replicator has an executor.
+    pub fn set_has_executor(&mut self, has_executor: bool) {
+        self.raft.set_has_executor(has_executor);
+    }
+
     /// Reports since when the replicator cannot execute operations.
     pub fn set_execution_failure(&mut self, since: Option<Time>) {
         self.raft.set_execution_failure(since);

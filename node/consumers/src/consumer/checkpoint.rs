@@ -29,7 +29,7 @@ pub(crate) struct Unstored {
     pub(crate) has_command: bool,
     /// The position has passed a match.
     pub(super) has_passed_match: bool,
-    /// Its stored update or its stored leases may be outdated.
+    /// Its stored update, leases or erasure may be outdated.
     pub(super) concerns_workers: bool,
 }
 
@@ -115,6 +115,7 @@ impl Consumer {
                 || stored.settings != current.settings
                 || stored.leases != current.leases
                 || stored.update != current.update
+                || stored.erasure != current.erasure
         };
         // A command waits for a checkpoint, even if it has changed nothing that is stored.
         let is_due =
@@ -187,6 +188,7 @@ impl Consumer {
             rows,
             leases: BTreeMap::new(),
             update: self.update.clone().filter(|_| context.has_level_5()),
+            erasure: self.erasures.obeyed,
         };
         if self.handover != Handover::NotBegun {
             stored.leases = self.running_leases(stored.room_for_leases(&self.name));

@@ -29,7 +29,17 @@ impl Consumer {
         for (subject, lease) in &stored.leases {
             plant!(context.planted, LeasesNotInherited, continue);
             consumer.inherit_lease(now, subject, lease);
+            // The previous leader may have leased its operations before an erasure.
+            if lease
+                .operations
+                .first()
+                .or(lease.emptied_at.as_ref())
+                .is_some_and(|first| *first < stored.erasure)
+            {
+                consumer.erasures.leased.insert(Arc::clone(subject));
+            }
         }
+        consumer.erasures.obeyed = stored.erasure;
         let update = stored.update.clone();
         consumer.update = update.filter(|update| filter::covers(&stored.settings.filter, &update.filter));
         // The first checkpoint deletes the stored leases.

@@ -12,6 +12,7 @@ mod checkpoint;
 mod choosing;
 mod commands;
 mod deployment;
+mod erasure;
 mod gathering;
 mod lease;
 mod loading;
@@ -42,6 +43,7 @@ use bars::Bars;
 use budget::READ_BYTES_MAX;
 use checkpoint::{Handover, Unstored};
 use choosing::RetryShare;
+use erasure::Erasures;
 use gathering::Gathering;
 use pulls::Pull;
 use queue::Queue;
@@ -77,6 +79,7 @@ pub(crate) struct Consumer {
     /// The latest update, if it lacks entries that the filter still has.
     update: Option<Update>,
     bars: Bars,
+    erasures: Erasures,
     /// By the subject of the suspect.
     reservations: BTreeMap<Arc<str>, Reservation>,
     /// It is the turn of a queue that is not open yet to get the next lease.
@@ -136,6 +139,10 @@ impl Consumer {
             is_review_due: false,
             update: None,
             bars: Bars::default(),
+            erasures: Erasures {
+                obeyed: context.last_erasure,
+                ..Erasures::default()
+            },
             reservations: BTreeMap::new(),
             opens_next: true,
             retry_share: RetryShare::default(),
@@ -233,6 +240,7 @@ impl Consumer {
         if self.handover == Handover::NotBegun {
             self.expire(now, context);
         }
+        self.disregard_erased_leases();
         self.pass_open_queues(budget, WhenFull::Wait);
         self.gather(budget, context);
         self.end_needless_reservations();

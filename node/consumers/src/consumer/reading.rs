@@ -86,6 +86,7 @@ pub(super) struct Reads {
     /// The number of refills of single queues that are in progress.
     refills: usize,
     is_refilling_all: bool,
+    pub(super) is_reading_erasures: bool,
     /// This many queues have to be refilled singly before the next refill of all.
     single_refills_left: usize,
     /// The budget at the last poll.
@@ -93,6 +94,15 @@ pub(super) struct Reads {
 }
 
 impl Reads {
+    /// Forgets the reads in progress, whose generation has ended.
+    pub(super) fn give_up(&mut self) {
+        *self = Self {
+            wanted_through: self.wanted_through,
+            budget: self.budget,
+            ..Self::default()
+        };
+    }
+
     /// The times at which a read may become possible.
     pub(super) fn times(&self) -> impl Iterator<Item = Time> {
         [self.idle_until, self.failed_until]
@@ -198,6 +208,7 @@ impl Consumer {
         if now < self.reads.failed_until {
             return;
         }
+        self.read_erasures(context);
         self.scan(now, budget, context);
         while self.is_active()
             && let Some(read) = self.next_refill(budget)
@@ -326,6 +337,7 @@ impl Consumer {
             Purpose::Scan => self.scanned(now, read, found, context),
             Purpose::Refill(subject) => self.refilled(now, subject, read.from, found),
             Purpose::RefillAll => self.refilled_all(read.from, found),
+            Purpose::Erasures => self.erasures_read(now, found),
             Purpose::Count(_) => self.counted(read, &found),
         }
     }

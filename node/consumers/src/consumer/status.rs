@@ -69,6 +69,14 @@ impl Consumer {
         self.reads.idle_until = AT_ONCE;
         self.deadline = AT_ONCE;
         self.forget_idle_scan();
+        // Without open queues, all that the position has passed is done. A tally that disagrees has counted stubs.
+        let passed = self.ahead.seen - self.ahead.count();
+        let disagrees = |tally: &mut Tally| {
+            tally.in_queues + passed - tally.passed_before > self.done - tally.done_before
+        };
+        if self.queues.all().is_empty() {
+            self.tally.take_if(disagrees);
+        }
         let mut tally = self.tally.take().unwrap_or_else(|| self.new_tally());
         tally.wanted = tally.wanted.max(commit);
         self.tally = Some(tally);

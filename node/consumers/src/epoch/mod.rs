@@ -203,6 +203,13 @@ impl Epoch {
         self.consumers.get(name)
     }
 
+    pub(crate) fn forget_operations(&mut self, context: &mut Context) {
+        for consumer in self.consumers.values_mut() {
+            consumer.forget_operations(context);
+        }
+        self.prepare_views_again();
+    }
+
     pub(crate) fn cancel(&mut self, id: CallId) {
         for consumer in self.consumers.values_mut() {
             consumer.cancel(id);

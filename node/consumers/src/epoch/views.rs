@@ -77,6 +77,17 @@ impl Epoch {
         self.viewers.push(viewer);
     }
 
+    /// Asks again for the reads of the views, after the consumers have given them up.
+    pub(super) fn prepare_views_again(&mut self) {
+        for viewer in &self.viewers {
+            for (name, consumer) in &mut self.consumers {
+                if viewer.shows(name, consumer) {
+                    consumer.prepare_status(viewer.commit);
+                }
+            }
+        }
+    }
+
     /// Answers the viewers whose views are exact, or whose time is up.
     pub(super) fn answer_viewers(&mut self, now: Time, context: &mut Context) {
         for viewer in std::mem::take(&mut self.viewers) {

@@ -9,8 +9,9 @@
 //! | `w` and the subject of an open queue | a [`Row`] with a [`Wait`] |
 //! | `l` and the subject of a queue | a [`Lease`], from a planned stop until the first checkpoint of the next epoch |
 //! | `u` | an [`Update`] |
+//! | `e` | `index u64` of the last erasure that the rows obey |
 //!
-//! Numbers are little-endian. The last three keys need feature level 5, and version 0.3.0 refuses them.
+//! Numbers are little-endian. The last four keys need feature level 5, and version 0.3.0 refuses them.
 
 mod values;
 
@@ -31,6 +32,7 @@ pub use values::{Lease, Row, Update, Wait};
 const SETTINGS: &[u8] = b"s";
 const POSITION: &[u8] = b"p";
 const UPDATE: &[u8] = b"u";
+const ERASURE: &[u8] = b"e";
 const QUEUE: u8 = b'q';
 const WAITING_QUEUE: u8 = b'w';
 const LEASE: u8 = b'l';
@@ -55,6 +57,8 @@ pub struct Stored {
     pub leases: BTreeMap<Arc<str>, Lease>,
     /// The latest update, if it lacks entries that the filter still has.
     pub update: Option<Update>,
+    /// No row has an error that may quote data of the erasures up to this index.
+    pub erasure: OperationIndex,
 }
 
 /// The consumers of a table, by name.
@@ -100,10 +104,11 @@ impl Stored {
         self.rows.retain(|_, row| row.next <= self.position);
     }
 
-    /// Forgets what concerns only the workers of the running cluster: leases, waits, and the update. Version 0.3.0 can read the rest.
+    /// Forgets what concerns only the running cluster: leases, waits, the update, and the erasure. Version 0.3.0 can read the rest.
     pub fn forget_workers(&mut self) {
         self.leases.clear();
         self.update = None;
+        self.erasure = OperationIndex(0);
         for row in self.rows.values_mut() {
             if row.wait.take().is_some() {
                 row.attempts = 0;
@@ -137,6 +142,12 @@ impl Stored {
         }
         if before.and_then(|before| before.update.as_ref()) != self.update.as_ref() {
             values.insert(UPDATE.into(), self.update.as_ref().map(Update::encode));
+        }
+        if before.map_or(OperationIndex(0), |before| before.erasure) != self.erasure {
+            values.insert(
+                ERASURE.into(),
+                Some(Bytes::copy_from_slice(&self.erasure.0.to_le_bytes())),
+            );
         }
         for (subject, earlier) in before.iter().flat_map(|before| &before.rows) {
             let keeps_key = |row: &Row| row.wait.is_some() == earlier.wait.is_some();
@@ -177,24 +188,20 @@ impl Stored {
             .get(SETTINGS)
             .and_then(|value| v1::ConsumerSettings::decode(&**value).ok());
         let settings = settings.and_then(|settings| Settings::new(String::new()).with(&settings).ok());
-        let position = group
-            .get(POSITION)
-            .and_then(|value| Some(u64::from_le_bytes((**value).try_into().ok()?)));
+        let position = group.get(POSITION).and_then(decode_index);
+        let erasure = group.get(ERASURE).map_or(Some(OperationIndex(0)), decode_index);
         let update = group.get(UPDATE).map(|value| Update::decode(value));
         let update = update.map(|update| update.ok_or(DecodeError::Field("update of a consumer")));
         let mut stored = Self {
             settings: settings.ok_or(DecodeError::Field("settings of a consumer"))?,
-            position: OperationIndex(
-                position
-                    .filter(|it| *it < u64::MAX)
-                    .ok_or(DecodeError::Field("position of a consumer"))?,
-            ),
+            position: position.ok_or(DecodeError::Field("position of a consumer"))?,
+            erasure: erasure.ok_or(DecodeError::Field("erasure of a consumer"))?,
             rows: BTreeMap::new(),
             leases: BTreeMap::new(),
             update: update.transpose()?,
         };
         for (key, value) in group {
-            if ![SETTINGS, POSITION, UPDATE].contains(&&**key) {
+            if ![SETTINGS, POSITION, UPDATE, ERASURE].contains(&&**key) {
                 let added = stored.add_value_of_queue(key, value);
                 added.ok_or(DecodeError::Field("queue of a consumer"))?;
             }
@@ -216,6 +223,11 @@ impl Stored {
         };
         is_new.then_some(())
     }
+}
+
+fn decode_index(value: &Bytes) -> Option<OperationIndex> {
+    let index = u64::from_le_bytes((**value).try_into().ok()?);
+    (index < u64::MAX).then_some(OperationIndex(index))
 }
 
 /// The key of a queue's row or lease.

@@ -175,7 +175,7 @@ pub enum Input {
         /// The ID of the request.
         id: u64,
         /// Empty if the member does not have the first operation, or has not answered.
-        operations: Vec<replicate_log::Operation>,
+        operations: replicate_log::CopiedOperations,
     },
     /// An administrator gives up the operations that the replicator lacks: the member's history then begins with the node's log. It has no
     /// effect unless the state is [`HistoryState::Lacking`], or a stalled [`HistoryState::Copying`].

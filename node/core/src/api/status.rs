@@ -273,6 +273,8 @@ pub struct RetainedLog {
     pub first_index: OperationIndex,
     /// The first operation in the log. Earlier operations are in a snapshot.
     pub log_first_index: OperationIndex,
+    /// The node's own files obey all erasures up to this index.
+    pub erased_through: OperationIndex,
     /// The last operation in the newest snapshot; 0 without a snapshot.
     pub snapshot_index: OperationIndex,
     /// Bytes of snapshots on disk.
@@ -298,6 +300,7 @@ impl Default for RetainedLog {
             log_bytes: 0,
             log_full: false,
             unverified_bytes: 0,
+            erased_through: OperationIndex(0),
         }
     }
 }
@@ -324,6 +327,7 @@ pub struct Disks {
 
 /// The progress of a follower, as its leader knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct MemberProgress {
     /// The follower's member ID.
     pub member_id: MemberId,
@@ -343,6 +347,8 @@ pub struct MemberProgress {
     pub execution_fails: bool,
     /// The highest feature level that the follower's replicator supports, while that is connected.
     pub replicator_level: Option<FeatureLevel>,
+    /// Its replicator has last reported another executor than `none`.
+    pub has_executor: bool,
     /// How far the follower's wall clock is ahead of the leader's, in microseconds, once it has reported it.
     pub clock_offset_micros: Option<i64>,
     /// Number of entries that the leader would compact if the follower did not need them to catch up.
@@ -381,4 +387,19 @@ pub struct ReplicatorView {
     pub feature_level: Option<FeatureLevel>,
     /// The replicator drops no operation.
     pub retain_all: bool,
+}
+
+impl Status {
+    /// Node and replicator have carried out the erasures up to this index; 0 while the replicator does not report.
+    pub fn erased_through(&self) -> OperationIndex {
+        let kept = self
+            .replicator
+            .progress
+            .history
+            .filter(|_| self.replicator.feature_level.is_some());
+        kept.unwrap_or_default()
+            .erasure
+            .erased_through
+            .min(self.kept.erased_through)
+    }
 }

@@ -138,7 +138,14 @@ impl ClusterMember {
     fn compact(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) {
         self.catching_up.hold_back(None);
         let base = self.raft.log().base().position.index;
-        let target = self.log_retention.compaction_target(store);
+        let to_erase = self.entry_to_erase(store).filter(|entry| base < *entry);
+        let for_erasure = to_erase.and_then(|entry| {
+            store
+                .snapshots
+                .manifests()
+                .find(|manifest| entry <= manifest.index)
+        });
+        let target = for_erasure.or_else(|| self.log_retention.compaction_target(store));
         let Some(target) = target.filter(|target| target.index > base) else {
             return;
         };

@@ -2,6 +2,7 @@
 
 mod catching_up;
 mod epochs;
+mod erasure;
 mod execution_health;
 mod execution_mark;
 mod feed_pace;
@@ -70,6 +71,8 @@ pub(super) struct ClusterMember {
     queries: Queries,
     /// As of the last flush.
     history: HistoryState,
+    /// The node is removing the data of the erasures up to this index.
+    erasing: Option<OperationIndex>,
     /// When writes to a full disk are tried again.
     retry_full_disk: Time,
 }
@@ -119,6 +122,7 @@ impl ClusterMember {
             handover: None,
             queries: Queries::default(),
             history: HistoryState::NotKept,
+            erasing: None,
             retry_full_disk: Time::NEVER,
             raft,
         }
@@ -294,6 +298,7 @@ impl ClusterMember {
         self.raft.set_unfit_to_lead(now, is_unfit);
         self.retain_log(now, store, outputs);
         self.retain_history(store);
+        self.erase_when_due(store, outputs);
         self.observe_history(store, outputs);
         // Consumers come after the compaction, which may have freed space for a checkpoint.
         while self.poll_consumers(now, outputs) {

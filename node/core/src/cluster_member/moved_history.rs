@@ -10,7 +10,7 @@ use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::membership::Member;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::Manifest;
-use replicate_log::Operation;
+use replicate_log::CopiedOperations;
 
 use super::ClusterMember;
 use crate::api::{HistoryOffer, HistoryState, Output};
@@ -156,7 +156,15 @@ impl ClusterMember {
         sources
     }
 
-    pub(crate) fn history_copied(&mut self, id: u64, operations: Vec<Operation>) {
+    pub(crate) fn history_copied(&mut self, id: u64, operations: CopiedOperations, store: &Store) {
+        // A member that lags would bring back data that this member has reported as erased.
+        let obeys = operations.source_commit >= self.erasing.unwrap_or(store.erased_through());
+        plant!(self.raft.config().planted, ErasedDataCopiedBack, let obeys = true);
+        let operations = if obeys {
+            operations
+        } else {
+            CopiedOperations::default()
+        };
         self.replicator.feed.copied(id, operations);
     }
 

@@ -187,7 +187,10 @@ impl ClusterMember {
                         .map(Output::Notice),
                 );
             }
-            FromReplicator::Executor(status) => self.replicator.feed.executor(Arc::from(status)),
+            FromReplicator::Executor(status) => {
+                self.raft.set_has_executor(status.kind != "none");
+                self.replicator.feed.executor(Arc::from(status));
+            }
             FromReplicator::Parking(report) => {
                 if let Err(why) = self.replicator.feed.parking_reported(report, view(&self.raft)) {
                     self.close_stream(why.to_string(), store, outputs);

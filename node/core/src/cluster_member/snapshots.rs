@@ -154,6 +154,7 @@ impl ClusterMember {
             is_needed,
             lacks_state: self.lacks_state(store),
             moves_history: self.moves_history(store),
+            entry_to_erase: self.entry_to_erase(store),
             ..Situation::of(
                 &self.raft,
                 &self.log_retention.size,

@@ -124,6 +124,7 @@ impl ClusterMember {
             history: self.history,
             first_index: moved_after.unwrap_or(self.raft.history_start().operation_index) + 1,
             log_first_index: self.raft.history_start().operation_index + 1,
+            erased_through: store.erased_through(),
             snapshot_index: store
                 .newest_contents()
                 .map_or(OperationIndex(0), |(_, contents)| contents.position.index),
@@ -203,6 +204,7 @@ impl ClusterMember {
             supports: progress.reported.supports,
             execution_fails: progress.execution.fails,
             replicator_level: progress.reported.replicator_level,
+            has_executor: progress.reported.has_executor,
             clock_offset_micros: self.raft.clock_offset(member_id),
             log_kept_entries: self.catching_up.held_back_for(member_id),
             retain_all: progress.reported.history_after.is_some(),

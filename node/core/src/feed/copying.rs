@@ -10,7 +10,7 @@ use std::time::Duration;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::Member;
 use raftlog_time::Time;
-use replicate_log::{COPIED_BYTES_MAX, Operation};
+use replicate_log::{COPIED_BYTES_MAX, CopiedOperations};
 
 use super::Step;
 use crate::api::{CopyRequest, HistoryState, ToReplicator};
@@ -20,7 +20,7 @@ const RANGES_MAX: usize = 8;
 /// This many answers may be on their way to the replicator.
 const UNCONFIRMED_MAX: usize = 4;
 /// A range is meant to fill three quarters of an answer, so that it seldom needs a second.
-const RANGE_BYTES: usize = COPIED_BYTES_MAX / 4 * 3;
+const RANGE_BYTES: u64 = COPIED_BYTES_MAX as u64 / 4 * 3;
 /// The operations of a range until their size is known.
 const FIRST_RANGE_OPERATIONS: u64 = 64;
 /// The pause after a failure.
@@ -57,7 +57,7 @@ struct Range {
 enum Stage {
     Wanted,
     Requested(u64),
-    Received(Vec<Operation>),
+    Received(CopiedOperations),
     Failed,
 }
 
@@ -86,7 +86,7 @@ impl Copying {
     }
 
     /// Takes an answer, and ignores that to a request which was given up.
-    pub(super) fn answered(&mut self, id: u64, operations: Vec<Operation>) {
+    pub(super) fn answered(&mut self, id: u64, operations: CopiedOperations) {
         let Some(at) = self
             .ranges
             .iter()
@@ -95,15 +95,13 @@ impl Copying {
             return;
         };
         let range = &mut self.ranges[at];
-        let requested = (range.first.0..=range.last.0).take(operations.len());
-        if operations.is_empty() || !operations.iter().map(|operation| operation.index.0).eq(requested) {
+        if operations.first != range.first || !(range.first..=range.last).contains(&operations.last) {
             range.stage = Stage::Failed;
             return;
         }
-        let bytes: usize = operations.iter().map(Operation::weight).sum();
-        self.range_operations = (operations.len() * RANGE_BYTES).div_ceil(bytes) as u64;
+        self.range_operations = (operations.count() * RANGE_BYTES).div_ceil(operations.weight());
         let rest = Range {
-            first: range.first + operations.len() as u64,
+            first: operations.last + 1,
             last: range.last,
             stage: Stage::Wanted,
         };

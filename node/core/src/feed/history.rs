@@ -7,7 +7,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::log::State as _;
 use raftlog_raft::membership::Member;
 use raftlog_time::Time;
-use replicate_log::{KeptHistory, Operation};
+use replicate_log::{CopiedOperations, KeptHistory};
 
 use super::copying::Copying;
 use super::{Feed, State, Step, View};
@@ -93,7 +93,7 @@ impl Feed {
         }
     }
 
-    pub(crate) fn copied(&mut self, id: u64, operations: Vec<Operation>) {
+    pub(crate) fn copied(&mut self, id: u64, operations: CopiedOperations) {
         if let State::Copying(copying) = &mut self.state {
             copying.answered(id, operations);
         }
@@ -178,6 +178,21 @@ impl Feed {
                 "it continues with operations that are copied from other members",
                 steps,
             );
+        }
+    }
+
+    /// Starts the stream over if the replicator has operations that this log has truncated. Usually the next operations replace them, but an
+    /// erasure cannot wait for those.
+    pub(super) fn cut_for_erasure(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+        let is_erasing = self
+            .progress
+            .history
+            .is_some_and(|kept| kept.erasure.erased_through < kept.erasure.last);
+        if is_erasing
+            && self.is_fed()
+            && self.progress.last_index > view.log.replicated_state().operation_index
+        {
+            self.start_over("it has uncommitted operations that were replaced", steps);
         }
     }
 

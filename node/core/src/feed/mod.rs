@@ -391,6 +391,7 @@ impl Feed {
         }
         self.permit_sealing(view, &mut steps);
         self.switch_to_copy(view, &mut steps);
+        self.cut_for_erasure(view, &mut steps);
         self.send_executed_by_parent(view, &mut steps);
         if let State::Comparing { .. } = self.state {
             self.compare(view, &mut steps);

@@ -17,6 +17,7 @@ mod results;
 mod spans;
 mod state_machine;
 
+pub use calling::has_dead_letters;
 pub use config::{CallingConfig, ExecutorConfig};
 pub use executor::{Core, Executor, Setup};
 pub use flags::{ExecMode, ExecutorFlags};

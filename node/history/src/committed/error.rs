@@ -24,6 +24,9 @@ pub enum ReadError {
     /// The operation is in a damaged chunk.
     #[error(transparent)]
     Damaged(DamagedChunk),
+    /// The rest of a message cannot be sent.
+    #[error("operations were erased while they were being sent: read again")]
+    Erased,
     /// The log has too many readers now.
     #[error(transparent)]
     Busy(Box<dyn std::error::Error + Send + Sync>),
@@ -63,7 +66,7 @@ impl From<ReadError> for Status {
         let (code, reason) = match failed {
             ReadError::Dropped { first, .. } => return error::no_longer_held(first.0, failed.to_string()),
             // All clients try another member after this reason.
-            ReadError::Damaged(_) => (Code::Unavailable, reason::NO_REPLICATOR),
+            ReadError::Damaged(_) | ReadError::Erased => (Code::Unavailable, reason::NO_REPLICATOR),
             ReadError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),
             ReadError::Stopping => (Code::Unavailable, reason::STOPPING),
             ReadError::InvalidToken => (Code::InvalidArgument, reason::INVALID_REQUEST),

@@ -28,6 +28,10 @@ pub trait CommittedLog: Debug + Send + Sync {
     /// The commit index, and its changes. It may lag slightly behind what [`CommittedLog::fetch`] returns.
     fn commit(&self) -> watch::Receiver<OperationIndex>;
 
+    /// The last committed `$erase` operation, or 0, and its changes. It is never behind the commit index or a fetch. Operations that were
+    /// fetched before it has changed may have erased data.
+    fn last_erasure(&self) -> watch::Receiver<OperationIndex>;
+
     /// The last operation that was dropped, and its changes.
     fn dropped(&self) -> watch::Receiver<OperationPosition>;
 

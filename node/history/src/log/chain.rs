@@ -31,9 +31,11 @@ impl TimedPosition {
             None => Err(anyhow!(
                 "operation {index} has no time, although the previous operation has one"
             )),
-            Some(attributes) if attributes.hash != attributes.expected_hash(previous) => Err(anyhow!(
-                "the attributes hash of operation {index} does not fit its subject, headers, time and submitter"
-            )),
+            Some(attributes) if !next.is_erased && attributes.hash != attributes.expected_hash(previous) => {
+                Err(anyhow!(
+                    "the attributes hash of operation {index} does not fit its subject, headers, time and submitter"
+                ))
+            }
             Some(attributes) if attributes.time < self.time => Err(anyhow!(
                 "the time of operation {index} is {:?} before that of the previous operation",
                 self.time - attributes.time

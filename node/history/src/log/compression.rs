@@ -1,26 +1,33 @@
-//! The part of sealing that takes CPU time. It is an effect, so that a runtime can do it on another thread.
+//! The part of sealing and erasure that takes CPU time. It is an effect, so that a runtime can do it on another thread.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_chunk::{ChunkBuilder, Damage};
+use raftlog_chunk::{ChunkBuilder, Damage, Head};
 use raftlog_raft::ids::MemberId;
 use raftlog_storage::Op;
+use replicate_log::erasure::Mask;
 use replicate_log::{ChunkRange, Operation, OperationPosition};
 
-use super::chunks::{StoredChunk, file_of};
+use super::chunks::{Problem, StoredChunk, check_head, file_of};
 
-/// Work on the next chunk.
+/// Work on a chunk.
 #[derive(Debug)]
-pub struct Compression {
-    pub(super) builder: Box<ChunkBuilder>,
-    pub(super) work: Work,
-}
+pub struct Compression(pub(super) Work);
 
 #[derive(Debug)]
 pub(super) enum Work {
     /// Add as many of these operations as fit.
-    Add(Vec<Operation>),
+    Add(Box<ChunkBuilder>, Vec<Operation>),
     /// Complete the chunk for this owner.
-    Finish(MemberId),
+    Finish(Box<ChunkBuilder>, MemberId),
+    /// Apply erasures to the bytes of a stored chunk.
+    Rewrite {
+        chunk: ChunkRange,
+        owner: MemberId,
+        bytes: Bytes,
+        mask: Arc<Mask>,
+    },
 }
 
 /// The result of a [`Compression`], for [`Log::compressed`](super::Log::compressed).
@@ -31,6 +38,7 @@ pub struct Compressed(pub(super) Result<Built, Damage>);
 pub(super) enum Built {
     Open(Box<ChunkBuilder>),
     Complete(NewChunk),
+    Rewritten(ChunkRange, Result<Option<Bytes>, Problem>),
 }
 
 /// A chunk that is not on disk yet.
@@ -44,11 +52,27 @@ pub(super) struct NewChunk {
 impl Compression {
     /// Does the work, which takes some milliseconds.
     pub fn run(self) -> Compressed {
-        Compressed(match self.work {
-            Work::Add(operations) => add(self.builder, operations),
-            Work::Finish(owner) => NewChunk::of(*self.builder, owner).map(Built::Complete),
+        Compressed(match self.0 {
+            Work::Add(builder, operations) => add(builder, operations),
+            Work::Finish(builder, owner) => NewChunk::of(*builder, owner).map(Built::Complete),
+            Work::Rewrite {
+                chunk,
+                owner,
+                bytes,
+                mask,
+            } => Ok(Built::Rewritten(chunk, rewrite(chunk, owner, &bytes, &mask))),
         })
     }
+
+    /// Whether it belongs to an erasure, which no writer waits for.
+    pub fn is_erasure(&self) -> bool {
+        matches!(self.0, Work::Rewrite { .. })
+    }
+}
+
+fn rewrite(chunk: ChunkRange, owner: MemberId, bytes: &Bytes, mask: &Mask) -> Result<Option<Bytes>, Problem> {
+    check_head(&Head::decode(bytes)?, owner, chunk)?;
+    Ok(raftlog_chunk::rewrite(bytes, mask)?)
 }
 
 fn add(mut builder: Box<ChunkBuilder>, operations: Vec<Operation>) -> Result<Built, Damage> {

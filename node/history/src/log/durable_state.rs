@@ -51,6 +51,10 @@ pub struct Sealed {
     pub unverified: OperationPosition,
     /// An operation of the newest chunk that is known to be damaged, or 0. Without it, a restart would make the history look whole.
     pub damaged: OperationIndex,
+    /// The last committed `$erase` operation, or 0.
+    pub last_erasure: OperationIndex,
+    /// No file has data that the erasures up to this index have selected.
+    pub erased_through: OperationIndex,
 }
 
 impl Sealed {
@@ -61,6 +65,8 @@ impl Sealed {
             is_promised: false,
             unverified: OperationPosition::default(),
             damaged: OperationIndex(0),
+            last_erasure: OperationIndex(0),
+            erased_through: OperationIndex(0),
         }
     }
 }
@@ -99,7 +105,7 @@ impl DurableState {
     /// `index u64, term u64, running_hash u64`; little-endian. Then the ages, if there are any or there is a mark.
     ///
     /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each position, and
-    /// always the ages. Version 6 has the two positions and the index of [`Sealed`] before the ages.
+    /// always the ages. Version 6 has the two positions and the three indexes of [`Sealed`] before the ages.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(163);
         let version = match (self.mark, self.ages.is_empty()) {
@@ -139,6 +145,8 @@ impl DurableState {
         }
         if let Some(sealed) = self.sealed {
             out.put_u64_le(sealed.damaged.0);
+            out.put_u64_le(sealed.last_erasure.0);
+            out.put_u64_le(sealed.erased_through.0);
         }
         if version >= VERSION_WITHOUT_MARK {
             self.ages.encode(&mut out);
@@ -198,6 +206,8 @@ impl DurableState {
                 is_promised: flags & IS_PROMISED != 0,
                 unverified: position()?,
                 damaged: OperationIndex(next()?),
+                last_erasure: OperationIndex(next()?),
+                erased_through: OperationIndex(next()?),
             }),
             _ => None,
         };

@@ -6,6 +6,7 @@ pub(crate) mod chunks;
 pub(crate) mod compaction;
 pub(crate) mod compression;
 pub(crate) mod durable_state;
+pub(crate) mod erasure;
 pub(crate) mod identity;
 pub(crate) mod offline;
 pub(crate) mod reader;
@@ -33,6 +34,7 @@ use chain::TimedPosition;
 use chunks::Chunks;
 use compaction::Compaction;
 use durable_state::{DurableState, Sealed};
+use erasure::{ERASE_CHUNK, Erasures};
 use reader::Reader;
 use reading::Reading;
 use record::OperationRecord;
@@ -54,9 +56,12 @@ pub struct Log {
     config: LogConfig,
     wal: Wal<OperationRecord>,
     chunks: Chunks,
-    /// Present once sealing is permitted. Its bookmark and its damage are outdated: `chunks` has the current ones.
+    /// Present once sealing is permitted. Only its end and its promise are current: `chunks` and `erasures` have the rest.
     sealed: Option<Sealed>,
     sealing: Sealing,
+    /// See [`sealing`].
+    sealing_debt: usize,
+    erasures: Erasures,
     /// The last attempt to write a chunk has found the disk full.
     lacks_space_for_chunk: bool,
     reading: Reading,
@@ -101,6 +106,8 @@ impl Log {
             chunks,
             sealed: state.sealed,
             sealing: Sealing::NotBegun,
+            sealing_debt: 0,
+            erasures: Erasures::default(),
             lacks_space_for_chunk: false,
             reading: Reading::default(),
             wakes: 0,
@@ -199,6 +206,8 @@ impl Log {
             base_continues: self.base_continues,
             sealed: self.sealed.map(|sealed| Sealed {
                 unverified: self.chunks.bookmark(),
+                last_erasure: self.erasures.last,
+                erased_through: self.erasures.erased_through,
                 damaged: self
                     .chunks
                     .last_damaged()
@@ -297,9 +306,10 @@ impl Log {
         self.installing.is_some()
     }
 
-    /// Whether the disk keeps up, so that more operations may be appended.
+    /// Whether the disk and sealing keep up, so that more operations may be appended.
     pub fn has_room(&self) -> bool {
-        self.writing.unpersisted_bytes() < self.config.unpersisted_bytes_max && !self.is_installing()
+        let waiting_bytes = self.writing.unpersisted_bytes().max(self.sealing_debt());
+        waiting_bytes < self.config.unpersisted_bytes_max && !self.is_installing()
     }
 
     /// Whether the operations after `executed` exceed [`LogConfig::unexecuted_bytes_max`]. A log that keeps everything has no such limit.
@@ -321,6 +331,10 @@ impl Log {
             self.attributes_from = operation.index;
         }
         self.writing.took(&operation);
+        self.erasures.pending.note(&operation);
+        if self.is_sealing() {
+            self.sealing_debt += operation.weight();
+        }
         self.tail.push(operation);
     }
 
@@ -331,6 +345,7 @@ impl Log {
         }
         let dropped = self.tail.truncate(from);
         self.writing.truncated(from, &dropped);
+        self.erasures.pending.truncate(from);
         effects.push(LogEffect::Notice(LogNotice::Cut {
             node: self.config.node,
             from,
@@ -344,6 +359,7 @@ impl Log {
         self.commit = self
             .position(index)
             .expect("the log holds the operations that both logs share");
+        self.commit_erasures();
     }
 
     /// Forgets the positions before the commit index, and reports that index.
@@ -405,6 +421,7 @@ impl Log {
         // On a full disk, the wake-ups are already rare.
         if self.writing.is_disk_full() || self.wakes.is_multiple_of(WAKES_PER_RETRY) {
             self.sealing.retry();
+            self.erasures.retry();
             self.repeat_stalled_reads(&mut events);
         }
         if self.writing.is_disk_full()
@@ -415,14 +432,19 @@ impl Log {
         events
     }
 
-    /// Shrinks the operations in memory to [`LogConfig::cache_bytes`], as far as they are on disk.
+    /// Shrinks the operations in memory to [`LogConfig::cache_bytes`], as far as they are on disk. Those that sealing owes stay too, so
+    /// that it need not read them back.
     pub fn evict(&mut self) {
-        self.tail.evict(self.config.cache_bytes, self.writing.persisted());
+        self.tail.evict(
+            self.config.cache_bytes + self.sealing_debt(),
+            self.writing.persisted(),
+        );
     }
 
     /// Returns the disk operations that earlier calls have queued.
     pub fn start_disk_operations(&mut self, effects: &mut dyn Effects) {
-        if self.config.retain_all {
+        // A start has to find every pending erasure.
+        if self.config.retain_all && self.erasures.barrier().is_none() {
             self.wal.checkpoint(self.writing.durable_commit());
         }
         self.wal.verify_in_background();
@@ -448,6 +470,10 @@ impl Log {
     ) -> Result<Vec<LogEvent>, Fatal> {
         if id == STORE_CHUNK {
             self.chunk_stored(outcome)?;
+            return Ok(Vec::new());
+        }
+        if id == ERASE_CHUNK {
+            self.erasure_disk_done(outcome)?;
             return Ok(Vec::new());
         }
         if self.chunks.awaits(id) {
@@ -511,6 +537,7 @@ impl Log {
         if before_segments > self.wal.compacted_through() {
             self.wal.compact(before_segments);
         }
+        self.forget_erasures_through(before_segments);
         self.chunks.drop_through(self.dropped());
     }
 

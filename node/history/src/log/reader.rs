@@ -67,7 +67,8 @@ impl Reader<'_> {
             total += operation.weight();
             total <= bytes_max
         });
-        Some(operations.take(fitting.count().max(1)).cloned().collect())
+        let operations = operations.take(fitting.count().max(1)).cloned();
+        Some(self.0.masked(operations.collect()))
     }
 
     /// Reads operations that are not [cached](Self::cached), and stops before the first that is. The result is empty if `first`

@@ -1,4 +1,4 @@
-//! Brings each read from disk to the chunks or to the segments.
+//! Brings each read from disk to the chunks or to the segments, and applies the pending erasures to its result.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,13 @@ impl Log {
         if records.is_none() {
             self.reading.of_segments.insert(id, read);
         }
-        records.map(operations)
+        records.map(|records| self.masked(operations(records)))
+    }
+
+    /// Every operation passes here before it leaves the log.
+    pub(super) fn masked(&self, mut operations: Vec<Operation>) -> Vec<Operation> {
+        self.erasures.pending.mask().apply(&mut operations);
+        operations
     }
 
     pub(super) fn segment_read(&mut self, id: u64, records: Vec<OperationRecord>) -> Option<LogEvent> {
@@ -44,10 +50,10 @@ impl Log {
             .of_segments
             .remove(&id)
             .expect("the read is in progress");
-        if records.is_empty()
+        if (records.is_empty() || read.first < self.erasures.last)
             && let Some(chunk) = self.chunks.row().find(read.first)
         {
-            // The operations were sealed meanwhile.
+            // The operations were sealed meanwhile, and with them perhaps an erasure that the records do not obey.
             self.chunks.read(read, chunk.range);
             return None;
         }
@@ -55,10 +61,8 @@ impl Log {
     }
 
     pub(super) fn finish_read(&mut self, (read, result): Finished) -> Option<LogEvent> {
-        match (read.purpose, result) {
-            (None, result) => self
-                .sealing
-                .read_back(result.expect("unsealed operations are in no chunk")),
+        match (read.purpose, result.map(|operations| self.masked(operations))) {
+            (None, result) => self.seal_backlog(result.expect("unsealed operations are in no chunk")),
             (Some(purpose), Ok(operations)) => return Some(LogEvent::Read(purpose, operations)),
             (Some(Purpose::Fetch(fetch)), Err(damaged)) => {
                 return Some(LogEvent::FetchFailed(fetch, damaged));

@@ -1,15 +1,9 @@
 //! The format of an operation on disk.
 
-use bytes::{Buf, BufMut, Bytes};
-use raftlog_application::attributes::Attributes;
-use raftlog_application::entry::OPERATION_BYTES_MAX;
-use raftlog_raft::ids::{OperationIndex, Term};
+use bytes::Bytes;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::Record;
-use replicate_log::Operation;
-
-/// Set in the index of a record with attributes. For versions before feature level 3, such a record does not continue the log, so they
-/// refuse it.
-const HAS_ATTRIBUTES: u64 = 1 << 63;
+use replicate_log::{InvalidRecord, Operation};
 
 /// An operation in the write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,60 +11,30 @@ pub struct OperationRecord(pub Operation);
 
 impl Record for OperationRecord {
     type Index = OperationIndex;
-    type Error = String;
+    type Error = InvalidRecord;
 
     fn index(&self) -> OperationIndex {
         self.0.index
     }
 
-    /// Little-endian `index u64, term u64, running_hash u64`, then the [attributes](Attributes::encode) if there are any, then the data.
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self(operation) = self;
-        let flag = operation.attributes.as_ref().map_or(0, |_| HAS_ATTRIBUTES);
-        out.put_u64_le(operation.index.0 | flag);
-        out.put_u64_le(operation.term.0);
-        out.put_u64_le(operation.running_hash);
-        if let Some(attributes) = &operation.attributes {
-            attributes.encode(out);
-        }
-        out.put_slice(&operation.data);
+        self.0.encode(out);
     }
 
     fn bytes_hint(&self) -> usize {
         self.0.weight()
     }
 
-    fn decode(mut from: Bytes) -> Result<Self, String> {
-        let mut next = || {
-            from.try_get_u64_le()
-                .map_err(|_| "an operation is cut short".to_owned())
-        };
-        let index = next()?;
-        let term = next()?;
-        let running_hash = next()?;
-        let has_attributes = index & HAS_ATTRIBUTES != 0;
-        let index = index & !HAS_ATTRIBUTES;
-        let attributes = has_attributes.then(|| Attributes::decode(&mut from)).transpose();
-        let attributes = attributes.map_err(|error| format!("operation {index} is invalid: {error}"))?;
-        if attributes.as_ref().is_some_and(|attributes| attributes.hash == 0) {
-            return Err(format!("operation {index} has attributes without their hash"));
-        }
-        if from.is_empty() || from.len() > OPERATION_BYTES_MAX {
-            return Err(format!("operation {index} has {} bytes", from.len()));
-        }
-        Ok(Self(Operation {
-            index: OperationIndex(index),
-            term: Term(term),
-            running_hash,
-            data: from,
-            attributes,
-        }))
+    fn decode(from: Bytes) -> Result<Self, InvalidRecord> {
+        Operation::decode(from).map(Self)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use raftlog_application::attributes::Attributes;
     use raftlog_application::attributes::{Envelope, Submitter};
+    use raftlog_raft::ids::Term;
     use raftlog_time::UnixMicros;
 
     use super::*;
@@ -83,6 +47,7 @@ mod tests {
             running_hash: 99,
             data: Bytes::from_static(b"\0x\xff"),
             attributes: None,
+            is_erased: false,
         });
         let mut bytes = Vec::new();
         record.encode(&mut bytes);

@@ -13,6 +13,7 @@ use crate::log::Log;
 use crate::log::chain::TimedPosition;
 use crate::log::chunks::Chunks;
 use crate::log::durable_state::DurableState;
+use crate::log::erasure::Pending;
 use crate::log::identity::Pairing;
 use crate::log::record::OperationRecord;
 use crate::log::tail::LogTail;
@@ -29,6 +30,7 @@ struct Recovering {
     positions: VecDeque<TimedPosition>,
     /// The first record, until the position before it is known.
     unverified_first: Option<Operation>,
+    erasures: Pending,
     state: DurableState,
 }
 
@@ -72,6 +74,7 @@ pub fn open(
     // A lost final batch does no harm: the node sends it again.
     wal.repaired();
     let state = recovering.state.clone();
+    let erasures = std::mem::take(&mut recovering.erasures);
     let tail = recovering
         .tail(wal.compacted_through(), recovery.skipped_through.into())
         .map_err(|problem| OpenError::Corrupt {
@@ -80,7 +83,8 @@ pub fn open(
             problem: problem.to_string(),
         })?;
     let chunks = Chunks::open(disk, owner, &state)?;
-    let log = Log::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
+    let mut log = Log::recovered(config.clone(), wal, chunks, tail, state.clone(), volume_bytes);
+    log.recover_erasures(erasures);
     Ok((Pairing::new(identity), log, state))
 }
 
@@ -116,6 +120,7 @@ impl Recovering {
             .is_some()
         {}
         self.unverified_first.take_if(|first| first.index >= from);
+        self.erasures.truncate(from);
         Ok(())
     }
 
@@ -132,6 +137,7 @@ impl Recovering {
             self.positions.extend(previous);
         }
         self.positions.push_back(TimedPosition::of(operation));
+        self.erasures.note(operation);
         Ok(())
     }
 
@@ -326,6 +332,7 @@ mod tests {
                 running_hash: 0,
                 data: "op".into(),
                 attributes: None,
+                is_erased: false,
             };
             operation.running_hash = operation.expected_hash(previous);
             log.push(operation);
@@ -493,6 +500,7 @@ mod tests {
             running_hash: 0,
             data: data.into(),
             attributes: Some(attributes),
+            is_erased: false,
         };
         operation.running_hash = operation.expected_hash(previous);
         operation

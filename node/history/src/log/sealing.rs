@@ -2,9 +2,14 @@
 //!
 //! The order makes every crash safe. First the chunk is fsynced. Then the state records its end. When that is on disk, the log drops its
 //! segments. A chunk ends as soon as it frees a segment, so sealing needs no more free space than that.
+//!
+//! Sealing must keep up with the writers, or the segments would grow without limit. So each new operation is a *debt*, and the log takes
+//! no more while that is too high. Operations that are read back from disk repay only half of their size, so a backlog shrinks under any
+//! load, and yet never stops the writers.
 
 use raftlog_chunk::{ChunkBuilder, Damage};
 use raftlog_planted::plant;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome};
 use replicate_log::{KeptHistory, Operation};
 
@@ -20,6 +25,8 @@ pub(super) const STORE_CHUNK: OpId = OpId(u64::MAX - 2);
 const PIECES_PER_SEGMENT: u64 = 4;
 /// A chunk ends when it is half as long as a segment, so that a small volume gets small chunks.
 const CHUNKS_PER_SEGMENT: u64 = 2;
+/// For each new byte, this many bytes of a backlog are sealed.
+const BACKLOG_PER_NEW_BYTE: usize = 2;
 
 /// The next chunk.
 #[derive(Debug, Default)]
@@ -39,15 +46,12 @@ pub(super) enum Sealing {
 }
 
 impl Sealing {
-    pub(super) fn read_back(&mut self, operations: Vec<Operation>) {
+    fn read_back(&mut self, operations: Vec<Operation>) {
         let Self::Reading(builder) = std::mem::take(self) else {
             unreachable!("sealing waits for its read");
         };
         assert!(!operations.is_empty(), "unsealed operations are never dropped");
-        *self = Self::ToCompress(Compression {
-            builder,
-            work: Work::Add(operations),
-        });
+        *self = Self::ToCompress(Compression(Work::Add(builder, operations)));
     }
 
     pub(super) fn retry(&mut self) {
@@ -112,14 +116,19 @@ impl Log {
             log_bytes: self.wal.used_bytes(),
             damaged: self.chunks.last_damaged(),
             unverified_bytes: self.unverified_bytes(),
+            erasure: self.erasure_progress(),
         })
     }
 
-    /// Continues the next chunk as far as possible.
+    /// Continues erasures and the next chunk as far as possible.
     pub fn seal_when_due(&mut self, effects: &mut dyn Effects) {
         let Some(sealed) = self.sealed.filter(|_| self.config.retain_all) else {
             return;
         };
+        self.erase_when_due(effects);
+        if self.erasures.is_replacing() {
+            return;
+        }
         let is_recorded = self
             .writing
             .durable()
@@ -129,6 +138,7 @@ impl Log {
             Sealing::NotBegun if self.writing.durable_commit() > sealed.last.index => {
                 self.continue_chunk(Box::new(ChunkBuilder::after(sealed.last)));
             }
+            Sealing::NotBegun => self.sealing_debt = 0,
             Sealing::Open(builder) => self.continue_chunk(builder),
             unchanged => self.sealing = unchanged,
         }
@@ -151,12 +161,17 @@ impl Log {
 
     fn continue_chunk(&mut self, builder: Box<ChunkBuilder>) {
         let first = builder.last().index + 1;
-        let last = self.writing.durable_commit();
+        let barrier = self.erasures.barrier();
+        plant!(self.config.planted, ErasureSealedEarly, let barrier = None);
+        let last = self
+            .writing
+            .durable_commit()
+            .min(barrier.map_or(OperationIndex::MAX, |erasure| erasure - 1));
         if self.is_complete(&builder) {
-            let work = Work::Finish(self.chunks.owner);
-            self.sealing = Sealing::ToCompress(Compression { builder, work });
+            self.sealing = Sealing::ToCompress(Compression(Work::Finish(builder, self.chunks.owner)));
         } else if first > last {
             self.sealing = Sealing::Open(builder);
+            self.sealing_debt = 0;
         } else {
             self.sealing = Sealing::Reading(builder);
             let bytes_max =
@@ -168,10 +183,33 @@ impl Log {
                 last,
                 bytes_max,
             };
-            if let Some(operations) = cached.or_else(|| self.read(read)) {
+            if let Some(operations) = cached {
+                self.sealing_debt = self.sealing_debt.saturating_sub(weight_of(&operations));
                 self.sealing.read_back(operations);
+            } else if let Some(operations) = self.read(read) {
+                self.seal_backlog(operations);
             }
         }
+    }
+
+    /// Takes the next operations to seal, which were no longer in memory.
+    pub(super) fn seal_backlog(&mut self, operations: Vec<Operation>) {
+        self.sealing_debt = self
+            .sealing_debt
+            .saturating_sub(weight_of(&operations) / BACKLOG_PER_NEW_BYTE);
+        self.sealing.read_back(operations);
+    }
+
+    /// The size of the new operations that sealing owes. It is 0 while sealing waits for anything but its own work.
+    pub(super) fn sealing_debt(&self) -> usize {
+        if self.is_sealing() { self.sealing_debt } else { 0 }
+    }
+
+    pub(super) fn is_sealing(&self) -> bool {
+        self.sealed.is_some()
+            && self.config.retain_all
+            && !self.erasures.is_replacing()
+            && !self.is_disk_full()
     }
 
     fn is_complete(&self, builder: &ChunkBuilder) -> bool {
@@ -181,7 +219,12 @@ impl Log {
             .wal
             .droppable(last, 0)
             .is_some_and(|through| through > before);
+        let is_awaited = self
+            .erasures
+            .awaited()
+            .is_some_and(|through| before < through && through <= last);
         frees_segment
+            || is_awaited
             || builder.is_full()
             || builder.bytes() as u64 >= self.wal.segment_bytes() / CHUNKS_PER_SEGMENT
             || last.since(before) >= self.config.chunk_operations.get()
@@ -189,14 +232,11 @@ impl Log {
 
     /// Takes the result of [`LogEffect::Compress`]. An error is fatal.
     pub fn compressed(&mut self, Compressed(result): Compressed) -> Result<(), Damage> {
-        assert!(
-            matches!(self.sealing, Sealing::Compressing),
-            "one compression runs at a time"
-        );
-        self.sealing = match result? {
-            Built::Open(builder) => Sealing::Open(builder),
-            Built::Complete(chunk) => Sealing::ToStore(chunk),
-        };
+        match result? {
+            Built::Open(builder) => self.sealing = Sealing::Open(builder),
+            Built::Complete(chunk) => self.sealing = Sealing::ToStore(chunk),
+            Built::Rewritten(chunk, result) => self.rewritten(chunk, result),
+        }
         Ok(())
     }
 
@@ -217,4 +257,8 @@ impl Log {
         }
         Ok(())
     }
+}
+
+fn weight_of(operations: &[Operation]) -> usize {
+    operations.iter().map(Operation::weight).sum()
 }

@@ -145,6 +145,7 @@ mod tests {
                 running_hash: index,
                 data: Bytes::from_static(b"x"),
                 attributes: None,
+                is_erased: false,
             });
         }
         tail

@@ -45,6 +45,7 @@ pub(super) struct Encoded {
     subjects: Vec<u8>,
     entries: Vec<Entry>,
     pub(super) last: Seen,
+    last_erasure: u64,
     encoding: Encoding,
     share: Share,
 }
@@ -55,6 +56,7 @@ struct Entry {
     index: OperationIndex,
     bytes: Range<usize>,
     subject: Range<usize>,
+    is_erased: bool,
 }
 
 /// Takes the operations that a cursor reads.
@@ -93,10 +95,16 @@ pub struct Span {
     pub(super) last: OperationIndex,
     /// The size of the encoded operations.
     pub bytes: usize,
+    /// The number of stubs. An erasure changes the bytes of a batch, but not always their number.
+    stubs: usize,
     pub(super) encoding: Encoding,
 }
 
 impl TailBatch for Encoded {
+    fn last_erasure(&self) -> u64 {
+        self.last_erasure
+    }
+
     fn through(&self) -> u64 {
         self.last.index.0
     }
@@ -113,6 +121,7 @@ impl Draft {
             subjects: Vec::new(),
             entries: Vec::new(),
             last: Seen::default(),
+            last_erasure: 0,
             encoding,
             share,
         };
@@ -121,6 +130,11 @@ impl Draft {
             bytes_max: BATCH_BYTES,
             finished,
         }
+    }
+
+    /// Its operations will be read after this erasure.
+    pub(super) fn obeys(&mut self, erasure: u64) {
+        self.encoded.last_erasure = erasure;
     }
 
     pub(super) fn extend(&mut self, operations: Vec<Operation>) {
@@ -173,6 +187,7 @@ impl Collector for Draft {
             index: encoded.last.index,
             bytes: start..encoded.bytes.len(),
             subject: subject_start..encoded.subjects.len(),
+            is_erased: logged.erased,
         });
     }
 }
@@ -192,8 +207,10 @@ impl Batch {
         let first = matches.peek()?.index;
         let mut ranges = Vec::<Range<usize>>::new();
         let mut last = first;
+        let mut stubs = 0;
         for entry in matches {
             last = entry.index;
+            stubs += usize::from(entry.is_erased);
             match ranges.last_mut() {
                 Some(range) if range.end == entry.bytes.start => range.end = entry.bytes.end,
                 _ => ranges.push(entry.bytes.clone()),
@@ -203,6 +220,7 @@ impl Batch {
             first,
             last,
             bytes: ranges.iter().map(Range::len).sum(),
+            stubs,
             encoding: encoded.encoding,
         };
         Some(Self {
@@ -230,6 +248,7 @@ pub fn logged(operation: Operation) -> v1::LoggedOperation {
         term: operation.term.0,
         data: operation.data,
         running_hash: operation.running_hash,
+        erased: operation.is_erased,
         ..Default::default()
     };
     if let Some(attributes) = &operation.attributes {

@@ -244,7 +244,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// The same bytes as a batch that this cursor has returned, unless the operations were dropped meanwhile.
+    /// The same bytes as a batch that this cursor has returned, unless the operations were dropped or erased meanwhile.
     pub async fn read_again(&self, span: Span) -> Result<Batch, ReadError> {
         self.reader.metrics.read_again.inc();
         let mut draft = self.reader.draft(self.lane, span.encoding).await;
@@ -257,9 +257,7 @@ impl Cursor {
         let batch = draft
             .finish()
             .and_then(|all| Batch::select(all, span.first, None));
-        batch
-            .filter(|batch| batch.span == span)
-            .ok_or(ReadError::Stopping)
+        batch.filter(|batch| batch.span == span).ok_or(ReadError::Erased)
     }
 
     /// Passes the new operations that are known not to match. Returns whether no others are left.

@@ -13,6 +13,7 @@
 mod batch;
 mod count;
 mod cursor;
+mod erasure;
 mod list;
 mod search;
 mod since;
@@ -92,6 +93,7 @@ pub struct OperationReader {
 struct LiveTails {
     /// The cluster in their resume tokens.
     cluster: Option<ClusterId>,
+
     /// By [`Hashes`]. They share their memory, and one that nobody reads stays empty.
     tails: [Arc<Tail<Encoded>>; 2],
 }
@@ -196,8 +198,10 @@ impl OperationReader {
             }
             Arc::clone(&live.tails[hashes as usize])
         };
+        tail.obey(self.log.last_erasure().borrow().0);
         let read = || async {
             let mut draft = self.draft(Lane::Live, Encoding { tokens, hashes }).await;
+            draft.obeys(tail.last_erasure());
             draft.extend(self.fetch(index, OperationIndex::MAX, BATCH_BYTES).await?);
             draft.finish().ok_or(ReadError::Stopping)
         };

@@ -192,6 +192,7 @@ mod tests {
             running_hash: 0,
             data: vec![0; bytes].into(),
             attributes: None,
+            is_erased: false,
         };
         let mut next = OperationIndex(1);
         let mut total = 0;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raftlog_application::attributes::{InvalidEnvelope, check_subject};
 use raftlog_proto::FILTERS_MAX;
+use replicate_log::erasure::Erasure;
 use thiserror::Error;
 
 /// Why a filter is refused. The messages do not quote the client's subjects.
@@ -70,12 +71,26 @@ impl Filter {
             }
             check_subject(text)?;
         }
-        let mut patterns: Vec<_> = prefixes.iter().map(|text| Pattern::prefix(text)).collect();
-        patterns.extend(subjects.iter().map(|text| Pattern::subject(text)));
+        Ok(Some(Self::of(subjects.iter(), prefixes.iter())))
+    }
+
+    /// The subjects and prefixes of an erasure, if it has any.
+    pub(crate) fn of_erasure(erasure: &Erasure) -> Option<Self> {
+        erasure
+            .has_texts()
+            .then(|| Self::of(erasure.subjects.iter(), erasure.prefixes.iter()))
+    }
+
+    fn of<'a>(
+        subjects: impl Iterator<Item = &'a String>,
+        prefixes: impl Iterator<Item = &'a String>,
+    ) -> Self {
+        let mut patterns: Vec<_> = prefixes.map(|text| Pattern::prefix(text)).collect();
+        patterns.extend(subjects.map(|text| Pattern::subject(text)));
         // The sort is stable, so a prefix stays before the subject with the same text.
         patterns.sort_by(|one, other| one.text.cmp(&other.text));
         patterns.dedup_by(|later, kept| kept.matches(&later.text));
-        Ok(Some(Self(patterns.into())))
+        Self(patterns.into())
     }
 
     /// Every subject. An index has no empty subjects, but [`Filter::matches`] accepts them.

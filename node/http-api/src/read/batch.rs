@@ -44,6 +44,8 @@ pub(super) struct Batch {
     pub(super) commit_index: u64,
     /// For a call with `since_micros`, the index at which the replicator has begun. Otherwise it is 0.
     pub(super) since_index: u64,
+    /// See [`TailBatch::last_erasure`].
+    pub(super) last_erasure: u64,
     /// The resume token of a message of a watch. A message of a read has the token from `Upstream::with_token`, or an empty one.
     pub(super) token: String,
     pub(super) share: Share,
@@ -60,6 +62,10 @@ impl Serialize for Line<'_> {
 }
 
 impl TailBatch for Batch {
+    fn last_erasure(&self) -> u64 {
+        self.last_erasure
+    }
+
     fn through(&self) -> u64 {
         self.searched_through
     }
@@ -105,6 +111,7 @@ impl Batch {
             searched_through: message.searched_through.unwrap_or_default(),
             commit_index: message.commit_index,
             since_index: message.since_index,
+            last_erasure: message.last_erasure,
             token: message.resume_token,
             share,
         }

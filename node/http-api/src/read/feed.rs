@@ -114,6 +114,10 @@ impl Group {
         let running = shared
             .upgrade()
             .filter(|feed| feed.head.borrow().failure.is_none());
+        // A feed with a filter may not have heard of the erasure that this response has begun after.
+        if let Some(feed) = &running {
+            feed.tail.obey(last.last_erasure);
+        }
         let own = own.take_if(|_| match &running {
             Some(feed) => feed.has_all_after(last.searched_through),
             None => Arc::strong_count(self) > 1,
@@ -165,10 +169,12 @@ impl Subscription {
                 drop(head);
                 outlet.ready().await;
                 let read = || async {
+                    let last_erasure = self.feed.tail.last_erasure();
                     let upstream = calls
                         .read(&self.view.read(after, through), self.view.format)
                         .await?;
-                    let batch = upstream.with_token(token).expect_next().await?;
+                    let mut batch = upstream.with_token(token).expect_next().await?;
+                    batch.last_erasure = last_erasure;
                     Some(Arc::new(batch))
                         .filter(|it| it.searched_through > after)
                         .ok_or_else(broken)
@@ -193,6 +199,7 @@ async fn fill(mut upstream: Upstream, tail: Arc<Tail<Batch>>, head: watch::Sende
     let filling = async {
         loop {
             let batch = Arc::new(upstream.expect_next().await?);
+            tail.obey(batch.last_erasure);
             let after = head.borrow().through;
             if batch.searched_through > after {
                 tail.push(after, Arc::clone(&batch));

@@ -104,6 +104,7 @@ impl Replicator for Mock {
                     resume_token: token(index),
                     searched_through: Some(index),
                     since_index: 0,
+                    last_erasure: 0,
                 };
                 send(&mut outlet, &message).await;
             }

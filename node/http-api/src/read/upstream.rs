@@ -194,6 +194,7 @@ impl Upstream {
                 resume_token: token.clone(),
                 searched_through: read.searched_through,
                 since_index: read.since_index,
+                last_erasure: 0,
             }),
         };
         // A replicator that does not say how far it has searched ignores filters.

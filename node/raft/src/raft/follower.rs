@@ -321,6 +321,7 @@ impl<A: Application> Raft<A> {
             history_after: self.history_after(),
             execution_fails: self.health.execution_fails_since.is_some(),
             replicator_level: self.health.replicator_level,
+            has_executor: self.health.has_executor,
             is_watched: self.health.is_watched,
         }
     }

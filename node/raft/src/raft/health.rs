@@ -29,6 +29,7 @@ pub(super) struct Health {
     pub(super) unfit_handover: Option<Time>,
     /// The highest feature level that the replicator supports, while it is connected.
     pub(super) replicator_level: Option<FeatureLevel>,
+    pub(super) has_executor: bool,
     /// Clients watch the replicator.
     pub(super) is_watched: bool,
     /// The runtime has entries to append before leadership moves.

@@ -454,6 +454,11 @@ impl<A: Application> Raft<A> {
         self.health.full.executes_all = executes_all;
     }
 
+    /// Reports whether the own replicator has an executor. Consensus only passes that on to the leader.
+    pub fn set_has_executor(&mut self, has_executor: bool) {
+        self.health.has_executor = has_executor;
+    }
+
     /// Reports since when the own replicator cannot execute operations; `None` while it can. After a while, a leader hands
     /// over to a member whose replicator can. A time in the future postpones that, and counts as a failure already.
     pub fn set_execution_failure(&mut self, since: Option<Time>) {

@@ -100,6 +100,8 @@ pub struct Reported {
     pub supports: Option<Supports>,
     /// The highest feature level that its replicator supports, while that is connected.
     pub replicator_level: Option<FeatureLevel>,
+    /// Its replicator has an executor.
+    pub has_executor: bool,
     /// Set if it keeps its whole log, which begins after this entry.
     pub history_after: Option<LogIndex>,
     /// Its [request for a snapshot](crate::message::AppendEntriesResponse::wants_snapshot_after).

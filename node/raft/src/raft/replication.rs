@@ -289,6 +289,7 @@ impl<A: Application> Raft<A> {
             history_after,
             execution_fails,
             replicator_level,
+            has_executor,
             is_watched,
         } = response;
         let last = self.log.last().index;
@@ -312,6 +313,7 @@ impl<A: Application> Raft<A> {
         progress.reported = Reported {
             supports: Some(supports),
             replicator_level,
+            has_executor,
             history_after,
             wants_snapshot_after,
             reserved_bytes,

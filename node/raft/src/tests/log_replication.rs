@@ -340,6 +340,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
             history_after: None,
             execution_fails: false,
             replicator_level: None,
+            has_executor: false,
             is_watched: false,
             reserved_bytes: None,
         })

@@ -22,6 +22,8 @@ pub enum Effect {
     /// Run this, preferably on another thread. [`Event::Compressed`](super::Event::Compressed) returns the result. Only one is pending at a
     /// time.
     Compress(Compression),
+    /// Carry this out, and return the result as [`Event::Searched`](super::Event::Searched).
+    Search(raftlog_replicator_log::Search),
     /// Send the position to the node, before anything else on the stream.
     Position(StreamId, Position),
     /// Send the progress to the node. Only the latest progress matters.
@@ -88,6 +90,7 @@ impl From<LogEffect> for Effect {
         match effect {
             LogEffect::Disk(id, op) => Self::Disk(id, op),
             LogEffect::Compress(compression) => Self::Compress(compression),
+            LogEffect::Search(search) => Self::Search(search),
             LogEffect::WakeIn(delay) => Self::WakeIn(delay),
             LogEffect::Committed { commit, total } => Self::Story(Story::Committed { commit, total }),
             LogEffect::Notice(notice) => Self::Notice(Notice::Log(notice)),

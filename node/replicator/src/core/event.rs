@@ -1,10 +1,12 @@
 //! Inputs of the core.
 
+use std::collections::BTreeSet;
+
 use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_executors::ExecutorEvent;
 use raftlog_replicator_log::Compressed;
 use raftlog_storage::{DiskError, OpId, Outcome};
-use replicate_log::{Hello, StreamId, ToReplicator};
+use replicate_log::{ChunkRange, Hello, StreamId, ToReplicator};
 
 /// Identifies a request for operations ([`Event::Fetch`]). The driver chooses it and never reuses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +42,10 @@ pub enum Event {
     Disk(OpId, Result<Outcome, DiskError>),
     /// The result of an [`Effect::Compress`](super::Effect::Compress).
     Compressed(Compressed),
+    /// The result of an [`Effect::Search`](super::Effect::Search).
+    Searched(BTreeSet<ChunkRange>),
+    /// The erasure with this index, and all earlier ones, have waited long enough for others that could share their pass.
+    EraseNow(OperationIndex),
     /// The executor reports something, or an administrator has a command for it.
     Executor(ExecutorEvent),
     /// A client requests committed operations.

@@ -18,6 +18,7 @@
 //!             match effect {
 //!                 Effect::Disk(id, op) => replicator.handle(Event::Disk(id, disk.execute(&op))),
 //!                 Effect::Compress(work) => replicator.handle(Event::Compressed(work.run())),
+//!                 Effect::Search(search) => replicator.handle(Event::Searched(search.by_range())),
 //!                 other => others.push(other),
 //!             }
 //!         }

@@ -12,7 +12,8 @@ use raftlog_replicator_executors::{Core, Execution, ExecutorEvent, Order, PARKIN
 use raftlog_replicator_log::{DurableState, Log, LogEvent, LogNotice, Pairing, Purpose, STORE_IDENTITY};
 use raftlog_storage::{Disk, OpenError};
 use replicate_log::{
-    Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId, ToReplicator,
+    ErasureProgress, Hello, Operation, OperationPosition, Position, Progress, StartAction, StreamId,
+    ToReplicator,
 };
 
 use super::config::Config;
@@ -133,6 +134,8 @@ impl Replicator {
                     self.end(Effect::Fatal(format!("cannot seal the next chunk, because {damage}: nothing was dropped; check memory and disk, and start again")));
                 }
             }
+            Event::Searched(chunks) => self.log.searched(chunks),
+            Event::EraseNow(erasure) => self.log.erase_now(erasure),
             Event::Executor(event) => self.executor_event(event),
             Event::Fetch {
                 id,
@@ -194,6 +197,11 @@ impl Replicator {
     /// The stream of the node whose messages count now.
     pub fn stream(&self) -> Option<StreamId> {
         self.link.stream()
+    }
+
+    /// How far the files obey the erasures.
+    pub fn erasure(&self) -> ErasureProgress {
+        self.log.erasure_progress()
     }
 
     /// See [`Log::retention_used`].
@@ -297,6 +305,8 @@ impl Replicator {
             cached_bytes: self.log.cached_bytes(),
             wal_bytes: wal.disk_bytes(),
             chunk_bytes: self.log.chunk_bytes(),
+            erasure: self.erasure(),
+            chunks_to_erase: self.log.chunks_to_erase(),
             history: self.log.kept_history(),
             wal_segments: wal.segments(),
             unverified_bytes: self.log.unverified_bytes(),
@@ -502,6 +512,9 @@ impl Replicator {
                 self.log.attributes_announced(attributes_from);
             }
             ToReplicator::Feed { operations, commit } => {
+                if !operations.is_empty() {
+                    self.log.note_source(OperationIndex(0));
+                }
                 let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
                 self.commit_to(commit.min(agreed));
             }
@@ -541,9 +554,11 @@ impl Replicator {
             // The driver handles these itself.
             ToReplicator::ResultsWanted { .. } | ToReplicator::Consumers(_) => {}
             ToReplicator::SealHistory { retain_all } => self.log.permit_sealing(retain_all, effects),
-            ToReplicator::Copied(operations) => {
-                let commit = operations.last().map_or(committed, |last| last.index);
-                return self.received(stream, ToReplicator::Feed { operations, commit });
+            ToReplicator::Copied(copied) => {
+                let operations = copied.unpack().map_err(|why| Rejected::Protocol(why.into()))?;
+                self.log.note_source(copied.source_commit);
+                let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
+                self.commit_to(copied.last.min(agreed));
             }
             ToReplicator::OutputsWanted { after } => self.execution.outputs_wanted(Some(after)),
             ToReplicator::TakeSnapshot { id } => self.link.snapshot_requested(id),

@@ -3,7 +3,7 @@
 use raftlog_application::replicated_state::Parent;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_replicator_executors::ParkedCounts;
-use replicate_log::{KeptHistory, OperationPosition};
+use replicate_log::{ErasureProgress, KeptHistory, OperationPosition};
 
 /// The status of a replicator. All indexes are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +67,10 @@ pub struct Status {
     pub chunk_bytes: u64,
     /// Present while the node relies on this replicator to keep all operations.
     pub history: Option<KeptHistory>,
+    /// How far the files obey the erasures.
+    pub erasure: ErasureProgress,
+    /// The number of chunks that the pass of an erasure has yet to look at.
+    pub chunks_to_erase: usize,
     /// Number of segments on disk.
     pub wal_segments: usize,
     /// The part of the log that the start has skipped, and that is not checked yet, in bytes.

@@ -49,6 +49,8 @@ pub(super) enum Request {
     ReadIndex {
         answer: oneshot::Sender<Result<OperationIndex, ReadIndexError>>,
     },
+    /// See [`Event::EraseNow`](crate::core::Event::EraseNow).
+    EraseNow(OperationIndex),
     ListParked {
         selection: Selection,
         after: OperationIndex,
@@ -110,6 +112,7 @@ pub(super) struct Handle {
     requests: mpsc::Sender<Request>,
     feed: mpsc::Sender<FromNode>,
     commit: watch::Receiver<OperationIndex>,
+    last_erasure: watch::Receiver<OperationIndex>,
     cluster: watch::Receiver<Option<ClusterId>>,
     dropped: watch::Receiver<OperationPosition>,
     first_subject: watch::Receiver<Option<OperationIndex>>,
@@ -127,6 +130,7 @@ pub(super) struct Inbox {
     pub(super) requests: mpsc::Receiver<Request>,
     pub(super) feed: mpsc::Receiver<FromNode>,
     pub(super) commit: watch::Sender<OperationIndex>,
+    pub(super) last_erasure: watch::Sender<OperationIndex>,
     pub(super) cluster: watch::Sender<Option<ClusterId>>,
     pub(super) dropped: watch::Sender<OperationPosition>,
     pub(super) first_subject: watch::Sender<Option<OperationIndex>>,
@@ -148,6 +152,7 @@ pub(super) fn channels(
     let (requests, request_queue) = mpsc::channel(REQUESTS_MAX);
     let (feed, feed_queue) = mpsc::channel(FEED_MESSAGES_MAX);
     let (commit_sender, commit) = watch::channel(status.commit.index);
+    let (erasure_sender, last_erasure) = watch::channel(status.erasure.last);
     let (cluster_sender, cluster) = watch::channel(status.cluster);
     let (dropped_sender, dropped) = watch::channel(status.before_first);
     let (first_subject_sender, first_subject) = watch::channel(None);
@@ -158,6 +163,7 @@ pub(super) fn channels(
         requests,
         feed,
         commit,
+        last_erasure,
         cluster,
         dropped,
         first_subject,
@@ -171,6 +177,7 @@ pub(super) fn channels(
         requests: request_queue,
         feed: feed_queue,
         commit: commit_sender,
+        last_erasure: erasure_sender,
         cluster: cluster_sender,
         dropped: dropped_sender,
         first_subject: first_subject_sender,
@@ -240,7 +247,7 @@ impl Handle {
         self.fetch(index, index, 1).await
     }
 
-    /// The hash of the submission that begins at `index`; `None` unless all of it is committed and in the log.
+    /// The hash of the submission that begins at `index`; `None` unless all of it is committed, in the log, and not erased.
     pub(super) async fn content_hash(&self, index: OperationIndex) -> Result<Option<u64>, Stopping> {
         let _slot = self.lookups.acquire().await.map_err(|_| Stopping)?;
         let last = index.saturating_add(OPERATIONS_MAX as u64 - 1);
@@ -252,6 +259,9 @@ impl Handle {
             && !operations.is_empty()
         {
             for operation in operations {
+                if operation.is_erased {
+                    return Ok(None);
+                }
                 let envelope = operation.attributes.as_ref().map(|it| it.envelope.as_bytes());
                 hash.push(envelope.unwrap_or_default(), &operation.data);
                 if operation.ends_submission() {
@@ -343,6 +353,10 @@ impl CommittedLog for Handle {
 
     fn commit(&self) -> watch::Receiver<OperationIndex> {
         self.commit.clone()
+    }
+
+    fn last_erasure(&self) -> watch::Receiver<OperationIndex> {
+        self.last_erasure.clone()
     }
 
     fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {

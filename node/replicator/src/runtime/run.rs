@@ -33,7 +33,7 @@ use tracing::info;
 
 use super::config::Config;
 use super::consumers::ConsumerRuntime;
-use super::driver::{DiskChannels, Driver, Stories};
+use super::driver::{Background, DiskChannels, Driver, Stories};
 use super::grpc::serve::{self, Services};
 use super::grpc::shared::Shared;
 use super::grpc::watchers::Watchers;
@@ -148,6 +148,7 @@ pub(super) async fn run(
         disk,
         executor,
         link,
+        Background::new(Arc::clone(&reader)),
         stories,
         metrics.clone(),
     );
@@ -155,6 +156,7 @@ pub(super) async fn run(
 
     let mut servers = JoinSet::new();
     let shared = Shared {
+        data_dir: config.data_dir.clone(),
         handle: handle.clone(),
         reader,
         watchers: watchers.clone(),

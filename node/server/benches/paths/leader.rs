@@ -150,6 +150,7 @@ fn responses(effects: Vec<Effect>) -> Responses {
                     history_after: None,
                     execution_fails: false,
                     replicator_level: Some(LEVEL),
+                    has_executor: false,
                     is_watched: false,
                     reserved_bytes: None,
                 };

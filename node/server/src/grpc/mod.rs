@@ -13,6 +13,7 @@ pub(crate) mod callers;
 pub(crate) mod cluster;
 pub(crate) mod consumers;
 pub(crate) mod deadline;
+pub(crate) mod erasures;
 mod feature_level;
 pub(crate) mod forward;
 pub(crate) mod health;

@@ -9,6 +9,7 @@ use raftlog_net::listener::{self, BoundedListener};
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
 use raftlog_proto::v1::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER};
 use raftlog_proto::v1::consumers_server::SERVICE_NAME as CONSUMERS;
+use raftlog_proto::v1::erasures_server::{ErasuresServer, SERVICE_NAME as ERASURES};
 use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
 use raftlog_proto::v1::operations_server::{OperationsServer, SERVICE_NAME as OPERATIONS};
 use raftlog_proto::v1::raft_server::{RaftServer, SERVICE_NAME as RAFT};
@@ -27,6 +28,7 @@ use tower::ServiceBuilder;
 
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::consumers::{ConsumerRouter, ConsumersServer};
+use crate::grpc::erasures::ErasureService;
 use crate::grpc::health::Health;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::parked::OnlyListParked;
@@ -39,6 +41,7 @@ use crate::relay::{Relay, RelayServer};
 pub(crate) struct Services {
     pub(crate) operations: OperationsService,
     pub(crate) consumers: Arc<ConsumerRouter>,
+    pub(crate) erasures: ErasureService,
     pub(crate) cluster: ClusterService,
     pub(crate) raft: RaftService,
     pub(crate) relay: Relay,
@@ -47,8 +50,8 @@ pub(crate) struct Services {
 }
 
 /// Serves until `drain` is cancelled, and then until every call has ended. Without `peers`, the port for clients serves everything;
-/// with it, that port serves `Operations`, `OperationLog` and `Consumers`, and the port for peers serves Raft, Cluster, and the calls
-/// that other nodes forward. The port for clients also serves `api`.
+/// with it, that port serves `Operations`, `OperationLog`, `Consumers` and `Erasures`, and the port for peers serves Raft, Cluster, and
+/// the calls that other nodes forward. The port for clients also serves `api`.
 pub(crate) async fn serve(
     services: Services,
     api: Option<Api>,
@@ -57,9 +60,9 @@ pub(crate) async fn serve(
     drain: CancellationToken,
 ) -> anyhow::Result<()> {
     let names: &[&str] = if peers.is_some() {
-        &[OPERATIONS, OPERATION_LOG, CONSUMERS]
+        &[OPERATIONS, OPERATION_LOG, CONSUMERS, ERASURES]
     } else {
-        &[OPERATIONS, OPERATION_LOG, CONSUMERS, RAFT, CLUSTER]
+        &[OPERATIONS, OPERATION_LOG, CONSUMERS, ERASURES, RAFT, CLUSTER]
     };
     let shared = Arc::new(services.operations);
     let port = Port {
@@ -72,8 +75,12 @@ pub(crate) async fn serve(
         drain,
     };
     let operations = Traced(limited(shared));
+    let erasures = ErasuresServer::new(services.erasures)
+        .accept_compressed(Gzip)
+        .max_decoding_message_size(raftlog_proto::OPERATION_BYTES_MAX);
     let router = base(&services.health.clients, names)?
         .add_service(operations.clone())
+        .add_service(erasures.clone())
         .add_service(RelayServer::new(services.relay));
     let for_peers = |router: Routes| {
         let raft = RaftServer::new(services.raft.clone())
@@ -89,7 +96,7 @@ pub(crate) async fn serve(
         None => port.run(for_peers(router), api, clients).await,
         Some(peers) => {
             let second = for_peers(base(&services.health.peers, &[RAFT, CLUSTER])?);
-            let second = second.add_service(operations);
+            let second = second.add_service(operations).add_service(erasures);
             let router = router.add_service(OnlyListParked(ClusterServer::new(services.cluster.clone())));
             tokio::join!(port.run(router, api, clients), port.run(second, None, peers));
         }

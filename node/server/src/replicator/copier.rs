@@ -9,7 +9,7 @@ use raftlog_core::{CopyRequest, Input};
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, history_answer, history_question, raft_client::RaftClient};
 use raftlog_raft::ids::MemberId;
-use replicate_log::{Operation, decode_operations};
+use replicate_log::CopiedOperations;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -47,7 +47,7 @@ impl Copier {
         tokio::spawn(async move {
             let operations = copier.fetch(&request).await.unwrap_or_else(|error| {
                 copier.failed(&request, &error);
-                Vec::new()
+                CopiedOperations::default()
             });
             copier
                 .core
@@ -79,7 +79,7 @@ impl Copier {
         }
     }
 
-    async fn fetch(&self, request: &CopyRequest) -> anyhow::Result<Vec<Operation>> {
+    async fn fetch(&self, request: &CopyRequest) -> anyhow::Result<CopiedOperations> {
         let call = self.connections.for_call(&self.core.published(), &request.source);
         let (channel, header) = call.context("its address is invalid")?;
         let question = v1::HistoryQuestion {
@@ -94,7 +94,7 @@ impl Copier {
             question: Some(question),
         });
         match timeout(COPY_ANSWER_MAX, asking).await??.into_inner().outcome {
-            Some(history_answer::Outcome::Part(part)) => Ok(decode_operations(part.copied)?),
+            Some(history_answer::Outcome::Part(part)) => Ok(part.copied.unwrap_or_default().into()),
             _ => bail!("its answer has no operations"),
         }
     }

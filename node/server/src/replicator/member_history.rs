@@ -1,6 +1,7 @@
 //! Connects the replicators of the members, which cannot reach each other. The leader's replicator asks when it lacks operations that a
 //! consumer needs. Its node calls the other members, and each of them calls its own replicator.
 
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -8,10 +9,12 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use raftlog_access::Guard;
 use raftlog_proto::v1::history_answer::Outcome;
-use raftlog_proto::v1::{self, raft_client::RaftClient};
+use raftlog_proto::v1::history_question::Wanted;
+use raftlog_proto::v1::{self, ErasureState, raft_client::RaftClient};
 use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason};
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::Member;
+use raftlog_storage::quarantine;
 use replicate_log::relayed::UNCHECKED;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
@@ -34,6 +37,7 @@ const KEEPS_NOTHING: Outcome = Outcome::FirstIndex(0);
 
 pub(crate) struct MemberHistory {
     core: Handle,
+    data_dir: PathBuf,
     guard: Guard,
     connections: Connections,
     replicator: watch::Receiver<Connected>,
@@ -45,12 +49,14 @@ pub(crate) struct MemberHistory {
 impl MemberHistory {
     pub(crate) fn new(
         core: Handle,
+        data_dir: PathBuf,
         guard: Guard,
         dialer: Dialer,
         replicator: watch::Receiver<Connected>,
     ) -> Arc<Self> {
         Arc::new(Self {
             core,
+            data_dir,
             guard,
             connections: Connections::new(dialer, ANSWER_MAX),
             replicator,
@@ -84,15 +90,12 @@ impl MemberHistory {
         &self,
         question: Option<v1::HistoryQuestion>,
     ) -> Result<v1::HistoryAnswer, Status> {
-        let unavailable = || {
-            let message = "the replicator of this node does not answer: ask another member";
-            error::status(Code::Unavailable, reason::NO_REPLICATOR, message)
-        };
         let replicator = self.replicator.borrow().clone();
         let mut replicator = replicator.ok_or_else(unavailable)?;
         let member_id = self.core.published().member_id.get();
-        let answer_max = match question.as_ref().and_then(|question| question.wanted) {
-            Some(v1::history_question::Wanted::Copy(_)) => COPY_ANSWER_MAX,
+        let wanted = question.as_ref().and_then(|question| question.wanted.clone());
+        let answer_max = match wanted {
+            Some(Wanted::Copy(_) | Wanted::ErasureRange(_)) => COPY_ANSWER_MAX,
             _ => ANSWER_MAX,
         };
         let mut request = Request::new(v1::ReadOwnHistoryRequest { member_id, question });
@@ -102,7 +105,76 @@ impl MemberHistory {
                 .insert(UNCHECKED, AsciiMetadataValue::from_static("1"));
         }
         let answer = timeout(answer_max, replicator.read_own_history(request)).await;
-        Ok(answer.map_err(|_| unavailable())??.into_inner())
+        let mut answer = answer.map_err(|_| unavailable())??.into_inner();
+        if let Some(Wanted::Erasure(asked)) = wanted
+            && let Some(Outcome::Part(v1::HistoryPart {
+                erasure: Some(erasure),
+                ..
+            })) = &mut answer.outcome
+        {
+            self.add_own_files(asked.index, erasure).await?;
+        }
+        Ok(answer)
+    }
+
+    /// Completes the replicator's answer about the erasure with this index.
+    async fn add_own_files(&self, index: u64, erasure: &mut v1::MemberErasure) -> Result<(), Status> {
+        let status = self.core.status().await;
+        erasure.erased_through = erasure.erased_through.min(status.kept.erased_through.0);
+        let directory = self.data_dir.clone();
+        let left_over = tokio::task::spawn_blocking(move || quarantine::check_none(&directory)).await;
+        if let Err(why) = left_over.map_err(|_| unavailable())? {
+            erasure.set_state(ErasureState::Blocked);
+            erasure.message = why.to_string();
+        } else if status
+            .replicator
+            .executor
+            .as_ref()
+            .is_some_and(|executor| executor.kind == "state-machine")
+        {
+            erasure.set_state(ErasureState::Blocked);
+            erasure.message =
+                "its state machine may have the data: start its replicator with --executor none".into();
+        } else if erasure.state() == ErasureState::Done && erasure.erased_through < index {
+            erasure.set_state(ErasureState::Pending);
+            erasure.message = if status.disks.full || status.snapshot_failure.is_some() {
+                "its node cannot take a snapshot now: see 'raftctl explain'".to_owned()
+            } else {
+                "its node takes a snapshot, and removes its old log".to_owned()
+            };
+        }
+        Ok(())
+    }
+
+    /// The answer of this node's replicator.
+    pub(crate) async fn own_part(&self, question: v1::HistoryQuestion) -> Result<v1::HistoryPart, Status> {
+        // Only the replicator's own refusals have a reason.
+        let explained = |status: Status| {
+            if error::reason_of(&status).is_some() {
+                status
+            } else {
+                unavailable()
+            }
+        };
+        match self.answer(Some(question)).await.map_err(explained)?.outcome {
+            Some(Outcome::Part(part)) => Ok(part),
+            Some(Outcome::FirstIndex(_)) | None => Err(unavailable()),
+        }
+    }
+
+    /// The answer of a member, which may be this one.
+    pub(crate) async fn part_of(
+        &self,
+        member: &Member,
+        question: v1::HistoryQuestion,
+    ) -> Option<v1::HistoryPart> {
+        if member.id == self.core.published().member_id {
+            return self.own_part(question).await.ok();
+        }
+        match self.ask(member, &question).await? {
+            Outcome::Part(part) => Some(part),
+            Outcome::FirstIndex(_) => None,
+        }
     }
 
     /// The answer of this node's replicator, or else of another member.
@@ -164,6 +236,11 @@ impl MemberHistory {
     fn source(&self) -> MutexGuard<'_, Option<MemberId>> {
         self.source.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn unavailable() -> Status {
+    let message = "the replicator of this node does not answer: ask another member";
+    error::status(Code::Unavailable, reason::NO_REPLICATOR, message)
 }
 
 /// Combines the outcomes of two members. `None` stands for a member that is too busy to tell. Operations count as gone only if no member

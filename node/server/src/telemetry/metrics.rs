@@ -124,6 +124,12 @@ raftlog_metrics::declare! {
         history_incomplete: Level = "raftlog_node_history_incomplete",
         /// Operations that this member has yet to copy from other members
         history_copy_remaining: Level = "raftlog_node_history_copy_remaining_operations",
+        /// Index of the last `$erase` operation that this member's replicator has committed
+        last_erasure: Level = "raftlog_node_last_erasure_index",
+        /// Node and replicator have removed the data of all erasures up to this index
+        erased_through: Level = "raftlog_node_erased_through_index",
+        /// Erasures that wait for their pass in this member's replicator, of at most 10,000
+        pending_erasures: Level = "raftlog_node_pending_erasures",
         /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
         unverified_bytes: Level = "raftlog_node_log_unverified_bytes",
         /// Last operation index in the newest snapshot
@@ -313,6 +319,10 @@ impl Metrics {
             state,
             HistoryState::Lacking | HistoryState::Copying { is_stalled: true, .. }
         );
+        let erasure = status.replicator.progress.history.unwrap_or_default().erasure;
+        self.last_erasure.set(erasure.last.0);
+        self.erased_through.set(status.erased_through().0);
+        self.pending_erasures.set(erasure.pending);
         self.history_first_index.set(status.kept.first_index.0);
         self.history_intact.set(is_intact.into());
         self.history_incomplete.set((is_damaged || is_lacking).into());

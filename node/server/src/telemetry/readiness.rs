@@ -297,6 +297,7 @@ pub(crate) mod tests {
             waits_for_history_of: None,
             clock_offset_micros: None,
             replicator_level: None,
+            has_executor: false,
         }
     }
 

@@ -348,6 +348,7 @@ pub(crate) fn append_response_to_wire(
         execution_fails: response.execution_fails,
         history_after_log_index: response.history_after.map_or(0, u64::from),
         replicator_feature_level: level_to_wire(response.replicator_level),
+        has_executor: response.has_executor,
         retain_all: response.history_after.is_some(),
         watched: response.is_watched,
     }
@@ -393,6 +394,7 @@ pub(crate) fn append_response_from_wire(
             .then_some(LogIndex(response.history_after_log_index)),
         execution_fails: response.execution_fails,
         is_watched: response.watched,
+        has_executor: response.has_executor,
         replicator_level: match response.replicator_feature_level {
             0 => None,
             level => Some(feature_level(level)?),
@@ -681,6 +683,7 @@ mod tests {
                 history_after: conflict.map(|conflict| conflict.hint.index),
                 execution_fails: conflict.is_some(),
                 replicator_level: conflict.map(|_| FeatureLevel::LATEST),
+                has_executor: conflict.is_some(),
                 is_watched: conflict.is_none(),
                 reserved_bytes: conflict.map(|_| 2 << 20),
             };

@@ -154,6 +154,7 @@ pub(crate) fn history_to_wire(status: &Status) -> Option<v1::HistoryStatus> {
         copy_target: 0,
         node_first_index: status.kept.log_first_index.0,
         node_log_bytes: status.disk_bytes,
+        erased_through: status.erased_through().0,
     };
     if let HistoryState::Copying { reached, target, .. } = status.kept.history {
         history.copied_through = reached.0;

@@ -284,6 +284,10 @@ impl FileDisk {
     }
 
     fn replace(&mut self, name: FileName, data: &Bytes) -> Result<(), Failure> {
+        // The reserve is for small files that free space.
+        if !name.stays_open() {
+            return self.replace_from(name, |file| file.write_all(data));
+        }
         self.reserve.fill();
         match self.replace_from(name, |file| file.write_all(data)) {
             Err(failure) if failure.kind() == DiskErrorKind::Full && self.reserve.release() => {
@@ -312,7 +316,9 @@ impl FileDisk {
             return Err(Failure::other(error));
         }
         fs::rename(&aside, path).map_err(Failure::other)?;
-        self.presence.expect(name);
+        if name.stays_open() {
+            self.presence.expect(name);
+        }
         self.handle.sync_all().map_err(Failure::fsync)
     }
 

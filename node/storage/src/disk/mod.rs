@@ -76,7 +76,7 @@ pub enum Op {
         /// The number of bytes.
         length: usize,
     },
-    /// Creates a small file or replaces it as a whole: writes and fsyncs a temporary file, renames it, and fsyncs the
+    /// Creates a file or replaces it as a whole: writes and fsyncs a temporary file, renames it, and fsyncs the
     /// directory.
     Replace {
         /// The file.

@@ -201,6 +201,18 @@ impl Snapshots {
             .extend(newest.map(|(index, _)| FileName::snapshot(index)));
     }
 
+    /// Removes all snapshots before this index, also corrupt and incomplete ones. Returns whether their files are durably gone.
+    pub fn remove_before(&mut self, index: LogIndex) -> bool {
+        let intact = self.kept.extract_if(..index, |_, _| true).map(|(index, _)| index);
+        let corrupt = self.corrupt.extract_if(..index, |_| true);
+        self.removals
+            .extend(intact.chain(corrupt).map(FileName::snapshot));
+        if self.incoming().is_some_and(|(incoming, _)| incoming < index) {
+            self.abandon();
+        }
+        self.removals.is_empty() && !self.changing
+    }
+
     /// The index of the incoming snapshot, and the number of bytes received.
     pub fn incoming(&self) -> Option<(LogIndex, u64)> {
         let incoming = self.incoming.as_ref()?;

@@ -59,6 +59,7 @@ impl<R: Record> Wal<R> {
         let slot = self.allocator.slot(self.next_batch_bytes()?)?;
         let capacity = payload_capacity(slot.bytes).expect("a slot has space for a sector");
         let content = self.queue.take(capacity, self.sizes.batch);
+        self.note_segment(slot.segment);
         let segment_id = SegmentId {
             owner: self.owner,
             sequence: slot.segment,
@@ -114,10 +115,14 @@ impl<R: Record> Wal<R> {
         for item in items {
             match item.change {
                 Change::State(ref state) => self.compaction.summaries.state(state),
-                Change::Truncate(from) => self.sparse_index.truncate(from),
+                Change::Truncate(from) => {
+                    self.sparse_index.truncate(from);
+                    self.last_batched = from.saturating_sub(1);
+                }
                 Change::Record(index) => {
                     self.sparse_index.record(index, at);
                     self.compaction.summaries.record(index);
+                    self.last_batched = index;
                 }
             }
         }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::log_start::LogStart;
+use super::retirement::FreshSegment;
 use super::segment_summaries::SegmentSummaries;
 
 /// The position of the newest durable batch.
@@ -89,13 +90,22 @@ impl Compaction {
     }
 
     /// The log start to write now. Segments from `first_in_use` on must remain.
-    pub(crate) fn next_log_start(&mut self, fsynced: Synced, first_in_use: u64) -> Option<LogStart> {
+    pub(crate) fn next_log_start(
+        &mut self,
+        fsynced: Synced,
+        first_in_use: u64,
+        fresh: Option<FreshSegment>,
+    ) -> Option<LogStart> {
         if self.writing.is_some() || self.request != Request::Pending {
             return None;
         }
         self.request = Request::None;
         let last = fsynced.segment.min(first_in_use).max(self.log_start.segment);
-        let segment = self.summaries.first_beyond(self.through, last);
+        let mut segment = self.summaries.first_beyond(self.through, last);
+        // The summaries also count truncated records, which must not keep retired segments.
+        if let Some(fresh) = fresh.filter(|fresh| fresh.sequence <= last && fresh.after <= self.through) {
+            segment = segment.max(fresh.sequence);
+        }
         let (link, state) = match self.summaries.by_segment.get(&segment) {
             Some(summary) if segment > self.log_start.segment => (summary.link, summary.state.clone()),
             _ => (self.log_start.link, self.log_start.state.clone()),
@@ -157,6 +167,11 @@ impl Compaction {
         Some(segment)
     }
 
+    /// Whether the file of a dropped segment is yet to be removed.
+    pub(crate) fn is_removing(&self) -> bool {
+        self.removing || !self.removals.is_empty()
+    }
+
     pub(crate) fn removed(&mut self) {
         self.removing = false;
     }
@@ -215,7 +230,7 @@ mod tests {
         ] {
             let mut compaction = compaction();
             compaction.request(through, 40);
-            let log_start = compaction.next_log_start(fsynced, first_in_use).unwrap();
+            let log_start = compaction.next_log_start(fsynced, first_in_use, None).unwrap();
             let state = (first > 1).then(|| Bytes::from(format!("state {}", first - 1)));
             assert_eq!(
                 (log_start.segment, log_start.link, log_start.state),
@@ -223,14 +238,14 @@ mod tests {
                 "through {through}"
             );
             assert_eq!(
-                compaction.next_log_start(fsynced, first_in_use),
+                compaction.next_log_start(fsynced, first_in_use, None),
                 None,
                 "only one log start is written at a time"
             );
             assert_eq!(compaction.written(), first);
             compaction.request(through, 40);
             assert_eq!(
-                compaction.next_log_start(fsynced, first_in_use),
+                compaction.next_log_start(fsynced, first_in_use, None),
                 None,
                 "nothing has changed"
             );
@@ -282,19 +297,25 @@ mod tests {
         let mut compaction = compaction();
         compaction.request(40, 40);
         assert!(!compaction.blocks_appends());
-        compaction.next_log_start(Synced::default(), u64::MAX).unwrap();
+        compaction
+            .next_log_start(Synced::default(), u64::MAX, None)
+            .unwrap();
         compaction.request(50, 40);
         compaction.written();
         assert!(
             compaction.blocks_appends(),
             "the log starts after 40, not after 50"
         );
-        compaction.next_log_start(Synced::default(), u64::MAX).unwrap();
+        compaction
+            .next_log_start(Synced::default(), u64::MAX, None)
+            .unwrap();
         compaction.hold();
         assert!(compaction.blocks_appends());
-        assert_eq!(compaction.next_log_start(Synced::default(), u64::MAX), None);
+        assert_eq!(compaction.next_log_start(Synced::default(), u64::MAX, None), None);
         compaction.retry();
-        compaction.next_log_start(Synced::default(), u64::MAX).unwrap();
+        compaction
+            .next_log_start(Synced::default(), u64::MAX, None)
+            .unwrap();
         compaction.written();
         assert!(!compaction.blocks_appends());
     }

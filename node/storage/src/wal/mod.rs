@@ -13,6 +13,7 @@ mod queue;
 mod reads;
 mod recovery;
 mod reserve_segment;
+mod retirement;
 mod segment_allocator;
 mod segment_summaries;
 mod sparse_index;
@@ -40,6 +41,7 @@ use queue::Queue;
 use reads::{Corruption, LogView, Progress, Reads, Step};
 use recovery::{Recovered, SUSPECT_TAIL_FILE};
 use reserve_segment::ReserveSegment;
+use retirement::Retirement;
 use segment_allocator::{Method, Preallocation, SegmentAllocator};
 use sparse_index::SparseIndex;
 use verification::Verification;
@@ -101,6 +103,7 @@ pub struct Wal<R> {
     writing: Option<BatchWrite>,
     fsynced: Synced,
     compaction: Compaction,
+    retirement: Option<Retirement>,
     /// `None` if the log is always read completely when it is opened.
     checkpoints: Option<Checkpoints>,
     maps: Maps,
@@ -114,6 +117,8 @@ pub struct Wal<R> {
     repairing: bool,
     first_index: u64,
     last_index: u64,
+    /// The last record after the batches that were built.
+    last_batched: u64,
     last_op: u64,
     last_ticket: Ticket,
     bytes_besides: u64,
@@ -179,6 +184,8 @@ impl<R: Record> Wal<R> {
             repairing: false,
             first_index: recovery.first_index,
             last_index: recovery.last_index,
+            last_batched: recovery.last_index,
+            retirement: None,
             last_op: 0,
             last_ticket: 0,
             bytes_besides: 0,
@@ -230,6 +237,7 @@ impl<R: Record> Wal<R> {
         self.last_index = from.max(1) - 1;
         self.sparse_index.truncate(from);
         self.reads.truncate(from);
+        self.note_truncation(from);
         if from <= self.first_index {
             self.first_index = 0;
         }
@@ -338,6 +346,9 @@ impl<R: Record> Wal<R> {
     /// The next operation for the disk. Call it until it returns `None`, whenever records were appended or requested or
     /// an operation was completed. Operations may be executed in any order, but their own order is the fastest.
     pub fn next_op(&mut self) -> Option<(OpId, Op)> {
+        if self.retirement.is_some() {
+            self.continue_retirement();
+        }
         self.next_write()
             .or_else(|| self.next_preallocation())
             .or_else(|| self.next_reserve_creation())
@@ -426,9 +437,11 @@ impl<R: Record> Wal<R> {
             return Some(self.start_op(Purpose::Remove, Op::Remove { file }));
         }
         // The log start is written even on a full disk, because it frees space.
-        let log_start = self
-            .compaction
-            .next_log_start(self.fsynced, self.allocator.first_in_use())?;
+        let log_start = self.compaction.next_log_start(
+            self.fsynced,
+            self.allocator.first_in_use(),
+            self.fresh_segment(),
+        )?;
         Some(self.start_op(Purpose::StoreLogStart, log_start.store(self.owner)))
     }
 

@@ -57,7 +57,8 @@ impl BatchContent {
 /// An append, or the part of it that is not in a batch yet.
 #[derive(Debug)]
 struct QueuedAppend {
-    ticket: Ticket,
+    /// Absent if the log itself needs a batch.
+    ticket: Option<Ticket>,
     items: VecDeque<Encoded>,
     /// The bytes of these items.
     bytes: Bytes,
@@ -114,10 +115,25 @@ impl Queue {
         }
         self.waiting_bytes += buffer.len();
         self.waiting.push_back(QueuedAppend {
-            ticket,
+            ticket: Some(ticket),
             items,
             bytes: buffer,
         });
+    }
+
+    /// Queues a batch without items, which no caller waits for.
+    pub(crate) fn push_empty(&mut self) {
+        self.waiting.push_back(QueuedAppend {
+            ticket: None,
+            items: VecDeque::new(),
+            bytes: Bytes::new(),
+        });
+    }
+
+    /// Whether a truncation waits for its batch.
+    pub(crate) fn has_truncation(&self) -> bool {
+        let mut first_items = self.waiting.iter().filter_map(|append| append.items.front());
+        first_items.any(|item| matches!(item.change, Change::Truncate(_)))
     }
 
     /// The minimum payload of the next batch, which has at most `batch_bytes`; `None` if nothing is queued.
@@ -146,7 +162,7 @@ impl Queue {
             if bytes + first.bytes.len() <= capacity {
                 bytes += first.bytes.len();
                 taken.payload.push(first.bytes.clone());
-                taken.done = Some(first.ticket);
+                taken.done = first.ticket.or(taken.done);
                 taken.items.extend(first.items.drain(..));
                 self.waiting.pop_front();
                 continue;

@@ -70,6 +70,8 @@ pub(crate) struct SegmentAllocator {
     spares: BTreeMap<u64, u64>,
     /// Segments whose files must not be reused, because their space is not preallocated on a full disk.
     not_reusable: BTreeSet<u64>,
+    /// The segments before this one are [retired](super::retirement). The log leaves them as soon as it has another.
+    fresh: u64,
 }
 
 impl SegmentAllocator {
@@ -97,6 +99,7 @@ impl SegmentAllocator {
             in_progress: None,
             spares,
             not_reusable: BTreeSet::new(),
+            fresh: 0,
         }
     }
 
@@ -121,8 +124,28 @@ impl SegmentAllocator {
         longer.map(|(sequence, _)| sequence).collect()
     }
 
+    /// Retires all segments, and returns the first that will be a new file; `None` during a preallocation. The caller removes the spares.
+    pub(crate) fn retire(&mut self) -> Option<u64> {
+        if self.in_progress.is_some() {
+            return None;
+        }
+        self.not_reusable.extend(self.segments.keys());
+        self.fresh = self.current + 1 + u64::from(self.has_next());
+        Some(self.fresh)
+    }
+
+    /// Whether the segment after the current one is prepared.
+    pub(crate) fn has_next(&self) -> bool {
+        self.segments.contains_key(&(self.current + 1))
+    }
+
     /// Preallocated space for a batch of at least this size, if there is any.
     pub(crate) fn slot(&self, bytes: u64) -> Option<Slot> {
+        if self.current < self.fresh
+            && let Some(slot) = self.slot_in_next(bytes)
+        {
+            return Some(slot);
+        }
         let current = self.segment(self.current);
         if current.used + bytes <= current.filled {
             let bytes = current.filled - current.used;
@@ -135,6 +158,10 @@ impl SegmentAllocator {
         if current.used + bytes <= current.capacity {
             return None;
         }
+        self.slot_in_next(bytes)
+    }
+
+    fn slot_in_next(&self, bytes: u64) -> Option<Slot> {
         let next = self.segments.get(&(self.current + 1))?;
         let slot = Slot {
             segment: self.current + 1,
@@ -241,7 +268,11 @@ impl SegmentAllocator {
 
     fn preallocation_of_next(&self, bytes: u64) -> Option<Preallocation> {
         let current = self.segment(self.current);
-        let left = current.capacity - current.used;
+        let left = if self.current < self.fresh {
+            0
+        } else {
+            current.capacity - current.used
+        };
         if left >= bytes && left >= self.fill_ahead_bytes {
             return None;
         }

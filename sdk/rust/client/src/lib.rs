@@ -72,6 +72,7 @@ pub mod consumer;
 mod credentials;
 mod dial;
 mod endpoint;
+mod erasures;
 mod error;
 mod execution;
 mod in_flight;

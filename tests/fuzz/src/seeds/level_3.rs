@@ -239,6 +239,7 @@ fn archive() -> [(&'static str, Vec<u8>); 6] {
                 received: 1_800_000_000_000,
                 data: operation.data,
                 attributes,
+                is_erased: false,
             }
         };
         operations().into_iter().map(archived).collect::<Vec<_>>()

@@ -194,6 +194,7 @@ fn first_operation() -> Operation {
         running_hash: raftlog_application::entry::running_hash(0, OperationIndex(1), Term(1), b"operation-1"),
         data: "operation-1".into(),
         attributes: None,
+        is_erased: false,
     }
 }
 

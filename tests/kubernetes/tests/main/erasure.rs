@@ -60,11 +60,7 @@ pub(crate) fn a_secret_leaves_all_volumes_and_the_archive_under_load(images: &Im
     assert!(refusal.contains("may: [erase"), "{refusal}");
 
     stop_last_member(&cluster);
-    shell.expect(
-        &format!("erase events --subject {CUSTOMER} <<END\nyes\nEND"),
-        0,
-        "",
-    );
+    shell.expect(&format!("erase events --subject {CUSTOMER} --yes"), 0, "");
     shell.expect("get events 1", 0, "erased");
     shell.expect("erase events status", 1, "");
     writer.wait_for_progress();

@@ -4,10 +4,11 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
-use raftlog_archive::{BucketOptions, Location, restore::Target};
+use raftlog_archive::{Location, restore::Target};
 use raftlog_client::Endpoint;
 
 use super::keep::Keep;
+use crate::archives::BucketArgs;
 
 /// The longest interval that a flag accepts.
 const INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
@@ -32,6 +33,9 @@ pub(crate) struct ArchiveArgs {
     /// 6months six months. Of a cluster with --retain-all, only snapshots are deleted [default: keep everything]
     #[arg(long, value_name = "DURATION", value_parser = keep)]
     pub(super) keep: Option<Keep>,
+    /// Time for which the archive keeps data that 'raftctl erase' has erased, so that 'restore --ignore-erasure' can undo a mistake
+    #[arg(long, env = "RAFTCTL_ARCHIVE_ERASE_AFTER", value_name = "DURATION", default_value = "7d", value_parser = humantime::parse_duration)]
+    pub(super) erase_after: Duration,
     /// Address for health, status and metrics, such as [::]:8080. The archiver then tries again after every failure
     #[arg(long, value_name = "ADDRESS", conflicts_with = "once")]
     pub(super) http_listen: Option<SocketAddr>,
@@ -40,40 +44,6 @@ pub(crate) struct ArchiveArgs {
     pub(super) once: bool,
     #[command(subcommand)]
     pub(super) command: Option<ArchiveCommand>,
-}
-
-// These flags and their variables are checked when the bucket is opened, so that a service reports a mistake in its status.
-#[derive(Clone, Debug, Args)]
-pub(super) struct BucketArgs {
-    /// URL of the store, if it is not that of AWS, Google or Azure. Credentials come from the variables AWS_*, GOOGLE_* or AZURE_*
-    #[arg(long, global = true, value_name = "URL")]
-    endpoint: Option<String>,
-    /// Without other credentials, ask the metadata service of the host, as on EC2, GKE and Azure VMs; or set
-    /// `RAFTCTL_METADATA_CREDENTIALS=true`
-    #[arg(long, global = true)]
-    metadata_credentials: bool,
-    /// Put the S3 bucket into the host name instead of the path; or set `AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true`
-    #[arg(long, global = true)]
-    virtual_hosted: bool,
-    /// Server-side encryption to ask S3 for: `AES256`, `aws:kms` or `aws:kms:dsse` [default: `AWS_SERVER_SIDE_ENCRYPTION`, otherwise that of
-    /// the bucket]
-    #[arg(long, global = true, value_name = "KIND")]
-    sse: Option<String>,
-    /// KMS key for server-side encryption in S3 [default: `AWS_SSE_KMS_KEY_ID`]
-    #[arg(long, global = true, value_name = "KEY")]
-    sse_kms_key_id: Option<String>,
-}
-
-impl From<BucketArgs> for BucketOptions {
-    fn from(flags: BucketArgs) -> Self {
-        Self {
-            endpoint: flags.endpoint,
-            metadata_credentials: flags.metadata_credentials,
-            virtual_hosted: flags.virtual_hosted,
-            sse: flags.sse,
-            sse_kms_key_id: flags.sse_kms_key_id,
-        }
-    }
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -156,6 +126,9 @@ pub(super) struct RestoreArgs {
     /// Replace the data and headers of the operation with this index; may be repeated
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) erase_index: Vec<u64>,
+    /// Bring back the data that the erasure with this index has erased, until --erase-after has passed; may be repeated
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) ignore_erasure: Vec<u64>,
     /// Change nothing, and only describe the result
     #[arg(long, conflicts_with = "yes")]
     pub(super) dry_run: bool,

@@ -2,6 +2,7 @@
 
 mod args;
 mod delivery;
+mod erasures;
 mod first_start;
 mod keep;
 mod list;
@@ -14,14 +15,19 @@ mod service;
 mod source;
 mod verify;
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use raftlog_archive::{BucketOptions, Error, IfMissing, Location, Store, open_bucket, open_directory};
+use raftlog_archive::{BucketOptions, IfMissing, Location, Store};
 
 pub(crate) use args::ArchiveArgs;
 use args::ArchiveCommand;
 
-use crate::{common::Common, failure::Failure, text};
+use crate::{
+    archives::{self, print_warning, utc},
+    common::Common,
+    failure::Failure,
+    text,
+};
 
 /// Maximum number of corrupt objects of a cluster that `list` and `restore` report.
 const WARNINGS_MAX: usize = 10;
@@ -70,19 +76,7 @@ fn open(
             "no archive is given: add its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/PREFIX",
         )
     })?;
-    match location {
-        Location::Directory(path) => Ok(open_directory(&path, if_missing)?),
-        Location::Bucket(location) => Ok(open_bucket(
-            &location,
-            options,
-            |name| std::env::var_os(name),
-            &mut print_warning,
-        )?),
-    }
-}
-
-fn print_warning(warning: &str) {
-    eprintln!("raftctl: warning: {warning}");
+    archives::open(&location, if_missing, options)
 }
 
 /// The given cluster, or else the only cluster in the archive.
@@ -118,12 +112,6 @@ fn warn(problems: &[String]) {
     }
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::failed(error)
-    }
-}
-
 /// Milliseconds since 1970.
 fn milliseconds(time: SystemTime) -> i64 {
     match time.duration_since(UNIX_EPOCH) {
@@ -132,16 +120,10 @@ fn milliseconds(time: SystemTime) -> i64 {
     }
 }
 
-/// A time in UTC, in the format that `--at` accepts.
-fn utc(milliseconds: i64) -> String {
-    let since = Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
-    // The year 9999 is the last that the format has.
-    let last = Duration::from_secs(253_402_300_799);
-    humantime::format_rfc3339_millis(UNIX_EPOCH + since.min(last)).to_string()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

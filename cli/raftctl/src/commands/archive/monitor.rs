@@ -33,6 +33,8 @@ struct State {
     consumers_problem: Option<String>,
     /// Why old objects are not deleted, in one line.
     retention_problem: Option<String>,
+    /// Why the data of an erasure that is due are not removed, in one line.
+    erasure_problem: Option<String>,
     /// Whether the last archived operation can be restored; `None` until that was checked.
     restorable: Option<bool>,
     /// Why nothing is archived, in one line.
@@ -71,6 +73,8 @@ raftlog_metrics::declare! {
         failed_snapshots: Counter = "raftlog_archive_snapshot_failures",
         /// 1 while the table of consumers cannot be archived
         consumers_failing: Gauge<i64, AtomicI64> = "raftlog_archive_consumers_failing",
+        /// 1 while the data of an erasure that is due cannot be removed
+        erasure_failing: Gauge<i64, AtomicI64> = "raftlog_archive_erasure_failing",
         /// Failed attempts to delete old objects
         failed_deletions: Counter = "raftlog_archive_retention_failures",
     }
@@ -98,6 +102,7 @@ impl Monitor {
                 }
                 state.snapshot_problem = None;
                 state.consumers_problem = None;
+                state.erasure_problem = None;
                 self.archived(&mut state, end.index);
             }
             Event::Archived(end) => self.archived(&mut state, end.index),
@@ -110,8 +115,9 @@ impl Monitor {
                     .inc_by(last.saturating_sub(*first).saturating_add(1));
                 self.archived(&mut state, *last);
             }
-            // The archive has them, and `archive verify` counts them.
-            Event::WithoutAttributes(..) => {}
+            // `archive verify` and `erase status` find these in the archive.
+            Event::WithoutAttributes(..) | Event::ErasureStored(_) | Event::ErasureApplied(_) => {}
+            Event::ErasureProblem(error) => state.erasure_problem = error.as_ref().map(ToString::to_string),
             Event::Size(bytes) => {
                 state.bytes = Some(*bytes);
                 self.metrics.bytes.set(*bytes);
@@ -165,6 +171,9 @@ impl Monitor {
         self.metrics
             .consumers_failing
             .set(state.consumers_problem.is_some().into());
+        self.metrics
+            .erasure_failing
+            .set(state.erasure_problem.is_some().into());
         self.metrics.failing.set(state.problem.is_some().into());
         self.metrics
             .restorable

@@ -4,7 +4,7 @@ use std::path::{self, Path};
 
 use raftlog_archive::{
     Store,
-    restore::{Erasure, Restore, Restored, Target, WithoutAttributes},
+    restore::{Erasure, Restore, Restored, Target, Undone, WithoutAttributes},
 };
 
 use raftlog_raft::{ids::MemberId, membership::Member};
@@ -16,7 +16,7 @@ use super::{
     args::RestoreArgs,
     cluster,
     delivery::{self, Undelivered},
-    first_start, print_warning, rewind, utc, warn,
+    erasures, first_start, print_warning, rewind, utc, warn,
 };
 use crate::{
     attributes,
@@ -48,6 +48,8 @@ struct PlanView {
     undelivered: Option<Undelivered>,
     /// The number of operations that would be erased.
     erased: Option<u64>,
+    /// The operations of the erasures in `--ignore-erasure`.
+    undone: Option<Undone>,
     /// The directory that would get the history; `None` if the node's would.
     replicator_data_dir: Option<String>,
     warnings: Vec<String>,
@@ -58,6 +60,8 @@ struct PlanView {
 struct ResultView {
     undelivered: Option<Undelivered>,
     erased: Option<u64>,
+    /// The operations of the erasures in `--ignore-erasure`.
+    undone: Option<Undone>,
     /// The directory that has the history; `None` if the node's has.
     replicator_data_dir: Option<String>,
 }
@@ -98,6 +102,12 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     if arguments.without_history {
         restore.omit_history();
     }
+    if !arguments.ignore_erasure.is_empty() {
+        restore
+            .ignore_erasures(arguments.ignore_erasure.iter().copied().collect())
+            .await?;
+    }
+    restore.check_erasures()?;
     let erasure = Erasure {
         subjects: arguments.erase_subject.iter().cloned().collect(),
         indexes: arguments.erase_index.iter().copied().collect(),
@@ -126,8 +136,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         let view = PlanView {
             archived_cluster_id: text::id(cluster),
             index: restore.target.index,
-            running_hash: erased
-                .is_none()
+            running_hash: (erased.is_none() && !erasures::changes_hashes(&restore, replicator.is_some()))
                 .then(|| format!("{:016x}", restore.target.running_hash)),
             received: restore.received.map(utc),
             time: own_time(&restore),
@@ -137,6 +146,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
             consumers: consumers(&restore),
             undelivered: delivery::undelivered(&restore),
             erased,
+            undone: restore.undone,
             replicator_data_dir,
             warnings,
         };
@@ -176,6 +186,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         more: ResultView {
             undelivered: delivery::undelivered(&restore),
             erased,
+            undone: restore.undone,
             replicator_data_dir,
         },
     };
@@ -409,7 +420,7 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
             text::count(erased.operations, "operation")
         )
     });
-    let erasure = erasure.unwrap_or_default();
+    let erasure = erasure.unwrap_or_default() + &erasures::plan(restore, replicator.is_some());
     let history = history_plan(arguments, restore);
     format!(
         "{}: operations 1 to {index} of cluster {cluster}{received}.\n\

@@ -80,6 +80,7 @@ pub(super) async fn archive(
             flush_interval: arguments.flush_interval,
             snapshot_every: arguments.snapshot_every,
             keep: arguments.keep.as_ref().map(|keep| keep.period),
+            erase_after: arguments.erase_after,
             once: arguments.once,
         },
         wall: || milliseconds(SystemTime::now()),
@@ -124,7 +125,11 @@ fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView
     let keep = settings.keep.filter(|_| matches!(event, Event::Begun(..)));
     let url = store.url();
     let (event, index, message) = match event {
-        Event::Size(_) | Event::Deleted(0) | Event::Restorable | Event::ConsumersProblem(None) => {
+        Event::Size(_)
+        | Event::Deleted(0)
+        | Event::Restorable
+        | Event::ConsumersProblem(None)
+        | Event::ErasureProblem(None) => {
             return None;
         }
         Event::Begun(cluster, end) => {
@@ -192,6 +197,20 @@ fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView
             None,
             format!("operations {first} to {last} had disappeared from {url}, and are archived again"),
         ),
+        Event::ErasureStored(index) => (
+            "erasure-stored",
+            Some(index),
+            format!(
+                "stored erasure {index}: its data stay in the objects for {}",
+                humantime::format_duration(settings.erase_after)
+            ),
+        ),
+        Event::ErasureApplied(index) => (
+            "erasure-applied",
+            Some(index),
+            format!("removed the data of erasure {index}"),
+        ),
+        Event::ErasureProblem(Some(error)) => ("not-erased", None, format!("erased data remain: {error}")),
         Event::Failing(error) => ("failing", None, format!("trying again: {error}")),
     };
     Some(EventView {

@@ -5,10 +5,9 @@ mod resume_file;
 
 use std::{
     path::PathBuf,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime},
 };
 
-use anyhow::Context as _;
 use clap::{Args, builder::NonEmptyStringValueParser};
 use raftlog_client::{Batch, Error, OperationLog, Options, Selection, Watch};
 use raftlog_proto::FILTERS_MAX;
@@ -37,7 +36,7 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
     /// Start with the first operation at or after a time (RFC 3339; UTC without an offset), or since a duration such as 15m or 2d ago
-    #[arg(long, value_name = "TIME|DURATION", conflicts_with_all = ["resume", "last"], value_parser = since)]
+    #[arg(long, value_name = "TIME|DURATION", conflicts_with_all = ["resume", "last"], value_parser = flags::past_time)]
     since: Option<SystemTime>,
     /// Continue after the operation with this `resume_token` in the output of -o json
     #[arg(long, value_name = "TOKEN", conflicts_with = "from", value_parser = NonEmptyStringValueParser::new())]
@@ -69,15 +68,6 @@ pub(crate) struct WatchArgs {
     /// Time limit for retries without progress
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
     pub(crate) timeout: Duration,
-}
-
-fn since(text: &str) -> anyhow::Result<SystemTime> {
-    if let Ok(ago) = humantime::parse_duration(text) {
-        return Ok(SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH));
-    }
-    let time = flags::time(text)
-        .context("must be a time such as 2026-01-31T12:00:00Z, or a duration such as 15m")?;
-    Ok(UNIX_EPOCH + Duration::from_micros(time.start_micros()))
 }
 
 impl WatchArgs {

@@ -64,9 +64,9 @@ impl Copier {
         for step in steps {
             match step {
                 Step::Copy(request) => requests.push(*request),
-                Step::Send(ToReplicator::Copied(operations)) => self
-                    .fed
-                    .extend(operations.iter().map(|operation| operation.index.0)),
+                Step::Send(ToReplicator::Copied(operations)) => {
+                    self.fed.extend(operations.first.0..=operations.last.0)
+                }
                 Step::End(StreamEnd::StartOver { .. }) => self.has_ended = true,
                 _ => {}
             }
@@ -81,9 +81,13 @@ impl Copier {
             running_hash: 0,
             data: "op".into(),
             attributes: None,
+            is_erased: false,
         };
-        self.feed
-            .copied(request.id, indexes.into_iter().map(operation).collect());
+        let operations: Vec<_> = indexes.into_iter().map(operation).collect();
+        self.feed.copied(
+            request.id,
+            replicate_log::CopiedOperations::new(&operations, OperationIndex(0)),
+        );
     }
 
     fn confirm(&mut self, index: u64) {

@@ -115,6 +115,7 @@ mod tests {
                 only_requested: false,
                 lacks_state: false,
                 is_needed: false,
+                entry_to_erase: None,
             };
             copies.update(situation, interval, 0, LogIndex(0));
         }

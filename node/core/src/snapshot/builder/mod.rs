@@ -269,7 +269,12 @@ impl SnapshotBuilder {
         let is_long = count >= self.interval.entries
             || situation.moves_history && self.interval.is_long_second_copy(bytes);
         let is_due = is_long && bytes >= bytes_min || bytes >= self.interval.bytes;
-        entries > 0 && (is_requested || (is_due || situation.lacks_state) && !situation.only_requested)
+        let is_for_erasure = situation
+            .entry_to_erase
+            .is_some_and(|entry| newest < entry && entry <= last);
+        entries > 0
+            && (is_requested
+                || (is_due || is_for_erasure || situation.lacks_state) && !situation.only_requested)
     }
 
     /// Takes the entries of a [`Step::Read`] from `log`.

@@ -24,6 +24,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) lacks_state: bool,
     /// The replicator keeps all operations, so the log is a second, uncompressed copy of them.
     pub(crate) moves_history: bool,
+    /// An erasure waits for a snapshot that covers this entry.
+    pub(crate) entry_to_erase: Option<LogIndex>,
 }
 
 /// The last end of a submission at or before `executed`. An executor may stay inside a submission for any time, and no snapshot ends there.
@@ -46,6 +48,7 @@ impl<'a> Situation<'a> {
             is_needed: false,
             lacks_state: false,
             moves_history: false,
+            entry_to_erase: None,
         }
     }
 

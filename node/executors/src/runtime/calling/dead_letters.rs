@@ -67,13 +67,13 @@ pub(crate) struct DeadLetters {
     bytes: u64,
 }
 
-impl DeadLetters {
-    /// Whether the directory has dead letters.
-    pub(crate) fn exist_in(directory: &Path) -> bool {
-        let has_letters = |name: &&str| fs::metadata(directory.join(name)).is_ok_and(|file| file.len() > 0);
-        [FILE, OLD_FILE].iter().any(has_letters)
-    }
+/// Whether the directory of a replicator has dead letters.
+pub fn has_dead_letters(directory: &Path) -> bool {
+    let has_letters = |name: &&str| fs::metadata(directory.join(name)).is_ok_and(|file| file.len() > 0);
+    [FILE, OLD_FILE].iter().any(has_letters)
+}
 
+impl DeadLetters {
     /// Opens the files in a directory. A line that a crash cut off is dropped, as its operation does not count
     /// as executed. The last whole line is written again: if its fsync failed, the page cache still shows it,
     /// but no later fsync would write it to disk.

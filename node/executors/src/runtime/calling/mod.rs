@@ -34,7 +34,8 @@ use crate::scheduler::{
 };
 use attempt::Attempt;
 
-pub(super) use dead_letters::DeadLetters;
+use dead_letters::DeadLetters;
+pub use dead_letters::has_dead_letters;
 use link::ToDriver;
 pub(super) use link::{Calling, ToCalling};
 use metrics::CallMetrics;

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::{Core, Executor, Metrics, Task};
 use crate::config::ExecutionConfig;
-use crate::runtime::calling::{self, CallingSetup, DeadLetters};
+use crate::runtime::calling::{self, CallingSetup, has_dead_letters};
 use crate::runtime::config::ExecutorConfig;
 use crate::runtime::flags::ExecMode;
 use crate::runtime::held_runs::HeldRuns;
@@ -58,7 +58,7 @@ impl Executor {
         let may_skip = executor.skips()
             || config.parks
             || core.parking().counts().has_fates
-            || (!kind.has_state() && DeadLetters::exist_in(data_dir));
+            || (!kind.has_state() && has_dead_letters(data_dir));
         let results = Results::default();
         let hashes = ResultHashes::default();
         let metrics = Metrics::default();

@@ -25,7 +25,7 @@ pub struct DamagedChunk {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(super) enum Problem {
+pub(in crate::log) enum Problem {
     #[error("it is missing")]
     Missing,
     #[error(transparent)]
@@ -52,7 +52,7 @@ impl From<DiskError> for Problem {
 }
 
 /// Checks that an intact head is that of the expected chunk.
-pub(super) fn check_head(head: &Head, owner: MemberId, chunk: ChunkRange) -> Result<(), Problem> {
+pub(in crate::log) fn check_head(head: &Head, owner: MemberId, chunk: ChunkRange) -> Result<(), Problem> {
     if head.owner != owner.get() {
         return Err(Problem::OtherOwner);
     }

@@ -8,15 +8,16 @@ mod verification;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use raftlog_chunk::CHUNK_BYTES_MAX;
+use raftlog_chunk::REWRITTEN_BYTES_MAX;
 use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_storage::{Disk, DiskError, Op, OpId, OpenError, Outcome};
 use replicate_log::{ChunkRange, Operation, OperationPosition};
 
 use super::durable_state::DurableState;
 use super::request::Read;
+use damaged::check_whole;
 pub use damaged::{DamagedChunk, file_of};
-use damaged::{Problem, check_whole};
+pub(super) use damaged::{Problem, check_head};
 use row::Row;
 pub use row::StoredChunk;
 pub(super) use row::head_of;
@@ -38,6 +39,20 @@ enum Task {
     /// Checks that the file exists.
     Probe(ChunkRange),
     Remove,
+    /// The chunk was replaced during this task, which has to begin again.
+    Outdated(Box<Task>),
+}
+
+impl Task {
+    /// Whether the task depends on the contents of this chunk.
+    fn reads(&self, chunk: ChunkRange) -> bool {
+        match self {
+            Self::Read(_, own, _) | Self::Recheck(own) | Self::Verify(StoredChunk { range: own, .. }) => {
+                *own == chunk
+            }
+            Self::Probe(_) | Self::Remove | Self::Outdated(_) => false,
+        }
+    }
 }
 
 /// A read and its result, which is empty if the chunk was dropped meanwhile.
@@ -55,6 +70,8 @@ pub(super) struct Chunks {
     /// Dropped chunks whose files still exist. The first is being removed.
     removals: VecDeque<ChunkRange>,
     in_flight: BTreeMap<OpId, Task>,
+    /// The chunk that an erasure is replacing, and the tasks that wait for it. A table of the old file does not fit the new one.
+    replacement: Option<(ChunkRange, Vec<Task>)>,
     /// Operations that are yet to be passed to the disk.
     pub(super) ops: Vec<(OpId, Op)>,
     last_op: u64,
@@ -82,6 +99,7 @@ impl Chunks {
             findings: Vec::new(),
             removals: VecDeque::new(),
             in_flight: BTreeMap::new(),
+            replacement: None,
             ops: Vec::new(),
             last_op: OPS_AFTER,
             probed: OperationIndex(0),
@@ -146,6 +164,47 @@ impl Chunks {
         }
     }
 
+    /// The number of bytes that a read of the whole chunk asks for.
+    pub(super) fn length_of(&self, chunk: ChunkRange) -> usize {
+        let bytes = self.row.find(chunk.first).map_or(0, |stored| stored.bytes);
+        usize::try_from(bytes)
+            .unwrap_or(usize::MAX)
+            .min(REWRITTEN_BYTES_MAX)
+    }
+
+    /// Holds back all reads of a chunk until [`Chunks::end_replacement`].
+    pub(super) fn begin_replacement(&mut self, chunk: ChunkRange) {
+        let outdated: Vec<_> = self
+            .in_flight
+            .extract_if(.., |_, task| task.reads(chunk))
+            .collect();
+        for (id, task) in outdated {
+            self.in_flight.insert(id, Task::Outdated(Box::new(task)));
+        }
+        self.replacement = Some((chunk, Vec::new()));
+    }
+
+    /// Takes the new length of the chunk, or `None` if it has stayed as it was.
+    pub(super) fn end_replacement(&mut self, bytes: Option<u64>) {
+        let (chunk, waiting) = self.replacement.take().expect("a chunk is being replaced");
+        if let Some(bytes) = bytes {
+            self.row.resize(chunk, bytes);
+            self.tables = Tables::default();
+        }
+        for task in waiting {
+            self.begin_again(&task);
+        }
+    }
+
+    fn begin_again(&mut self, task: &Task) {
+        match *task {
+            Task::Read(read, chunk, _) => self.read(read, chunk),
+            Task::Verify(_) => self.verify_next(),
+            Task::Recheck(chunk) => self.recheck_if_unreadable(chunk),
+            Task::Probe(_) | Task::Remove | Task::Outdated(_) => unreachable!("only reads begin again"),
+        }
+    }
+
     /// Begins a read in the chunk that has its first operation.
     pub(super) fn read(&mut self, read: Read, chunk: ChunkRange) {
         self.read_part(read, chunk, self.tables.first_part(read));
@@ -197,6 +256,7 @@ impl Chunks {
                     self.checked(chunk, Err(Problem::Missing));
                 }
             }
+            Task::Outdated(task) => self.begin_again(&task),
             Task::Remove => {
                 result?;
                 self.removals.pop_front();
@@ -249,7 +309,7 @@ impl Chunks {
     }
 
     /// Takes the verdict about a whole chunk.
-    fn checked(&mut self, chunk: ChunkRange, verdict: Result<(), Problem>) {
+    pub(super) fn checked(&mut self, chunk: ChunkRange, verdict: Result<(), Problem>) {
         match verdict {
             Ok(()) => _ = self.damaged.remove(&chunk),
             Err(_) if self.was_dropped(chunk) => {}
@@ -271,7 +331,7 @@ impl Chunks {
                 Op::Scan {
                     file: file_of(chunk),
                     offset: 0,
-                    length: CHUNK_BYTES_MAX,
+                    length: self.length_of(chunk),
                 },
             );
         }
@@ -288,9 +348,7 @@ impl Chunks {
 
     fn verify_next(&mut self) {
         if let Some(chunk) = self.verification.next(&self.row) {
-            let length = usize::try_from(chunk.bytes)
-                .unwrap_or(usize::MAX)
-                .min(CHUNK_BYTES_MAX);
+            let length = self.length_of(chunk.range);
             let file = file_of(chunk.range);
             self.start(
                 Task::Verify(chunk),
@@ -310,13 +368,18 @@ impl Chunks {
     }
 
     fn start(&mut self, task: Task, op: Op) {
+        if let Some((chunk, waiting)) = &mut self.replacement
+            && task.reads(*chunk)
+        {
+            return waiting.push(task);
+        }
         self.last_op += 1;
         self.in_flight.insert(OpId(self.last_op), task);
         self.ops.push((OpId(self.last_op), op));
     }
 }
 
-fn data_of(result: Result<Outcome, DiskError>) -> Result<Bytes, Problem> {
+pub(super) fn data_of(result: Result<Outcome, DiskError>) -> Result<Bytes, Problem> {
     match result? {
         Outcome::Data(data) => Ok(data),
         other => unreachable!("expected data, not {other:?}"),

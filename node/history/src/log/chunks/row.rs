@@ -83,6 +83,14 @@ impl Row {
         self.chunks.push_back(chunk);
     }
 
+    /// Notes the new length of a chunk that was replaced.
+    pub(super) fn resize(&mut self, range: ChunkRange, bytes: u64) {
+        if let Ok(at) = self.chunks.binary_search_by_key(&range, |chunk| chunk.range) {
+            self.bytes = self.bytes - self.chunks[at].bytes + bytes;
+            self.chunks[at].bytes = bytes;
+        }
+    }
+
     /// Takes the oldest chunk, unless it has an operation after `index`.
     pub(super) fn pop_through(&mut self, index: OperationIndex) -> Option<StoredChunk> {
         let chunk = self.chunks.pop_front_if(|chunk| chunk.range.last <= index)?;

@@ -59,7 +59,8 @@ impl Verification {
     ) -> Result<(), Problem> {
         let expected = self.expected.take();
         self.through = chunk.range.first - 1;
-        self.unverified_bytes -= chunk.bytes;
+        // An erasure may have made the chunk longer.
+        self.unverified_bytes = self.unverified_bytes.saturating_sub(chunk.bytes);
         let head = check_whole(&bytes?, owner, chunk.range)?;
         if expected.is_some_and(|expected| expected != head.last) {
             return Err(Problem::OtherHistory);

@@ -8,6 +8,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_storage::identity::{Binary, Identity};
 use raftlog_storage::{Append, Disk, DiskError, Fatal, OpenError, Wal, WalOptions, retain_all};
 use raftlog_time::UnixMicros;
+use replicate_log::erasure::Erasure;
 use replicate_log::{Operation, OperationPosition};
 use thiserror::Error;
 
@@ -97,7 +98,8 @@ impl Log {
     }
 }
 
-/// Writes a directory in which all operations are sealed. No replicator starts from its chunks until it is finished.
+/// Writes a directory in which all operations are sealed, so they must obey the erasures among them. No replicator starts from its chunks
+/// until it is finished.
 #[derive(Debug)]
 pub struct DirectoryWriter {
     owner: MemberId,
@@ -106,6 +108,7 @@ pub struct DirectoryWriter {
     builder: ChunkBuilder,
     attributes_from: OperationIndex,
     last_time: UnixMicros,
+    last_erasure: OperationIndex,
 }
 
 impl DirectoryWriter {
@@ -118,6 +121,7 @@ impl DirectoryWriter {
             builder: ChunkBuilder::after(base),
             attributes_from: OperationIndex(0),
             last_time: UnixMicros(0),
+            last_erasure: OperationIndex(0),
         }
     }
 
@@ -127,6 +131,9 @@ impl DirectoryWriter {
             self.attributes_from = operation.index;
         }
         self.last_time = TimedPosition::of(&operation).time;
+        if Erasure::of(&operation).is_some() {
+            self.last_erasure = operation.index;
+        }
         self.builder.push(operation)?;
         self.store_if_full(disk)
     }
@@ -146,6 +153,9 @@ impl DirectoryWriter {
         }
         if let Some(last) = operations.last() {
             self.last_time = TimedPosition::of(last).time;
+        }
+        if let Some(erasure) = operations.iter().rfind(|it| Erasure::of(it).is_some()) {
+            self.last_erasure = erasure.index;
         }
         self.builder.end_block()?;
         self.store_if_full(disk)?;
@@ -193,6 +203,8 @@ impl DirectoryWriter {
             commit_time: self.last_time,
             sealed: Some(Sealed {
                 is_promised: true,
+                last_erasure: self.last_erasure,
+                erased_through: self.last_erasure,
                 ..Sealed::through(last)
             }),
             ..DurableState::default()

@@ -2,12 +2,15 @@
 //! operations that both clusters share, because its node may have no copy of them.
 //!
 //! The old directory never changes, and the new one counts only once it has an identity file. So a crash costs nothing but time.
+//!
+//! The new directory obeys all erasures that the old one has committed, also those after the fork.
 
-use raftlog_chunk::{CHUNK_BYTES_MAX, ChunkBuilder};
+use raftlog_chunk::ChunkBuilder;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{Disk, FileName, Op, Outcome};
-use replicate_log::OperationPosition;
+use replicate_log::erasure::Erasure;
+use replicate_log::{ChunkRange, OperationPosition};
 
 use super::{DirectoryWriter, OfflineError, OfflineHistory};
 use crate::log::chain::TimedPosition;
@@ -114,39 +117,84 @@ fn take_whole_chunks(
         chunks.pop();
     }
     for chunk in chunks.iter().filter(|chunk| chunk.bytes > 0) {
-        let file = file_of(chunk.range);
-        if !link(file) {
-            copy(file, &mut old.disk, new)?;
-        }
+        take_chunk(old, new, chunk.range, link)?;
     }
     Ok(DirectoryWriter {
         builder: ChunkBuilder::after(end.position),
         last_time: end.time,
+        last_erasure: last_erasure(old, end.position.index)?,
         ..DirectoryWriter::new(old.log.owner(), old.state.base)
     })
 }
 
-fn copy(file: FileName, from: &mut dyn Disk, to: &mut dyn Disk) -> Result<(), OfflineError> {
+fn take_chunk(
+    old: &mut OfflineHistory<'_>,
+    new: &mut dyn Disk,
+    chunk: ChunkRange,
+    link: &mut dyn FnMut(FileName) -> bool,
+) -> Result<(), OfflineError> {
+    let file = file_of(chunk);
+    let pending = &old.log.erasures.pending;
+    let may_change = pending
+        .through(OperationIndex::MAX)
+        .any(|erasure| erasure.may_select_in(chunk.first, chunk.last));
+    if !may_change && link(file) {
+        return Ok(());
+    }
     let read = Op::Read {
         file,
         offset: 0,
-        length: CHUNK_BYTES_MAX,
+        length: old.log.chunks.length_of(chunk),
     };
-    let Outcome::Data(head) = from.execute(&read)? else {
+    let Outcome::Data(mut head) = old.disk.execute(&read)? else {
         unreachable!("a read returns data");
     };
+    if may_change {
+        match raftlog_chunk::rewrite(&head, pending.mask()) {
+            Ok(Some(rewritten)) => head = rewritten,
+            Ok(None) if link(file) => return Ok(()),
+            Ok(None) => {}
+            // It may have erased data, so it stays behind, and counts as missing.
+            Err(_) => return Ok(()),
+        }
+    }
     let length = head.len() as u64;
-    to.execute(&Op::Create { file, head, length })?;
+    new.execute(&Op::Create { file, head, length })?;
     Ok(())
+}
+
+/// The last erasure up to the end of a chunk, or 0. If there is a later one, the chunks have to be read, the newest first.
+fn last_erasure(
+    old: &mut OfflineHistory<'_>,
+    through: OperationIndex,
+) -> Result<OperationIndex, OfflineError> {
+    if old.log.erasures.last <= through {
+        return Ok(old.log.erasures.last);
+    }
+    let mut chunks: Vec<_> = old.log.chunks().map(|chunk| chunk.range).collect();
+    chunks.retain(|chunk| chunk.last <= through);
+    let mut found = None;
+    while found.is_none()
+        && let Some(ChunkRange { mut first, last }) = chunks.pop()
+    {
+        loop {
+            let operations = old.read_intact(first, last)?;
+            let Some(end) = operations.last() else { break };
+            first = end.index + 1;
+            let erasure = operations.iter().rfind(|it| Erasure::of(it).is_some());
+            found = erasure.map(|erasure| erasure.index).or(found);
+        }
+    }
+    Ok(found.unwrap_or_default())
 }
 
 /// The state of a new directory, with those parts of the old state that still hold.
 fn continued(old: &DurableState, mut new: DurableState, executions: Executions) -> DurableState {
     let last = new.commit;
     new.base_continues = old.base_continues;
-    new.sealed = Some(Sealed {
+    new.sealed = new.sealed.map(|sealed| Sealed {
         is_promised: old.is_promised(),
-        ..Sealed::through(last)
+        ..sealed
     });
     if last.attributes_hash != 0 {
         new.attributes_from = old.attributes_from;

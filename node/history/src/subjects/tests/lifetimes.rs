@@ -125,6 +125,10 @@ struct Served {
 
 #[tonic::async_trait]
 impl CommittedLog for Served {
+    fn last_erasure(&self) -> watch::Receiver<OperationIndex> {
+        watch::channel(OperationIndex(0)).1
+    }
+
     async fn fetch(
         &self,
         from: OperationIndex,

@@ -28,6 +28,7 @@ fn append(log: &mut Vec<Operation>, subject: &str, random: &mut ChaCha8Rng) {
             time: UnixMicros(1_800_000_000_000_000 + 1_000 * log.len() as u64),
             ..Attributes::default()
         }),
+        is_erased: false,
     });
 }
 

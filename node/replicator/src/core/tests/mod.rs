@@ -2,6 +2,7 @@
 
 mod attributes;
 mod crashes;
+mod erasure;
 mod execution;
 mod executor;
 mod history;

@@ -41,6 +41,7 @@ pub(super) fn follows(previous: OperationPosition, term: u64, data: impl Into<By
         running_hash,
         data,
         attributes: None,
+        is_erased: false,
     }
 }
 
@@ -97,6 +98,7 @@ pub(super) struct Rig {
     pub(super) disk_queue: VecDeque<(OpId, Op)>,
     /// It runs once the disk is idle.
     compression: Option<raftlog_replicator_log::Compression>,
+    search: Option<raftlog_replicator_log::Search>,
     /// Runs that the executor has not executed.
     pub(super) runs: VecDeque<Vec<Operation>>,
     /// The last operation that was handed out, and what that was when a copy was last requested.
@@ -142,6 +144,7 @@ impl Rig {
             random,
             disk_queue: VecDeque::new(),
             compression: None,
+            search: None,
             runs: VecDeque::new(),
             given: 0,
             given_at_copy: None,
@@ -199,6 +202,7 @@ impl Rig {
                     );
                     self.revoked = true;
                 }
+                Effect::Search(search) => self.search = Some(search),
                 Effect::Compress(work) => self.compression = Some(work),
                 Effect::WakeIn(_) => {
                     assert!(!self.wake, "one wake at a time");
@@ -232,7 +236,7 @@ impl Rig {
     /// Completes one disk operation. Returns whether there was any.
     pub(super) fn disk_step(&mut self) -> bool {
         let Some((id, op)) = self.disk_queue.pop_front() else {
-            return self.compression_step();
+            return self.compression_step() || self.search_step();
         };
         let outcome = self.disk.execute(&op);
         self.handle(Event::Disk(id, outcome));
@@ -245,6 +249,14 @@ impl Rig {
             return false;
         };
         self.handle(Event::Compressed(work.run()));
+        true
+    }
+
+    fn search_step(&mut self) -> bool {
+        let Some(search) = self.search.take() else {
+            return false;
+        };
+        self.handle(Event::Searched(search.by_range()));
         true
     }
 
@@ -359,6 +371,7 @@ impl Rig {
     /// in part. After a power failure, only fsynced data is certain to exist.
     pub(super) fn restart(&mut self, power_failure: bool) {
         self.compression = None;
+        self.search = None;
         let under_way: Vec<Op> = self.disk_queue.drain(..).map(|(_, op)| op).collect();
         if power_failure {
             self.disk.power_failure(&under_way, &mut self.random);

@@ -67,7 +67,7 @@ pub(super) fn chunk(first: u64, last: u64) -> FileName {
     FileName::chunk(OperationIndex(first), OperationIndex(last))
 }
 
-fn put(rig: &mut Rig, file: FileName, content: &[u8]) {
+pub(super) fn put(rig: &mut Rig, file: FileName, content: &[u8]) {
     rig.disk
         .execute(&Op::Replace {
             file,
@@ -333,4 +333,21 @@ fn a_start_does_not_remove_the_chunk_of_another_directory() {
     );
     assert!(Replicator::open(config(10), &mut rig.disk, &mut rig.random).is_err());
     assert!(rig.disk.content(chunk(11, 20)).is_some());
+}
+
+#[test]
+fn writers_wait_while_compression_is_behind() {
+    let mut config = config(u64::MAX);
+    config.log.unpersisted_bytes_max = 1 << 20;
+    let mut rig = Rig::with(config, 1);
+    let stream = connect(&mut rig, NODE_RETAINS);
+    let waits = long_log(200).iter().any(|operation| {
+        rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
+        // Everything goes on but the compression.
+        while !rig.disk_queue.is_empty() && rig.disk_step() || rig.execute_step() || rig.wake_step() {}
+        !rig.core.takes_feed()
+    });
+    assert!(waits);
+    rig.settle();
+    assert!(rig.core.takes_feed());
 }

@@ -30,6 +30,11 @@ const COUNTS_MAX: usize = 4;
 const MEMBER_QUESTIONS_MAX: usize = 32;
 /// No operation has a lower [`weight`].
 const WEIGHT_MIN: usize = 256;
+/// The index of subjects counts stubs too. Up to this many operations of a count are read, to leave those out. A longer backlog counts
+/// its stubs as pending until the consumer comes to them.
+const RECOUNTED_MAX: u64 = 100_000;
+/// The size of each of these reads.
+const RECOUNT_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(in crate::runtime) struct History {
@@ -60,7 +65,7 @@ impl From<ReadError> for Missing {
     }
 }
 
-/// Collects the selected operations for one result.
+/// Collects the selected operations for one result. A stub is done, so it is never selected.
 struct Selected<'a> {
     selection: &'a Selection,
     operations: Vec<LoggedOperation>,
@@ -77,7 +82,7 @@ impl Collector for Selected<'_> {
     }
 
     fn push(&mut self, operation: Operation) {
-        if self.selection.matches(operation.subject()) {
+        if !operation.is_erased && self.selection.matches(operation.subject()) {
             let mut operation = logged(operation);
             // A copy, because the data are a slice of a whole message or block.
             operation.data = Bytes::copy_from_slice(&operation.data);
@@ -103,6 +108,10 @@ impl History {
         self.reader.log().commit()
     }
 
+    pub(super) fn erasures(&self) -> watch::Receiver<OperationIndex> {
+        self.reader.log().last_erasure()
+    }
+
     /// Carries out a read of the core.
     pub(super) async fn read(&self, read: Read) -> Found {
         let wanted = match read.purpose {
@@ -120,7 +129,7 @@ impl History {
             through: part.through,
         };
         let found = if let Wanted::Count = wanted {
-            self.count_all(question).await.map(Found::Count)
+            self.count_without_stubs(question).await.map(Found::Count)
         } else if read.to.is_some() {
             self.answer(&question).await.map(operations)
         } else {
@@ -180,11 +189,29 @@ impl History {
         self.members.deliver(id, answer);
     }
 
+    async fn count_without_stubs(&self, question: Question) -> Result<u64, Missing> {
+        let last_erasure = *self.erasures().borrow();
+        let earlier = Question {
+            to: question.to.min(last_erasure),
+            ..question.clone()
+        };
+        let later = Question {
+            from: question.from.max(last_erasure + 1),
+            ..question
+        };
+        let mut count = self.count_all(earlier.clone()).await?;
+        if (1..=RECOUNTED_MAX).contains(&count) {
+            let wanted = Wanted::Operations(RECOUNT_BYTES);
+            count = self.count_all(Question { wanted, ..earlier }).await?;
+        }
+        Ok(count + self.count_all(later).await?)
+    }
+
     async fn count_all(&self, mut question: Question) -> Result<u64, Missing> {
         let mut count = 0;
         while question.from <= question.to {
             let part = self.answer(&question).await?;
-            count += part.count;
+            count += part.count + part.operations.len() as u64;
             question.from = part.through + 1;
         }
         Ok(count)

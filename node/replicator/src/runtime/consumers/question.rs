@@ -72,7 +72,9 @@ impl Question {
                 Wanted::Operations(bytes.clamp(1, SENT_BYTES_MAX) as usize)
             }
             history_question::Wanted::Count(_) => Wanted::Count,
-            history_question::Wanted::Copy(_) => return None,
+            history_question::Wanted::Copy(_)
+            | history_question::Wanted::ErasureRange(_)
+            | history_question::Wanted::Erasure(_) => return None,
             history_question::Wanted::SinceMicros(time) => Wanted::Since(UnixMicros(time)),
         };
         (1..=question.to_index)
@@ -95,7 +97,7 @@ impl Part {
                 .map(|operation| operation.encode_to_vec().into())
                 .collect(),
             count: self.count,
-            copied: Vec::new(),
+            ..Default::default()
         }
     }
 

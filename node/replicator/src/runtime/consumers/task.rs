@@ -73,11 +73,13 @@ impl Task {
         mut snapshots: watch::Receiver<OperationIndex>,
     ) {
         let commit = self.shared.history.commits();
+        let mut erasures = self.shared.history.erasures();
         let mut timer = pin!(sleep_until(Instant::now()));
         let mut deadline = Time::NEVER;
         loop {
             tokio::select! {
                 Ok(()) = snapshots.changed() => self.core.snapshot_taken(*snapshots.borrow()),
+                Ok(()) = erasures.changed() => {}
                 Some(event) = events.recv() => self.take_event(event),
                 Some(result) = self.reading.join_next() => self.take_result(result),
                 () = &mut timer, if deadline != Time::NEVER => deadline = Time::NEVER,
@@ -91,6 +93,7 @@ impl Task {
             }
             let now = clock::now();
             let commit = *commit.borrow();
+            self.core.erasure_committed(*erasures.borrow_and_update());
             for effect in self.core.poll(now, commit) {
                 self.carry_out(effect);
             }

@@ -1,6 +1,7 @@
 //! The core's task: it passes events to the core and carries out its effects.
 
 mod age_clock;
+mod background;
 
 mod notices;
 
@@ -18,13 +19,13 @@ use bytes::Bytes;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_replicator_executors::{Core as _, Executor, Query};
-use raftlog_replicator_log::{Compressed, Fork, LogNotice, fork};
+use raftlog_replicator_log::{Fork, LogNotice, fork};
 use raftlog_storage::retain_all::Warning;
 use raftlog_storage::{Completion, Op, OpId, quarantine};
 use raftlog_telemetry::story::Story;
 use replicate_log::{FromReplicator, OperationPosition, Progress, ToReplicator};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -37,6 +38,7 @@ use super::telemetry::metrics::Metrics;
 use super::telemetry::story::{CommitLine, ReplicateLogLine};
 use crate::core::{self, Effect, Event, FetchId, Notice, ReadIndexError, ReadIndexId, Replicator, StreamId};
 use age_clock::{AgeClock, next_tick};
+pub(super) use background::Background;
 
 /// Maximum number of rounds that take further events before effects are carried out.
 const BATCH_EVENTS: usize = 64;
@@ -67,8 +69,7 @@ pub(super) struct Driver {
     consumers: consumers::Link,
     /// The task that sends a snapshot to the node.
     sending: Option<AbortHandle>,
-    /// At most one compression.
-    compressing: JoinSet<Compressed>,
+    background: Background,
     stories: Stories,
     metrics: Metrics,
     node: u32,
@@ -97,6 +98,7 @@ impl Driver {
         disk: DiskChannels,
         executor: Executor,
         consumers: consumers::Link,
+        background: Background,
         stories: Stories,
         metrics: Metrics,
     ) -> Self {
@@ -109,7 +111,7 @@ impl Driver {
             executor,
             consumers,
             sending: None,
-            compressing: JoinSet::new(),
+            background,
             stories,
             metrics,
             node: config.node,
@@ -144,7 +146,7 @@ impl Driver {
                     Some((id, outcome)) => self.core.handle(Event::Disk(id, outcome)),
                     None => return Err(anyhow!("the disk thread ended")),
                 },
-                Some(compressed) = self.compressing.join_next() => self.core.handle(Event::Compressed(compressed?)),
+                Some(event) = self.background.next() => self.core.handle(event?),
                 Ok(()) = self.disk.space.changed() => {
                     let bytes = self.disk.space.borrow_and_update().free_bytes;
                     self.core.handle(Event::FreeSpace { bytes });
@@ -286,6 +288,7 @@ impl Driver {
                 self.read_indexes.insert(id, answer);
                 self.core.handle(Event::ReadIndex { id });
             }
+            Request::EraseNow(erasure) => self.core.handle(Event::EraseNow(erasure)),
             Request::ListParked {
                 selection,
                 after,
@@ -319,8 +322,19 @@ impl Driver {
     }
 
     fn take_from_node(&mut self, FromNode { stream, message }: FromNode) {
-        if let ToReplicator::Feed { operations, .. } = &message {
-            self.inbox.look_for_subjects(operations);
+        match &message {
+            ToReplicator::Feed { operations, .. } => self.inbox.look_for_subjects(operations),
+            ToReplicator::Copied(copied)
+                if self
+                    .inbox
+                    .first_subject
+                    .borrow()
+                    .is_none_or(|first| copied.first < first) =>
+            {
+                // The core refuses an invalid copy.
+                self.inbox.look_for_subjects(&copied.unpack().unwrap_or_default());
+            }
+            _ => {}
         }
         match (message, self.streams.get_mut(&stream)) {
             (ToReplicator::ResultsWanted { mut indexes }, Some(to_node)) => {
@@ -352,6 +366,10 @@ impl Driver {
 
     /// Carries out effects until there are none.
     fn carry_out(&mut self) {
+        // Caches have to learn of an erasure before anybody learns of its commit.
+        let erasure = self.core.erasure();
+        publish(&self.inbox.last_erasure, erasure.last);
+        self.background.watch_erasures(erasure);
         loop {
             let effects = self.core.effects();
             self.executor.note_counted(&mut self.core);
@@ -381,7 +399,8 @@ impl Driver {
                     self.end = Some(Err(anyhow!("the disk's thread takes no operations: {error}")));
                 }
             }
-            Effect::Compress(work) => _ = self.compressing.spawn_blocking(|| work.run()),
+            Effect::Compress(work) => self.background.compress(work),
+            Effect::Search(search) => self.background.search(search),
             Effect::Position(stream, position) => {
                 self.send_to_node(stream, FromReplicator::Position(position));
                 self.send_executor_status();

@@ -13,6 +13,7 @@ pub(super) fn log(notice: &Notice) {
         Notice::Waiting { until: index, .. }
         | Notice::Log(
             LogNotice::Cut { from: index, .. }
+            | LogNotice::Erased { through: index, .. }
             | LogNotice::Restored { index, .. }
             | LogNotice::Compacted { first: index, .. },
         )

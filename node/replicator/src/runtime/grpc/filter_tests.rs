@@ -59,6 +59,7 @@ fn operation(index: u64, subject: &str) -> Operation {
             hash: index,
             ..Attributes::default()
         }),
+        is_erased: false,
     }
 }
 

@@ -1,6 +1,7 @@
 //! The gRPC services and servers.
 
 mod contact;
+mod erasure;
 #[cfg(test)]
 mod filter_tests;
 mod lookups;

@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_access::Guard;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as ResponseMessage;
@@ -19,11 +18,12 @@ use raftlog_proto::v1::{
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_replicator_executors::{ResultHashes, Wanted};
+use raftlog_replicator_executors::Wanted;
 use raftlog_replicator_log::committed::CommittedLog;
-use raftlog_replicator_log::subjects::SubjectIndex;
 use replicate_log::relayed::{BEFORE_START, UNCHECKED};
-use replicate_log::{ACCEPTS_PACKED_FEED, COPIED_BYTES_MAX, FromReplicator, Hello, Progress, ToReplicator};
+use replicate_log::{
+    ACCEPTS_PACKED_FEED, COPIED_BYTES_MAX, CopiedOperations, FromReplicator, Hello, Progress, ToReplicator,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
@@ -31,11 +31,9 @@ use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::runtime::consumers::ConsumerRuntime;
 use crate::runtime::grpc::reports::Reports;
 use crate::runtime::grpc::shared::Shared;
-use crate::runtime::grpc::watchers::Watchers;
-use crate::runtime::grpc::{lookups, parked, relayed, wire};
+use crate::runtime::grpc::{erasure, lookups, parked, relayed, wire};
 use crate::runtime::handle::{FromNode, Handle, Request as CoreRequest, ToNode};
 
 /// Maximum number of open streams: that of the node, and others that are being replaced or refused.
@@ -54,47 +52,37 @@ const COMMIT_INDEX_MAX: u64 = u64::MAX / 2;
 
 /// See [`Replicator`].
 pub(in crate::runtime) struct ReplicatorService {
-    handle: Handle,
-    subjects: SubjectIndex,
-    hashes: ResultHashes,
-    watchers: Watchers,
-    consumers: Arc<ConsumerRuntime>,
-    guard: Guard,
+    shared: Shared,
     streams: Arc<Semaphore>,
 }
 
 impl ReplicatorService {
     pub(in crate::runtime) fn new(shared: &Shared) -> Self {
         Self {
-            handle: shared.handle.clone(),
-            subjects: shared.subjects.clone(),
-            hashes: shared.hashes.clone(),
-            watchers: shared.watchers.clone(),
-            consumers: Arc::clone(&shared.consumers),
-            guard: shared.guard.clone(),
+            shared: shared.clone(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         }
     }
 
     /// Answers a member that copies history.
-    async fn copy(&self, question: &HistoryQuestion) -> Result<HistoryAnswer, Status> {
+    async fn copy(&self, question: &HistoryQuestion) -> Result<HistoryPart, Status> {
         let first = OperationIndex(question.from_index);
         let last = OperationIndex(question.to_index);
-        let operations = CommittedLog::fetch(&self.handle, first, last, COPIED_BYTES_MAX).await?;
-        let part = HistoryPart {
-            through_index: operations.last().map_or(0, |last| last.index.0),
-            copied: operations.into_iter().map(Into::into).collect(),
+        // It is read first, so that the operations obey every erasure up to it.
+        let commit = *self.shared.handle.commit().borrow();
+        let operations = CommittedLog::fetch(&self.shared.handle, first, last, COPIED_BYTES_MAX).await?;
+        let copied = CopiedOperations::new(&operations, commit);
+        Ok(HistoryPart {
+            through_index: copied.last.0,
+            copied: Some(copied.into()),
             ..HistoryPart::default()
-        };
-        Ok(HistoryAnswer {
-            outcome: Some(history_answer::Outcome::Part(part)),
         })
     }
 
     fn check_node<T>(&self, request: &Request<T>, member: u64) -> Result<(), Status> {
         relayed::check_node(
-            &self.handle,
-            &self.guard,
+            &self.shared.handle,
+            &self.shared.guard,
             member,
             request.metadata().contains_key(UNCHECKED),
         )
@@ -136,9 +124,14 @@ impl Replicator for ReplicatorService {
             answers,
             done: CancellationToken::new(),
         };
-        tokio::spawn(listen(self.handle.clone(), request.into_inner(), to_node, permit));
-        let watchers = self.watchers.clone();
-        let consumers = Arc::clone(&self.consumers);
+        tokio::spawn(listen(
+            self.shared.handle.clone(),
+            request.into_inner(),
+            to_node,
+            permit,
+        ));
+        let watchers = self.shared.watchers.clone();
+        let consumers = Arc::clone(&self.shared.consumers);
         let reports = Reports::new(progresses, executors).map(move |report| {
             let mut response = report.encode();
             if let Some(ResponseMessage::Progress(progress)) = &mut response.message {
@@ -187,7 +180,12 @@ impl Replicator for ReplicatorService {
         }
         let caller = call.caller.unwrap_or_default();
         let commit = OperationIndex(call.commit_index);
-        match self.consumers.call(caller, request, commit, before_start).await {
+        match self
+            .shared
+            .consumers
+            .call(caller, request, commit, before_start)
+            .await
+        {
             Ok(response) => Ok(Response::new(ConsumerAnswer {
                 response: Some(response),
             })),
@@ -200,19 +198,29 @@ impl Replicator for ReplicatorService {
         request: Request<ReadOwnHistoryRequest>,
     ) -> Result<Response<HistoryAnswer>, Status> {
         let member = request.get_ref().member_id;
-        if let Some(question) = &request.get_ref().question
-            && let Some(history_question::Wanted::Copy(_)) = question.wanted
-        {
-            // A member gets every operation by Raft too, so rules that restrict readers do not keep it from copying.
-            relayed::check_paired(&self.handle, member)?;
-            return self.copy(question).await.map(Response::new);
-        }
-        self.check_node(&request, member)?;
-        let question = request.into_inner().question.unwrap_or_default();
-        let answer = self.consumers.history().answer_member(question).await;
-        answer
-            .map(Response::new)
-            .ok_or_else(|| wire::invalid("the question needs a range, a valid selection, and what is wanted"))
+        let question = request.get_ref().question.clone().unwrap_or_default();
+        // A member gets every operation by Raft too, so rules that restrict readers do not keep it from copying.
+        relayed::check_paired(&self.shared.handle, member)?;
+        let part = match &question.wanted {
+            Some(history_question::Wanted::Copy(_)) => self.copy(&question).await?,
+            Some(history_question::Wanted::Erasure(asked)) => {
+                erasure::progress(*asked, question.to_index, &self.shared).await?
+            }
+            Some(history_question::Wanted::ErasureRange(asked)) => {
+                self.check_node(&request, member)?;
+                erasure::range(asked, &self.shared).await?
+            }
+            _ => {
+                self.check_node(&request, member)?;
+                let answer = self.shared.consumers.history().answer_member(question).await;
+                let invalid =
+                    || wire::invalid("the question needs a range, a valid selection, and what is wanted");
+                return answer.map(Response::new).ok_or_else(invalid);
+            }
+        };
+        Ok(Response::new(HistoryAnswer {
+            outcome: Some(history_answer::Outcome::Part(part)),
+        }))
     }
 
     async fn read_own_results(
@@ -222,8 +230,8 @@ impl Replicator for ReplicatorService {
         self.check_node(&request, request.get_ref().member_id)?;
         let from = OperationIndex(request.get_ref().from_index);
         let to = OperationIndex(request.get_ref().to_index);
-        Ok(Response::new(self.hashes.state(
-            self.handle.status().cluster,
+        Ok(Response::new(self.shared.hashes.state(
+            self.shared.handle.status().cluster,
             from,
             to,
         )))
@@ -234,7 +242,10 @@ impl Replicator for ReplicatorService {
         request: Request<DeliverHistoryRequest>,
     ) -> Result<Response<DeliverHistoryResponse>, Status> {
         let DeliverHistoryRequest { id, answer } = request.into_inner();
-        self.consumers.history().deliver(id, answer.unwrap_or_default());
+        self.shared
+            .consumers
+            .history()
+            .deliver(id, answer.unwrap_or_default());
         Ok(Response::new(DeliverHistoryResponse {}))
     }
 
@@ -242,7 +253,7 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<LookUpSubjectsRequest>,
     ) -> Result<Response<LookUpSubjectsResponse>, Status> {
-        let answer = lookups::answer(request.into_inner(), &self.handle, &self.subjects).await;
+        let answer = lookups::answer(request.into_inner(), &self.shared.handle, &self.shared.subjects).await;
         answer.map(Response::new)
     }
 
@@ -250,7 +261,7 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<ListParkedRequest>,
     ) -> Result<Response<ListParkedResponse>, Status> {
-        parked::list(request.into_inner(), &self.handle)
+        parked::list(request.into_inner(), &self.shared.handle)
             .await
             .map(Response::new)
     }
@@ -259,7 +270,7 @@ impl Replicator for ReplicatorService {
         &self,
         request: Request<ControlExecutionRequest>,
     ) -> Result<Response<ControlExecutionResponse>, Status> {
-        parked::control(request.into_inner(), &self.handle)
+        parked::control(request.into_inner(), &self.shared.handle)
             .await
             .map(Response::new)
     }
@@ -275,9 +286,9 @@ impl Replicator for ReplicatorService {
             )));
         }
         let mut hashes = HashMap::new();
-        let is_own = self.handle.cluster().borrow().map(ClusterId::get) == Some(cluster_id);
+        let is_own = self.shared.handle.cluster().borrow().map(ClusterId::get) == Some(cluster_id);
         for index in indexes.into_iter().filter(|_| is_own) {
-            let hash = self.handle.content_hash(OperationIndex(index)).await;
+            let hash = self.shared.handle.content_hash(OperationIndex(index)).await;
             hashes.extend(hash.map_err(|_| wire::stopping())?.map(|hash| (index, hash)));
         }
         Ok(Response::new(HashOperationsResponse { hashes }))

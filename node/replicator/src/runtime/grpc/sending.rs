@@ -61,6 +61,8 @@ struct Sending {
     outlet: Outlet,
     /// The last message that was begun.
     message: Option<Message>,
+    /// The last erasure before the cursor's latest step.
+    last_erasure: OperationIndex,
     began: Instant,
     /// When that message, or else the call, began.
     sent_at: Instant,
@@ -81,6 +83,7 @@ impl Sender {
             cursor,
             outlet,
             message: None,
+            last_erasure: OperationIndex(0),
             began: Instant::now(),
             sent_at: Instant::now(),
         };
@@ -123,6 +126,7 @@ impl Sending {
             Box::pin(self.check(token)).await?;
         }
         loop {
+            self.last_erasure = *self.sender.reader.log().last_erasure().borrow();
             let step = self.cursor.step().await?;
             if let Some(watch) = &self.call.watch {
                 match &step {
@@ -248,6 +252,7 @@ impl Sending {
                 .call
                 .token
                 .map_or_else(String::new, |token| token.to_string()),
+            last_erasure: self.last_erasure.0,
             searched_through,
             since_index,
         };

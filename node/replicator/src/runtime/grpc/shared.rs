@@ -1,5 +1,6 @@
 //! The state that the gRPC services of all ports share.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use raftlog_access::Guard;
@@ -22,4 +23,5 @@ pub(in crate::runtime) struct Shared {
     pub(in crate::runtime) consumers: Arc<ConsumerRuntime>,
     pub(in crate::runtime) connections: Connections,
     pub(in crate::runtime) guard: Guard,
+    pub(in crate::runtime) data_dir: PathBuf,
 }

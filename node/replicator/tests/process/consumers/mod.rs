@@ -281,8 +281,8 @@ async fn a_replaced_replicator_reads_at_another_member_and_skips_nothing() {
     assert_eq!(leader.consume("a", 3).await, [1, 5, 6]);
 
     // The answers that a member gives by itself.
-    let count = Some(Wanted::Count(true));
-    let since = Some(Wanted::SinceMicros(78));
+    let count = || Some(Wanted::Count(true));
+    let since = || Some(Wanted::SinceMicros(78));
     let part = |through_index, count| {
         Some(Outcome::Part(v1::HistoryPart {
             through_index,
@@ -291,14 +291,14 @@ async fn a_replaced_replicator_reads_at_another_member_and_skips_nothing() {
         }))
     };
     for (is_replaced, from_index, to_index, subject, wanted, expected) in [
-        (false, 1, u64::MAX, "a", count, part(5, 2)),
-        (false, 6, 7, "a", count, Some(Outcome::FirstIndex(0))),
-        (false, 1, 7, "", since, Some(Outcome::FirstIndex(0))),
-        (false, 1, 5, "", since, part(5, 0)),
-        (true, 1, 7, "a", count, Some(Outcome::FirstIndex(6))),
-        (false, 0, 5, "a", count, None),
-        (false, 3, 2, "a", count, None),
-        (false, 1, 5, "a\n", count, None),
+        (false, 1, u64::MAX, "a", count(), part(5, 2)),
+        (false, 6, 7, "a", count(), Some(Outcome::FirstIndex(0))),
+        (false, 1, 7, "", since(), Some(Outcome::FirstIndex(0))),
+        (false, 1, 5, "", since(), part(5, 0)),
+        (true, 1, 7, "a", count(), Some(Outcome::FirstIndex(6))),
+        (false, 0, 5, "a", count(), None),
+        (false, 3, 2, "a", count(), None),
+        (false, 1, 5, "a\n", count(), None),
         (false, 1, 5, "a", None, None),
     ] {
         let question = v1::HistoryQuestion {

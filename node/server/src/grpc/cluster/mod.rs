@@ -279,6 +279,7 @@ impl Cluster for ClusterService {
         let taken = taken.map_err(refusal::snapshot)?;
         let history = MemberHistory::new(
             self.core.clone(),
+            self.config.data_dir.clone(),
             self.guard.clone(),
             self.addresses.dialer.clone(),
             self.replicator.clone(),

@@ -15,10 +15,13 @@ mod single;
 pub(crate) mod stream;
 
 use raftlog_access::{Limits, Permission};
-use raftlog_core::Leader;
+use raftlog_application::entry::Operations;
+use raftlog_core::{Leader, Proposal};
 use raftlog_proto::MESSAGE_BYTES_MAX;
+use raftlog_proto::v1::AppendRequest;
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::ids::OperationIndex;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
@@ -124,6 +127,31 @@ impl OperationsService {
         };
         C::add_refused(&mut response, refused);
         Ok(response)
+    }
+
+    /// On the leader, appends operations with a reserved subject, which the node has made of a client's request of that many bytes.
+    pub(crate) async fn append_own(
+        &self,
+        operations: Operations,
+        bytes: usize,
+        origin: &Origin,
+    ) -> Result<OperationIndex, Status> {
+        let reservation = self
+            .limits
+            .try_reserve(1, bytes)
+            .ok_or_else(refusal::backpressure)?;
+        let permit = Permit::new(self, origin, "")?;
+        let proposal = Proposal {
+            operations: Some(operations),
+            ..Proposal::default()
+        };
+        let answers = permit
+            .submit::<AppendRequest>([proposal].into(), reservation)
+            .await?;
+        let answer = answers.and_then(|mut answers| answers.pop().expect("each proposal has an answer"));
+        answer
+            .map(|committed| committed.operation_index)
+            .map_err(|refused| permit.refused(refused))
     }
 
     async fn forward<C: Call>(

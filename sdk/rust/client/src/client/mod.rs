@@ -673,8 +673,12 @@ impl Client {
             }
             let remaining = deadline.saturating_duration_since(Instant::now());
             let failure = match (call.writes, failed.reason.as_str()) {
-                (Writes::Execution, reason::NO_REPLICATOR) => Failure::Answered(Class::Retry),
-                (Writes::Execution, reason::INVALID_REQUEST) => Failure::Answered(Class::Invalid),
+                (Writes::Execution | Writes::Erasure, reason::NO_REPLICATOR) => {
+                    Failure::Answered(Class::Retry)
+                }
+                (Writes::Execution | Writes::Erasure, reason::INVALID_REQUEST) => {
+                    Failure::Answered(Class::Invalid)
+                }
                 _ => failed.failure,
             };
             match attempts.failed(failure, remaining, rand::random()) {
@@ -882,6 +886,7 @@ pub(crate) enum Writes {
     Membership,
     Execution,
     Consumer,
+    Erasure,
 }
 
 impl Writes {
@@ -890,6 +895,7 @@ impl Writes {
         match self {
             Self::Nothing => "",
             Self::Log => "; nothing was appended",
+            Self::Erasure => "; nothing was erased",
             Self::Membership | Self::Execution | Self::Consumer => "; nothing was changed",
         }
     }
@@ -971,6 +977,7 @@ impl Call {
             }
             Writes::Log => "; it may have been appended, check the log before you submit it again",
             Writes::Membership => "; it may have been changed, see `raftctl member list`",
+            Writes::Erasure => "; it may have taken effect, and is safe to repeat",
             Writes::Consumer => "; it may have taken effect, see `raftctl consumer list`",
             // The node has given the same advice.
             Writes::Execution if message.contains("raftctl parked list") => "",

@@ -157,6 +157,7 @@ async fn archive_without_attributes(cluster: &Cluster, archived: usize) {
             received: 1,
             data: data.into(),
             attributes: None,
+            is_erased: false,
         });
     }
     let file = cluster

@@ -425,6 +425,7 @@ impl OperationLog for Node {
             resume_token: format!("after-{through}"),
             searched_through,
             since_index: 0,
+            last_erasure: 0,
         };
         Ok(Response::new(
             messages.map(move |message| message.map(response)).boxed(),

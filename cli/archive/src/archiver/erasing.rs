@@ -1,0 +1,156 @@
+//! Stores the rules of [erasures](crate::erasures), and applies them when they are due.
+
+use std::{convert::Infallible, time::Duration};
+
+use raftlog_raft::feature::FeatureLevel;
+use replicate_log::erasure::Erasure;
+use tokio::time::sleep;
+
+use super::{Backoff, Copying, Event, RETRY_DELAYS, Session};
+use crate::{
+    contents::Contents,
+    erasures::{self, Erasures, apply},
+    error::Error,
+    source::Source,
+};
+
+/// Each attempt may read the whole archive.
+const RETRIES: Backoff = Backoff::new(RETRY_DELAYS.0, Duration::from_hours(1));
+/// For the same reason, rules are applied at most this often within `erase_after`: daily by default.
+const PASSES_MAX: u32 = 7;
+/// The shortest time between two looks at the rules.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+
+impl<S: Source> Session<'_, S> {
+    pub(super) async fn store_rule(&self, index: u64, erasure: &Erasure) -> Result<(), Error> {
+        erasures::write(self.store, self.cluster, index, erasure, (self.wall)()).await?;
+        (self.report)(Event::ErasureStored(index));
+        self.rule_stored.notify_one();
+        Ok(())
+    }
+
+    /// Stores the rules that an archiver of an earlier version has missed.
+    pub(super) async fn store_missed_rules(&self, contents: &Contents) -> Result<(), Error> {
+        if !contents.retains_all
+            || self
+                .source
+                .level(self.cluster)
+                .await
+                .is_some_and(|it| it.level < FeatureLevel::CHUNKS)
+        {
+            return Ok(());
+        }
+        for (index, erasure) in erasures::missed(self.store, contents).await? {
+            self.store_rule(index, &erasure).await?;
+        }
+        Ok(())
+    }
+
+    /// `contents` are those at the start of the session.
+    pub(super) async fn erase_regularly(&self, contents: &Contents) -> Infallible {
+        self.until_done(async || self.store_missed_rules(contents).await)
+            .await;
+        if contents.rules.pending().next().is_none() {
+            self.rule_stored.notified().await;
+        }
+        let snapshot = async || {
+            self.archive_snapshot(async |index| self.wait_for_log(index).await)
+                .await
+        };
+        loop {
+            match self
+                .until_done(async || self.apply_due_rules(&snapshot).await)
+                .await
+            {
+                Some(pause) => sleep(pause.max(PAUSE_MIN)).await,
+                None => self.rule_stored.notified().await,
+            }
+        }
+    }
+
+    pub(super) async fn erase_once(
+        &self,
+        contents: &Contents,
+        copying: &mut Copying<'_, S>,
+    ) -> Result<(), Error> {
+        if contents.retains_all {
+            self.store_missed_rules(&self.store.contents(self.cluster).await?)
+                .await?;
+        }
+        self.apply_due_rules(async || self.snapshot_once(copying).await)
+            .await
+            .map(drop)
+    }
+
+    async fn until_done<T>(&self, attempt: impl AsyncFn() -> Result<T, Error>) -> T {
+        let mut backoff = RETRIES;
+        let mut has_failed = false;
+        let result = loop {
+            match attempt().await {
+                Ok(result) => break result,
+                Err(error) => (self.report)(Event::ErasureProblem(Some(error))),
+            }
+            has_failed = true;
+            sleep(backoff.fail()).await;
+        };
+        if has_failed {
+            (self.report)(Event::ErasureProblem(None));
+        }
+        result
+    }
+
+    /// Returns the time until the next call; `None` if no rule is pending.
+    async fn apply_due_rules(
+        &self,
+        snapshot: impl AsyncFnOnce() -> Result<(), Error>,
+    ) -> Result<Option<Duration>, Error> {
+        let rules = self.store.rule_names(self.cluster).await?;
+        let limit = self.time_before(self.settings.erase_after);
+        // Operations before a rule that the log has not reached may still wait in memory, with their data.
+        let archived = *self.archived.borrow();
+        let due = rules
+            .pending()
+            .filter(|name| name.time <= limit && name.index <= archived);
+        let due = erasures::read(self.store, self.cluster, due).await?;
+        if due.is_empty() {
+            let waits = rules
+                .pending()
+                .map(|name| u64::try_from(name.time.saturating_sub(limit)).unwrap_or(0));
+            return Ok(waits.min().map(Duration::from_millis));
+        }
+        apply::to_log(self.store, self.cluster, &due).await?;
+        self.renew_snapshots(&due, snapshot).await?;
+        self.store.remove_incomplete(self.cluster).await?;
+        for &index in due.keys() {
+            erasures::note_applied(self.store, self.cluster, index).await?;
+            (self.report)(Event::ErasureApplied(index));
+        }
+        Ok(Some(self.settings.erase_after / PASSES_MAX))
+    }
+
+    /// Deletes the snapshots that may have erased data, once there is a newer one without.
+    async fn renew_snapshots(
+        &self,
+        due: &Erasures,
+        snapshot: impl AsyncFnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let examine = async || {
+            let _no_upload = self.uploading.lock().await;
+            apply::Snapshots::examine(self.store, self.cluster, due).await
+        };
+        let mut snapshots = examine().await?;
+        if !snapshots.is_renewed {
+            snapshot().await?;
+            snapshots = examine().await?;
+        }
+        if !snapshots.is_renewed {
+            return Err(Error::temporary(
+                "the node's snapshot may still have erased data: see 'raftctl erase status'",
+            ));
+        }
+        for name in &snapshots.outdated {
+            self.store.delete(name).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,151 @@
+//! Removes the data of erasures from the objects. Each step is safe to repeat, also by two archivers at once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::TryStreamExt as _;
+use raftlog_application::replicated_state::ReplicatedState;
+use raftlog_consumers::stored;
+use raftlog_raft::ids::OperationIndex;
+
+use super::{Erasures, Rules};
+use crate::{
+    ahead,
+    contents::{Contents, Listed, covering},
+    error::{Error, unless_temporary},
+    names::{self, LogName, Named, SnapshotName},
+    object::Head,
+    objects::Replaced,
+    segment::{self, Segment},
+    snapshot,
+    store::{REWRITE, Store},
+};
+
+/// An object that other archivers change this often in a row is tried again later.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Replaces the segments that have data of these erasures. One that cannot be read does not keep the data in the others.
+pub(crate) async fn to_log(store: &Store, cluster: u64, erasures: &Erasures) -> Result<(), Error> {
+    let contents = Contents::unmerged(cluster, &store.names(cluster).await?);
+    let mut affected = affected(&contents.with_attributes, erasures);
+    for index in erasures.values().flat_map(|erasure| &erasure.indexes) {
+        affected.extend(
+            covering(&contents.log, &(*index..=*index))
+                .iter()
+                .map(|listed| listed.name),
+        );
+    }
+    let rules = Arc::new(Rules::new(erasures.clone(), BTreeSet::new()));
+    let replacements = affected.into_iter().map(|name| {
+        let store = store.clone();
+        let rules = Arc::clone(&rules);
+        async move { unless_temporary(to_segment(&store, cluster, name, &rules).await) }
+    });
+    let mut results = ahead::read(ahead::OBJECTS, replacements);
+    let mut outcome = Ok(());
+    while let Some(result) = results.try_next().await? {
+        outcome = outcome.and(result);
+    }
+    outcome.map_err(|error| error.advising(REWRITE))
+}
+
+/// The objects in which one of the erasures may select an operation.
+fn affected(log: &[Listed], erasures: &Erasures) -> BTreeSet<LogName> {
+    let lasts = log.iter().skip(1).map(|next| next.first - 1).chain([u64::MAX]);
+    let selected = log.iter().zip(lasts).filter(|(listed, last)| {
+        erasures
+            .values()
+            .any(|it| it.may_select_in(OperationIndex(listed.first), OperationIndex(*last)))
+    });
+    selected.map(|(listed, _)| listed.name).collect()
+}
+
+async fn to_segment(store: &Store, cluster: u64, name: LogName, rules: &Rules) -> Result<(), Error> {
+    let path = name.path(cluster);
+    let undecodable = |error| store.undecodable(&path, &error);
+    for _ in 0..ATTEMPTS_MAX {
+        let old = store.read_existing(&path).await?;
+        let (head, body) = Head::split(&old).map_err(undecodable)?;
+        let mut segment = Segment::decode(&head, body).map_err(undecodable)?;
+        if !rules.mask(&mut segment) {
+            return Ok(());
+        }
+        let new = segment::encode_compressed(head.cluster, head.before, &segment.operations);
+        let new = new.ok_or_else(|| store.corrupt(&path, "its operations do not fit into a segment"))?;
+        drop(segment);
+        if store.replace(&path, old, new.into()).await? == Replaced::Now {
+            return Ok(());
+        }
+    }
+    Err(Error::temporary(format!(
+        "{path} in {} changes while it is replaced: check that the store supports If-Match",
+        store.url()
+    )))
+}
+
+/// The snapshots of a cluster, in their relation to some erasures.
+pub(crate) struct Snapshots {
+    /// The objects that may have erased data, the manifests first.
+    pub(crate) outdated: Vec<String>,
+    /// One of the newest snapshots stays.
+    pub(crate) is_renewed: bool,
+}
+
+impl Snapshots {
+    /// Reads the snapshots from the first erased operation on.
+    pub(crate) async fn examine(store: &Store, cluster: u64, erasures: &Erasures) -> Result<Self, Error> {
+        let all = store.names(cluster).await?;
+        let complete = Contents::unmerged(cluster, &all).snapshots;
+        let first = erasures
+            .values()
+            .map(|erasure| erasure.from)
+            .min()
+            .unwrap_or(u64::MAX);
+        let last = erasures.keys().last().copied().unwrap_or(0);
+        let mut doubtful = BTreeSet::new();
+        for &name in complete.iter().filter(|name| name.index >= first) {
+            match obeys(store, cluster, name, last).await {
+                Ok(true) => {}
+                Err(error) if error.is_temporary() || error.is_newer() => return Err(error),
+                Ok(false) | Err(_) => _ = doubtful.insert(name),
+            }
+        }
+        // Later data without a manifest may belong to a snapshot that another archiver is writing.
+        let is_abandoned = |name: SnapshotName| {
+            (first..last).contains(&name.index) && complete.binary_search(&name).is_err()
+        };
+        let parts = all
+            .into_iter()
+            .map(|(path, _)| path)
+            .filter(|path| match names::parse(cluster, path) {
+                Some(Named::Data(name)) => doubtful.contains(&name) || is_abandoned(name),
+                _ => false,
+            });
+        // An idle cluster takes several snapshots at one operation.
+        let end = complete.last().map(|name| name.index);
+        let mut newest = complete.iter().filter(|name| Some(name.index) == end);
+
+        let manifests = doubtful.iter().map(|name| names::manifest(cluster, *name));
+        Ok(Self {
+            outdated: manifests.chain(parts).collect(),
+            is_renewed: newest.any(|name| !doubtful.contains(name)),
+        })
+    }
+}
+
+/// Whether a snapshot is free of the data of the erasures up to `last`. The state of an executor and the errors of workers can have any.
+async fn obeys(store: &Store, cluster: u64, name: SnapshotName, last: u64) -> Result<bool, Error> {
+    let (manifest, metadata) = snapshot::read_metadata(store, cluster, name).await?;
+    if manifest.executor != "none" && name.index < last {
+        return Ok(false);
+    }
+    let state = snapshot::read_replicated_state(store, cluster, name, &manifest, metadata).await?;
+    Ok(state.table.obeys_erasures(OperationIndex(last)) || has_no_errors(&state))
+}
+
+fn has_no_errors(state: &ReplicatedState) -> bool {
+    stored::decode(&state.table).is_ok_and(|all| {
+        let mut rows = all.values().flat_map(|consumer| consumer.rows.values());
+        rows.all(|row| row.error.is_empty())
+    })
+}

@@ -1,0 +1,196 @@
+//! The erasures of a running cluster, in its archive.
+//!
+//! A **rule** is a copy of an `$erase` operation in an object of its own, so that a reader knows it without the rest of the log. Every read
+//! obeys all rules. The objects keep the data until an archiver **applies** the rule, so a restore can ignore a mistaken erasure until then.
+//!
+//! An archiver of version 0.3.0 stores no rules. It neither compresses segments nor archives snapshots of a cluster that can erase, and
+//! later archivers store the missed rules before a snapshot. So only uncompressed segments after the newest snapshot can have missed ones.
+
+pub(crate) mod apply;
+mod progress;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use raftlog_raft::ids::OperationIndex;
+use replicate_log::erasure::{Erasure, Mask};
+
+use crate::{
+    ahead,
+    contents::Contents,
+    error::{Error, unless_temporary},
+    names::{self, RuleName},
+    object::{Encoding, Format},
+    segment::Segment,
+    store::Store,
+};
+pub use progress::{Progress, progress};
+
+/// Erasures by the index of their operation.
+pub(crate) type Erasures = BTreeMap<u64, Erasure>;
+
+/// What the names of objects say about rules.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RuleNames {
+    /// By index. Two archivers may both store a rule, and the earlier copy counts.
+    pub(crate) stored: BTreeMap<u64, RuleName>,
+    /// The indexes of the rules whose data no object has any more.
+    pub(crate) applied: BTreeSet<u64>,
+}
+
+impl RuleNames {
+    pub(crate) fn add(&mut self, name: RuleName) {
+        let known = self.stored.entry(name.index).or_insert(name);
+        *known = name.min(*known);
+    }
+
+    /// The rules that are not applied yet.
+    pub(crate) fn pending(&self) -> impl Iterator<Item = RuleName> {
+        self.stored
+            .values()
+            .copied()
+            .filter(|name| !self.applied.contains(&name.index))
+    }
+}
+
+/// The erasures that a read obeys.
+#[derive(Debug)]
+pub(crate) struct Rules {
+    pub(crate) obeyed: Erasures,
+    /// The `$erase` operations that become stubs themselves, because a restored cluster would carry them out again.
+    pub(crate) ignored: BTreeSet<u64>,
+    mask: Mask,
+}
+
+impl Rules {
+    pub(crate) fn new(obeyed: Erasures, ignored: BTreeSet<u64>) -> Self {
+        let mask = obeyed.values().collect();
+        Self {
+            obeyed,
+            ignored,
+            mask,
+        }
+    }
+
+    /// Reads all rules. Applied ones count too, as a person may put back an old copy of an object.
+    pub(crate) async fn read(store: &Store, contents: &Contents) -> Result<Self, Error> {
+        let mut all = read(store, contents.cluster, contents.rules.stored.values().copied()).await?;
+        all.extend(missed(store, contents).await?);
+        Ok(Self::new(all, BTreeSet::new()))
+    }
+
+    pub(crate) fn selects(&self, index: u64, subject: &str) -> bool {
+        self.ignored.contains(&index) || self.mask.selects(OperationIndex(index), subject)
+    }
+
+    /// Turns the selected operations into stubs, and drops the blocks that have their data. Returns whether there were any.
+    pub(crate) fn mask(&self, segment: &mut Segment) -> bool {
+        let last = self
+            .mask
+            .through()
+            .0
+            .max(self.ignored.last().copied().unwrap_or(0));
+        let mut changed = BTreeSet::new();
+        for operation in segment
+            .operations
+            .iter_mut()
+            .take_while(|it| it.position.index <= last)
+        {
+            if !operation.is_erased && self.selects(operation.position.index, operation.subject()) {
+                operation.erase();
+                changed.insert(OperationIndex(operation.position.index));
+            }
+        }
+        segment.blocks.retain(|it| {
+            let next = changed.range(it.block.before.index + 1..).next();
+            next.is_none_or(|index| *index > it.block.last.index)
+        });
+        !changed.is_empty()
+    }
+}
+
+/// Stores the rule of the erasure with this index at the time `now`.
+pub(crate) async fn write(
+    store: &Store,
+    cluster: u64,
+    index: u64,
+    erasure: &Erasure,
+    now: i64,
+) -> Result<(), Error> {
+    let (_, data) = erasure.encode();
+    let name = RuleName {
+        index,
+        time: now.max(0),
+        crc: crc32fast::hash(&data),
+    };
+    store.create(&name.path(cluster), data).await.map(drop)
+}
+
+/// Records that no object has the data of this erasure any more.
+pub(crate) async fn note_applied(store: &Store, cluster: u64, index: u64) -> Result<(), Error> {
+    let text =
+        Bytes::from_static(b"The name of this object has an erasure whose data are gone from the archive.\n");
+    store
+        .create(&names::applied(cluster, index), text)
+        .await
+        .map(drop)
+}
+
+/// Reads these rules, and checks them.
+pub(crate) async fn read(
+    store: &Store,
+    cluster: u64,
+    names: impl Iterator<Item = RuleName>,
+) -> Result<Erasures, Error> {
+    let reads = names.map(|name| {
+        let store = store.clone();
+        async move { Ok((name.index, read_one(&store, cluster, name).await?)) }
+    });
+    ahead::read(ahead::HEADS, reads).try_collect().await
+}
+
+async fn read_one(store: &Store, cluster: u64, name: RuleName) -> Result<Erasure, Error> {
+    let path = name.path(cluster);
+    let data = store.read_existing(&path).await?;
+    let erasure =
+        Erasure::decode(OperationIndex(name.index), &data).filter(|_| crc32fast::hash(&data) == name.crc);
+    erasure.ok_or_else(|| {
+        let remedy = format!("put back a copy of it, or the data of operation {}", name.index);
+        store
+            .corrupt(&path, "its checksum does not match")
+            .advising(&remedy)
+    })
+}
+
+/// The erasures in the log that have no rule. An object that cannot be read is no error here: the code that needs it reports it.
+pub(crate) async fn missed(store: &Store, contents: &Contents) -> Result<Erasures, Error> {
+    if !contents.retains_all {
+        return Ok(Erasures::new());
+    }
+    let cluster = contents.cluster;
+    let snapshot = contents.snapshots.last().map_or(0, |name| name.index);
+    let recent = contents.covering(&(snapshot.saturating_add(1)..=u64::MAX)).iter();
+    let reads = recent
+        .filter(|listed| listed.name.format == Format::Attributes)
+        .map(|&listed| {
+            let store = store.clone();
+            let search = async move {
+                if matches!(
+                    store.read_head(cluster, listed).await?.encoding,
+                    Encoding::Compressed { .. }
+                ) {
+                    return Ok(Erasures::new());
+                }
+                let (_, operations) = store.read_segment(cluster, listed).await?;
+                Ok(operations
+                    .iter()
+                    .filter_map(|it| Some((it.position.index, it.erasure()?)))
+                    .collect())
+            };
+            async move { Ok(unless_temporary(search.await)?.unwrap_or_default()) }
+        });
+    let mut found = ahead::read(ahead::OBJECTS, reads).try_concat().await?;
+    found.retain(|index, _| !contents.rules.stored.contains_key(index));
+    Ok(found)
+}

@@ -1,0 +1,110 @@
+//! Finds out whether an archive still has the data of erasures.
+
+use std::collections::BTreeSet;
+
+use super::{Erasures, read};
+use crate::{
+    contents::{Contents, covering},
+    descendants::recorded_fork,
+    error::Error,
+    object::ArchivePosition,
+    operations,
+    store::Store,
+};
+
+/// The state of an erasure, and of all earlier ones, in an archive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Progress {
+    /// No archiver has stored its rule.
+    NotStored,
+    /// Objects still have the data. The last pending rule was stored at this time, in milliseconds since 1970.
+    Stored(i64),
+    /// The archive also has the cluster with this ID, from which this one was restored or recovered. No archiver changes its objects.
+    Predecessor(u64),
+    /// An archiver of an earlier version wrote the object with this name without subjects, so no rule finds the operations in it.
+    WithoutSubjects(String),
+    /// No object has the data.
+    Applied,
+}
+
+/// Looks for the data of the erasures up to the one with this index.
+pub async fn progress(store: &Store, cluster: u64, index: u64) -> Result<Progress, Error> {
+    let rules = store.rule_names(cluster).await?;
+    if !rules.stored.contains_key(&index) {
+        return Ok(Progress::NotStored);
+    }
+    if let Some(time) = rules
+        .pending()
+        .filter(|name| name.index <= index)
+        .map(|name| name.time)
+        .max()
+    {
+        return Ok(Progress::Stored(time));
+    }
+    let contents = Contents::unmerged(cluster, &store.names(cluster).await?);
+    let erasures = read(
+        store,
+        cluster,
+        rules.stored.range(..=index).map(|(_, name)| *name),
+    )
+    .await?;
+    if let Some(predecessor) = predecessor(store, &contents, &erasures).await? {
+        return Ok(Progress::Predecessor(predecessor));
+    }
+    let plain = without_subjects(store, &contents, &erasures).await?;
+    Ok(plain.map_or(Progress::Applied, Progress::WithoutSubjects))
+}
+
+/// The nearest ancestor in the archive to which not all of these erasures were applied.
+async fn predecessor(store: &Store, contents: &Contents, erasures: &Erasures) -> Result<Option<u64>, Error> {
+    let mut others = BTreeSet::from_iter(store.clusters().await?);
+    others.remove(&contents.cluster);
+    let mut next = recorded_fork(store, contents).await?;
+    while let Some(fork) = next.filter(|fork| others.remove(&fork.parent)) {
+        let parent = store.contents(fork.parent).await?;
+        let obeys = erasures
+            .keys()
+            .all(|index| *index <= fork.index && parent.rules.applied.contains(index));
+        if parent.bytes > 0 && !obeys {
+            return Ok(Some(fork.parent));
+        }
+        next = recorded_fork(store, &parent).await?;
+    }
+    // A person may have deleted a generation, whose manifests named the earlier ones. Relatives begin with the same operation.
+    if others.is_empty() || next.is_none() {
+        return Ok(None);
+    }
+    let own = first_hashes(store, contents.cluster).await?;
+    for other in others {
+        if own.is_some() && first_hashes(store, other).await? == own {
+            return Ok(Some(other));
+        }
+    }
+    Ok(None)
+}
+
+async fn first_hashes(store: &Store, cluster: u64) -> Result<Option<ArchivePosition>, Error> {
+    let operations = operations::of_object(store, &store.contents(cluster).await?, 1).await?;
+    Ok(operations.first().map(|first| first.position))
+}
+
+/// A plain segment in the range of an erasure by subject.
+async fn without_subjects(
+    store: &Store,
+    contents: &Contents,
+    erasures: &Erasures,
+) -> Result<Option<String>, Error> {
+    let attributes_from = contents.with_attributes.first().map_or(1, |listed| listed.first);
+    for erasure in erasures.values().filter(|erasure| erasure.has_texts()) {
+        let range = erasure.from.max(attributes_from)..=erasure.through;
+        for &listed in covering(&contents.log, &range)
+            .iter()
+            .filter(|listed| !listed.is_gap())
+        {
+            if store.end_of(contents.cluster, listed).await?.index >= *range.start() {
+                return Ok(Some(listed.name.path(contents.cluster)));
+            }
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,134 @@
+//! Makes a restore obey the [erasures](crate::erasures) of the archived cluster, or undo some of them.
+
+use std::collections::BTreeSet;
+
+use raftlog_raft::{feature::FeatureLevel, ids::OperationIndex};
+use replicate_log::erasure::Mask;
+
+use super::Restore;
+use crate::{
+    consumers,
+    erasures::{Erasures, Rules},
+    error::Error,
+    operations,
+    segment::{Operation, Segment},
+};
+
+/// The operations up to the target that ignored erasures had selected, and no other erasure.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Undone {
+    /// The number of those that get their data back.
+    pub restored: u64,
+    /// The number of those that stay stubs, because the archive has nothing else.
+    pub lost: u64,
+}
+
+impl Restore<'_> {
+    pub(super) fn fit_to_erasures(&mut self) {
+        let Some(first) = self.rules.obeyed.keys().next() else {
+            return;
+        };
+        // An archiver of version 0.3.0 does not record the level.
+        if *first <= self.target.index {
+            self.level = self.level.max(Some(FeatureLevel::CHUNKS));
+        }
+        self.consumers.iter_mut().for_each(consumers::clear_errors);
+    }
+
+    /// The indexes of the erasures that select restored operations.
+    pub fn obeyed_erasures(&self) -> impl Iterator<Item = u64> {
+        let all = self.rules.obeyed.iter();
+        all.filter(|(_, it)| it.from <= it.through.min(self.target.index))
+            .map(|(index, _)| *index)
+    }
+
+    /// Brings back the data of the erasures with these indexes. It reads their operations, to count them.
+    pub async fn ignore_erasures(&mut self, indexes: BTreeSet<u64>) -> Result<(), Error> {
+        let mut obeyed = self.rules.obeyed.clone();
+        let mut ignored = Erasures::new();
+        for &index in &indexes {
+            let refusal = |why| {
+                Error::lasting(format!(
+                    "cannot ignore erasure {index} in {}: {why}",
+                    self.store.url()
+                ))
+            };
+            if self.contents.rules.applied.contains(&index) {
+                return Err(refusal(
+                    "its data are gone, because --erase-after has passed; restore an older copy of the archive",
+                ));
+            }
+            let mut erasure = obeyed.remove(&index);
+            if erasure.is_none() {
+                let operations = operations::of_object(self.store, &self.contents, index).await?;
+                erasure = operations
+                    .iter()
+                    .find(|it| it.position.index == index)
+                    .and_then(Operation::erasure);
+            }
+            let unknown =
+                "there is none with that index; give the index of an operation with the subject $erase";
+            ignored.insert(index, erasure.ok_or_else(|| refusal(unknown))?);
+        }
+        self.rules = Rules::new(obeyed, indexes);
+        self.undone = Some(self.count_undone(&ignored).await?);
+        Ok(())
+    }
+
+    async fn count_undone(&self, ignored: &Erasures) -> Result<Undone, Error> {
+        let mask: Mask = ignored.values().collect();
+        let first = ignored
+            .values()
+            .map(|it| it.from)
+            .min()
+            .unwrap_or(1)
+            .max(self.first);
+        let last = mask.through().0.min(self.target.index);
+        let mut undone = Undone::default();
+        let mut take = |segment: Segment| {
+            for operation in &segment.operations {
+                let index = operation.position.index;
+                let subject = operation.subject();
+                if mask.selects(OperationIndex(index), subject) && !self.rules.selects(index, subject) {
+                    undone.restored += u64::from(!operation.is_erased);
+                    undone.lost += u64::from(operation.is_erased);
+                }
+            }
+            Ok(())
+        };
+        if first <= last {
+            self.read(first..=last, None, &mut take).await?;
+        }
+        Ok(undone)
+    }
+
+    /// Fails if the state of a state machine would bring erased data back.
+    pub fn check_erasures(&self) -> Result<(), Error> {
+        match self.obeyed_erasures().next().filter(|_| self.is_replayed()) {
+            None => Ok(()),
+            Some(index) => Err(Error::lasting(format!(
+                "cannot restore a state machine, because erasure {index} has erased operations that it applies: choose a target at which \
+                 the executor was none, or give --ignore-erasure {index}"
+            ))),
+        }
+    }
+
+    /// Fails at an erasure whose rule was lost. Its operations were passed on with their data.
+    pub(super) fn check_rules_of(&self, segment: &Segment) -> Result<(), Error> {
+        let erasures = segment.operations.iter().filter(|it| it.erasure().is_some());
+        let is_obeyed = |index: &u64| {
+            self.rules.obeyed.contains_key(index) || self.contents.rules.applied.contains(index)
+        };
+        match erasures
+            .map(|it| it.position.index)
+            .find(|index| !is_obeyed(index))
+        {
+            None => Ok(()),
+            Some(index) => Err(Error::lasting(format!(
+                "the rule of erasure {index} is missing in {}: put back a copy of it, or give --ignore-erasure {index} and erase again in \
+                 the new cluster",
+                self.store.url()
+            ))),
+        }
+    }
+}

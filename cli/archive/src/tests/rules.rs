@@ -1,0 +1,238 @@
+//! The erasures of a running cluster.
+
+use raftlog_application::attributes::Attributes;
+use replicate_log::erasure::Erasure;
+
+use super::attributes::{archive_as_released, cluster, prepare, read, replay};
+use super::*;
+use crate::erasures::{self, Progress, apply, progress};
+use crate::restore::Undone;
+
+const DAY: i64 = 86_400_000;
+
+/// It has 30 operations, with attributes from 8 on.
+fn event_store() -> Cluster {
+    Cluster {
+        retains_all: Mutex::new(Some(true)),
+        level: Some(FeatureLevel::CHUNKS),
+        ..cluster(30, 8, "none")
+    }
+}
+
+fn erasure(subjects: &[&str], indexes: &[u64]) -> Erasure {
+    Erasure {
+        subjects: subjects.iter().map(ToString::to_string).collect(),
+        indexes: indexes.iter().copied().collect(),
+        from: 1,
+        through: 30,
+        ..Erasure::default()
+    }
+}
+
+fn erase(cluster: &mut Cluster, erasure: &Erasure) {
+    for operation in &mut cluster.log {
+        if erasure.selects(OperationIndex(operation.position.index), operation.subject()) {
+            operation.erase();
+        }
+    }
+    let (envelope, data) = erasure.encode();
+    let last = cluster.last().clone();
+    let attributes = Some(Attributes {
+        envelope,
+        ..last.attributes.unwrap()
+    });
+    let mut next = Operation {
+        data,
+        attributes,
+        is_erased: false,
+        ..last
+    };
+    next.position = next.position_after(last.position);
+    next.attributes.as_mut().unwrap().hash = next.position.attributes_hash;
+    cluster.log.push(next);
+}
+
+async fn archive_on(day: i64, cluster: &Cluster, store: &Store) -> Result<(), Error> {
+    let archiver = Archiver {
+        source: cluster,
+        store,
+        settings: settings(true),
+        wall: || day * DAY,
+    };
+    Box::pin(archiver.run(pending(), &mut |_| {})).await
+}
+
+/// The operations that are stubs in the objects themselves.
+async fn stored_stubs(store: &Store) -> Vec<u64> {
+    let mut stubs = Vec::new();
+    for listed in store.contents(CLUSTER).await.unwrap().log {
+        let (_, operations) = store.read_segment(CLUSTER, listed).await.unwrap();
+        stubs.extend(
+            operations
+                .iter()
+                .filter(|it| it.is_erased)
+                .map(|it| it.position.index),
+        );
+    }
+    stubs
+}
+
+async fn assert_reads_like(cluster: &Cluster, store: &Store) {
+    let expected: Vec<LoggedOperation> = cluster.log.iter().cloned().map(Into::into).collect();
+    assert_eq!(read(store, 1..=cluster.last().position.index).await, expected);
+    assert_eq!(verified(store).await.2, [""; 0]);
+}
+
+#[tokio::test]
+async fn reads_obey_a_rule_at_once_and_objects_when_it_is_due() {
+    let (_, store) = store();
+    let mut cluster = event_store();
+    archive_on(0, &cluster, &store).await.unwrap();
+    erase(&mut cluster, &erasure(&["orders/14"], &[3]));
+    assert_eq!(progress(&store, CLUSTER, 31).await, Ok(Progress::NotStored));
+    archive_on(1, &cluster, &store).await.unwrap();
+    erase(&mut cluster, &erasure(&["orders/16"], &[]));
+    for (day, stubs, first, second) in [
+        (7, vec![], Progress::Stored(DAY), Progress::Stored(7 * DAY)),
+        (8, vec![3, 14], Progress::Applied, Progress::Stored(7 * DAY)),
+        (14, vec![3, 14, 16], Progress::Applied, Progress::Applied),
+    ] {
+        archive_on(day, &cluster, &store).await.unwrap();
+        assert_reads_like(&cluster, &store).await;
+        assert_eq!(stored_stubs(&store).await, stubs);
+        assert_eq!(progress(&store, CLUSTER, 31).await, Ok(first));
+        assert_eq!(progress(&store, CLUSTER, 32).await, Ok(second));
+        for target in [Target::Index(20), Target::Last] {
+            replay(&prepare(&store, target).await).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_ignored_erasure_brings_back_what_was_archived_before_it() {
+    let (_, store) = store();
+    let mut earlier = event_store();
+    earlier.log.truncate(20);
+    archive_on(0, &earlier, &store).await.unwrap();
+    let mut cluster = event_store();
+    erase(&mut cluster, &erasure(&[], &[10, 11, 12, 27]));
+    erase(&mut cluster, &erasure(&[], &[12]));
+    archive_on(0, &cluster, &store).await.unwrap();
+    let ignore = async |index| {
+        let mut restore = prepare(&store, Target::Last).await;
+        restore
+            .ignore_erasures([index].into())
+            .await
+            .map(|()| restore.undone)
+    };
+    assert_eq!(ignore(31).await, Ok(Some(Undone { restored: 2, lost: 1 })));
+    assert!(
+        ignore(30)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("there is none")
+    );
+    archive_on(7, &cluster, &store).await.unwrap();
+    assert!(
+        ignore(31)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("its data are gone")
+    );
+}
+
+#[tokio::test]
+async fn two_archivers_with_different_rules_do_not_undo_each_other() {
+    let (_, store) = store();
+    archive_on(0, &event_store(), &store).await.unwrap();
+    let apply = async |index| apply::to_log(&store, CLUSTER, &[(31, erasure(&[], &[index]))].into()).await;
+    assert_eq!(join(apply(10), apply(11)).await, (Ok(()), Ok(())));
+    assert_eq!(stored_stubs(&store).await, [10, 11]);
+}
+
+#[tokio::test]
+async fn an_erasure_is_not_done_while_an_object_cannot_be_replaced() {
+    let (memory, store) = store();
+    let mut cluster = event_store();
+    archive_on(0, &cluster, &store).await.unwrap();
+    erase(&mut cluster, &erasure(&[], &[3, 14]));
+    archive_on(0, &cluster, &store).await.unwrap();
+    memory.is_locked.store(true, Ordering::Relaxed);
+    assert!(archive_on(7, &cluster, &store).await.is_err());
+    memory.is_locked.store(false, Ordering::Relaxed);
+    memory.cold.lock().unwrap().insert(names::log(CLUSTER, 1));
+    assert!(archive_on(7, &cluster, &store).await.is_err());
+    memory.cold.lock().unwrap().clear();
+    assert_eq!(stored_stubs(&store).await, [14]);
+    assert_eq!(progress(&store, CLUSTER, 31).await, Ok(Progress::Stored(0)));
+    archive_on(7, &cluster, &store).await.unwrap();
+    assert_eq!(progress(&store, CLUSTER, 31).await, Ok(Progress::Applied));
+}
+
+#[tokio::test]
+async fn a_copy_without_subjects_means_not_done() {
+    let (_, store) = store();
+    archive_as_released(&store, 0, 20).await;
+    let mut cluster = event_store();
+    erase(&mut cluster, &erasure(&["orders/14"], &[]));
+    for day in [0, 7] {
+        archive_on(day, &cluster, &store).await.unwrap();
+    }
+    let name = names::log(CLUSTER, 1);
+    assert_eq!(
+        progress(&store, CLUSTER, 31).await,
+        Ok(Progress::WithoutSubjects(name))
+    );
+}
+
+#[tokio::test]
+async fn the_snapshot_of_a_former_state_machine_is_not_restored_and_then_deleted() {
+    let (_, store) = store();
+    archive_on(
+        0,
+        &Cluster {
+            executor: "state-machine",
+            ..event_store()
+        },
+        &store,
+    )
+    .await
+    .unwrap();
+    let mut cluster = event_store();
+    erase(&mut cluster, &erasure(&[], &[14]));
+    archive_on(0, &cluster, &store).await.unwrap();
+    assert!(prepare(&store, Target::Index(30)).await.check_erasures().is_err());
+    archive_on(7, &cluster, &store).await.unwrap();
+    replay(&prepare(&store, Target::Index(30)).await).await;
+    assert_eq!(verified(&store).await, (31, 1, Vec::new()));
+}
+
+#[tokio::test]
+async fn a_damaged_or_lost_rule_stops_a_restore() {
+    let (memory, store) = store();
+    let mut cluster = event_store();
+    archive_on(0, &cluster, &store).await.unwrap();
+    erase(&mut cluster, &erasure(&["orders/14"], &[]));
+    archive_on(1, &cluster, &store).await.unwrap();
+    let name = store.rule_names(CLUSTER).await.unwrap().stored[&31].path(CLUSTER);
+    memory.flip(&name, 16);
+    assert!(verified(&store).await.2[0].contains(&name));
+    assert!(
+        erasures::Rules::read(&store, &store.contents(CLUSTER).await.unwrap())
+            .await
+            .is_err()
+    );
+
+    erase(&mut cluster, &erasure(&[], &[1]));
+    archive_on(2, &cluster, &store).await.unwrap();
+    memory.objects().remove(&name);
+    let directory = tempfile::tempdir().unwrap();
+    let mut disk = FileDisk::open(directory.path()).unwrap();
+    let restore = prepare(&store, Target::Last).await;
+    let written = restore
+        .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
+        .await;
+    assert!(written.unwrap_err().to_string().contains("erasure 31 is missing"));
+}

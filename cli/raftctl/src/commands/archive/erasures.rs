@@ -1,0 +1,35 @@
+//! Describes what the erasures of the archived cluster mean for a restore.
+
+use raftlog_archive::restore::Restore;
+
+use crate::text::count;
+
+/// Whether stubs enter the node's log, which then has other hashes than the archived cluster.
+pub(super) fn changes_hashes(restore: &Restore<'_>, has_replicator: bool) -> bool {
+    !has_replicator && (restore.undone.is_some() || restore.obeyed_erasures().next().is_some())
+}
+
+/// Lines for the plan.
+pub(super) fn plan(restore: &Restore<'_>, has_replicator: bool) -> String {
+    let mut lines = Vec::new();
+    let obeyed = restore.obeyed_erasures().count() as u64;
+    if obeyed > 0 {
+        lines.push(format!(
+            "Still erased: the operations of {}.\n",
+            count(obeyed, "erasure")
+        ));
+    }
+    if let Some(undone) = restore.undone {
+        lines.push(format!(
+            "Brought back: the data of {}. Erased before they were archived, and lost: {}.\n",
+            count(undone.restored, "operation"),
+            count(undone.lost, "operation")
+        ));
+    }
+    if changes_hashes(restore, has_replicator) {
+        lines.push(
+            "Erased operations get new hashes, so later resume tokens are refused. Start every replicator with an empty directory.\n".to_owned(),
+        );
+    }
+    lines.concat()
+}

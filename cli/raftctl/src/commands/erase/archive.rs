@@ -1,0 +1,107 @@
+//! The archive in `--archive`.
+
+use std::time::Duration;
+
+use raftlog_archive::erasures::{Progress, progress};
+use raftlog_archive::{IfMissing, Store};
+use raftlog_health::Situation;
+
+use super::EraseArgs;
+use super::status::{ArchiveStatus, State};
+use super::waiting::Waiting;
+use crate::{archives, common::Common, failure::Failure, survey::Survey, text};
+
+/// Time limit for the status of each node.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// An archiver with the default flush interval needs a minute.
+const CATCH_UP_MAX: Duration = Duration::from_mins(5);
+
+pub(super) struct Archive {
+    store: Store,
+    cluster: u64,
+}
+
+impl Archive {
+    pub(super) async fn open(common: &Common, arguments: &EraseArgs) -> Result<Option<Self>, Failure> {
+        let Some(location) = &arguments.archive else {
+            return Ok(None);
+        };
+        let store = archives::open(location, IfMissing::Fail, &arguments.bucket.clone().into())?;
+        let nodes = Survey::new(common, ANSWER_TIMEOUT)?.nodes().await;
+        let cluster = Situation::new(&nodes)
+            .members
+            .first()
+            .map(|member| member.cluster_id);
+        let unknown = "no member tells the ID of the cluster: see 'raftctl status'";
+        let cluster = cluster.ok_or_else(|| Failure::failed(unknown))?;
+        Ok(Some(Self { store, cluster }))
+    }
+
+    /// Waits until the operations up to `last` are archived.
+    pub(super) async fn wait_for(&self, last: u64, limit: Option<Duration>) -> Result<(), Failure> {
+        let mut waiting = Waiting::up_to(limit.unwrap_or(CATCH_UP_MAX));
+        let url = self.store.url();
+        loop {
+            let end = self
+                .store
+                .end(&self.store.contents(self.cluster).await?)
+                .await?
+                .index;
+            if end >= last {
+                return Ok(());
+            }
+            if !waiting
+                .pause(format!("operation {last} in {url}, which ends with {end}"))
+                .await
+            {
+                return Err(Failure::failed(format!(
+                    "nothing was erased: {url} ends with operation {end}, before {last}; check the URL and the archiver"
+                )));
+            }
+        }
+    }
+
+    /// The state of the erasures up to this index. A store that fails is like a member that does not answer.
+    pub(super) async fn status(&self, index: u64) -> ArchiveStatus {
+        let (state, message) = match progress(&self.store, self.cluster, index).await {
+            Ok(progress) => describe(progress),
+            Err(error) if error.is_temporary() => (State::Unknown, error.to_string()),
+            Err(error) => (State::Blocked, error.to_string()),
+        };
+        ArchiveStatus {
+            url: self.store.url().to_owned(),
+            state,
+            message,
+        }
+    }
+}
+
+fn describe(progress: Progress) -> (State, String) {
+    match progress {
+        Progress::Applied => (State::Done, String::new()),
+        Progress::NotStored => (
+            State::Pending,
+            "it lacks the erasure: check the URL, and that an archiver of this version runs".to_owned(),
+        ),
+        Progress::Stored(time) => (
+            State::Pending,
+            format!(
+                "it has had the erasure since {}, and keeps the data for --erase-after; after that, see the archiver's output",
+                archives::utc(time)
+            ),
+        ),
+        Progress::Predecessor(cluster) => (
+            State::Blocked,
+            format!(
+                "the predecessor of this cluster has the data: once you can do without it, delete the objects under {}/",
+                text::id(cluster)
+            ),
+        ),
+        Progress::WithoutSubjects(name) => (
+            State::Blocked,
+            format!(
+                "an earlier archiver wrote {name} without subjects: archive the cluster to a new URL, and delete this archive"
+            ),
+        ),
+    }
+}

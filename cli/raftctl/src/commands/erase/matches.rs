@@ -1,0 +1,234 @@
+//! Counts the operations that an erasure would erase, and those of them that each consumer has not finished.
+
+use std::collections::{BTreeMap, HashSet};
+use std::hash::BuildHasher as _;
+use std::time::Duration;
+
+use raftlog_client::{Client, OperationLog, Options, Selection};
+use raftlog_proto::FILTERS_MAX;
+use raftlog_proto::v1::{Consumer, ConsumerFilter, ConsumerOrder, ListQueuesRequest, LoggedOperation};
+use raftlog_raft::ids::OperationIndex;
+use replicate_log::erasure::{Erasure, Mask};
+use serde::Serialize;
+
+use crate::{attributes, common::Common, failure::Failure, output::progress_bar, replicators, text::count};
+
+/// No more subjects are counted, since each takes memory.
+const SUBJECTS_MAX: u64 = 1_000_000;
+
+#[derive(Default, Serialize)]
+pub(super) struct Matches {
+    /// The number of selected operations that still have their data.
+    pub(super) operations: u64,
+    /// The number of their subjects, up to [`SUBJECTS_MAX`].
+    subjects: u64,
+    pub(super) last_index: u64,
+    #[serde(skip)]
+    last_time_micros: u64,
+    already_erased: u64,
+    /// For each consumer that would lose any, the number of those that it has not finished.
+    unfinished: BTreeMap<String, u64>,
+}
+
+impl Matches {
+    /// Reads the selected operations. An erasure from index 0 is known to have none.
+    pub(super) async fn count(
+        common: &Common,
+        client: &Client,
+        erasure: &Erasure,
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
+        if erasure.from == 0 {
+            return Ok(Self::default());
+        }
+        // A refused call would be a line in the audit log.
+        if common.lacks_read {
+            return Err(Failure::failed(
+                "counting needs the permission read: give the credentials of a client that has it",
+            ));
+        }
+        let mut counter = Counter::default();
+        for consumer in client.list_consumers().await? {
+            counter.backlogs.push(Backlog::of(client, consumer).await?);
+        }
+        let replicators = replicators::find_any(common, timeout).await?;
+        let log = common.log_of(
+            replicators,
+            Options {
+                timeout,
+                ..Options::default()
+            },
+        )?;
+        for part in parts(erasure) {
+            counter.read(&log, &part).await?;
+        }
+        Ok(counter.matches)
+    }
+}
+
+/// Splits an erasure into parts that one read can find.
+fn parts(erasure: &Erasure) -> Vec<Erasure> {
+    let empty = Erasure {
+        from: erasure.from,
+        through: erasure.through,
+        ..Erasure::default()
+    };
+    let mut parts = Vec::new();
+    for subjects in Vec::from_iter(erasure.subjects.clone()).chunks(FILTERS_MAX) {
+        parts.push(Erasure {
+            subjects: subjects.iter().cloned().collect(),
+            ..empty.clone()
+        });
+    }
+    for prefixes in Vec::from_iter(erasure.prefixes.clone()).chunks(FILTERS_MAX) {
+        parts.push(Erasure {
+            prefixes: prefixes.iter().cloned().collect(),
+            ..empty.clone()
+        });
+    }
+    for &index in erasure
+        .indexes
+        .range(..=erasure.through)
+        .filter(|index| **index >= erasure.from)
+    {
+        parts.push(Erasure {
+            indexes: [index].into(),
+            from: index,
+            through: index,
+            ..Erasure::default()
+        });
+    }
+    parts
+}
+
+#[derive(Default)]
+struct Counter {
+    matches: Matches,
+    backlogs: Vec<Backlog>,
+    subject_hashes: HashSet<u64>,
+    /// The parts so far, so that no operation counts twice.
+    counted: Mask,
+}
+
+impl Counter {
+    async fn read(&mut self, log: &OperationLog, part: &Erasure) -> Result<(), Failure> {
+        let selection = Selection::new().from_index(part.from).to_index(part.through);
+        let selection = part.subjects.iter().fold(selection, Selection::subject);
+        let selection = part.prefixes.iter().fold(selection, Selection::prefix);
+        let bar = progress_bar("counting {bar:40} index {pos} of {len}", part.through);
+        let mut read = log.read_selected(selection);
+        while let Some(batch) = read.next().await? {
+            for operation in &batch.operations {
+                let index = OperationIndex(operation.index);
+                if part.selects(index, &operation.subject) && !self.counted.selects(index, &operation.subject)
+                {
+                    self.add(operation);
+                }
+            }
+            bar.set_position(read.searched_through().unwrap_or(0));
+        }
+        bar.finish_and_clear();
+        self.counted.add(part);
+        Ok(())
+    }
+
+    fn add(&mut self, operation: &LoggedOperation) {
+        let matches = &mut self.matches;
+        if operation.erased {
+            matches.already_erased += 1;
+            return;
+        }
+        matches.operations += 1;
+        matches.last_index = matches.last_index.max(operation.index);
+        matches.last_time_micros = matches.last_time_micros.max(operation.time_micros);
+        if !operation.subject.is_empty() && matches.subjects < SUBJECTS_MAX {
+            let hash = self.subject_hashes.hasher().hash_one(&operation.subject);
+            matches.subjects += u64::from(self.subject_hashes.insert(hash));
+        }
+        for backlog in self.backlogs.iter().filter(|backlog| backlog.has(operation)) {
+            *matches.unfinished.entry(backlog.consumer.clone()).or_default() += 1;
+        }
+    }
+}
+
+/// The operations that a consumer has not finished.
+struct Backlog {
+    consumer: String,
+    filter: ConsumerFilter,
+    /// The first unfinished index of the subjects in open queues, and that of all others.
+    next_of: BTreeMap<String, u64>,
+    next: u64,
+}
+
+impl Backlog {
+    async fn of(client: &Client, consumer: Consumer) -> Result<Self, Failure> {
+        let settings = consumer.settings.unwrap_or_default();
+        let mut next = consumer.status.unwrap_or_default().position + 1;
+        let mut next_of = BTreeMap::new();
+        let mut request = ListQueuesRequest {
+            name: consumer.name.clone(),
+            ..ListQueuesRequest::default()
+        };
+        loop {
+            let page = client.list_queues(request.clone()).await?;
+            let last = page.queues.last().map(|queue| queue.index);
+            next_of.extend(page.queues.into_iter().map(|queue| (queue.subject, queue.index)));
+            match last.filter(|_| page.more) {
+                Some(last) => request.after_index = last,
+                None => break,
+            }
+        }
+        if settings.order() == ConsumerOrder::Log {
+            next = next_of.pop_first().map_or(next, |(_, index)| index);
+        }
+        Ok(Self {
+            consumer: consumer.name,
+            filter: settings.filter.unwrap_or_default(),
+            next_of,
+            next,
+        })
+    }
+
+    fn has(&self, operation: &LoggedOperation) -> bool {
+        let next = self.next_of.get(&operation.subject).unwrap_or(&self.next);
+        operation.index >= *next && raftlog_consumers::matches(&self.filter, &operation.subject)
+    }
+}
+
+/// The lines before the question.
+pub(super) fn describe(matches: Option<&Matches>, erasure: &Erasure) -> String {
+    let Some(matches) = matches else {
+        return format!(
+            "The selection matches operation {}, and may match others up to {}.",
+            erasure.from, erasure.through
+        );
+    };
+    match (matches.operations, matches.already_erased) {
+        (0, 0) => return "The selection matches nothing: 0 operations.".to_owned(),
+        (0, stubs) => {
+            return format!(
+                "The selection matches nothing that is not erased already ({}).",
+                count(stubs, "stub")
+            );
+        }
+        _ => {}
+    }
+    let more = if matches.subjects == SUBJECTS_MAX {
+        " or more"
+    } else {
+        ""
+    };
+    let time = attributes::time(matches.last_time_micros).map(|time| format!(", the newest from {time}"));
+    let mut lines = vec![format!(
+        "The selection matches {} of {}{more}{}.",
+        count(matches.operations, "operation"),
+        count(matches.subjects, "subject"),
+        time.unwrap_or_default()
+    )];
+    for (consumer, unfinished) in &matches.unfinished {
+        lines.push(format!(
+            "Consumer {consumer} has not finished {unfinished} of them, and will skip those."
+        ));
+    }
+    lines.join("\n")
+}

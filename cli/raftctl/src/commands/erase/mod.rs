@@ -1,0 +1,234 @@
+//! `erase`: shows what a selection matches, asks for confirmation, and appends the erasure.
+
+mod archive;
+mod matches;
+mod status;
+mod waiting;
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use clap::{Args, Subcommand};
+use raftlog_archive::Location;
+use raftlog_proto::v1::EraseRequest;
+use raftlog_server::confirm::{Confirmation, confirm};
+use replicate_log::erasure::Erasure;
+use serde::Serialize;
+
+use crate::{
+    archives::{BucketArgs, print_warning},
+    common::Common,
+    failure::Failure,
+    flags::{duration, past_time, subject},
+    output::{Format, Output},
+    wildcards,
+};
+use archive::Archive;
+use matches::Matches;
+use status::Status;
+
+/// Time limit for each call, unless `--timeout` is given.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct EraseArgs {
+    /// Erase the operations with this subject; may be repeated, and combined with --prefix and --index
+    #[arg(long = "subject", value_name = "SUBJECT", value_parser = subject)]
+    subjects: Vec<String>,
+    /// Erase the operations whose subject begins with PREFIX; may be repeated
+    #[arg(long = "prefix", value_name = "PREFIX", value_parser = subject)]
+    prefixes: Vec<String>,
+    /// Erase the operation with this index; may be repeated
+    #[arg(long = "index", value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    indexes: Vec<u64>,
+    /// Erase only operations from before a time (RFC 3339; UTC without an offset), or older than a duration such as 30d; 6m are six
+    /// minutes, and 6months six months
+    #[arg(long, value_name = "TIME|DURATION", value_parser = past_time)]
+    before: Option<SystemTime>,
+    /// Erase nothing, and only count
+    #[arg(long, conflicts_with_all = ["yes", "wait"])]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Have the members remove the data from their files now instead of within ten minutes, and wait until they have
+    #[arg(long, global = true)]
+    wait: bool,
+    /// URL of the cluster's archive. `erase` first waits until it has the operations, so that a mistake can be undone. `status` checks it too
+    #[arg(long, global = true, value_name = "URL", value_parser = Location::parse)]
+    archive: Option<Location>,
+    /// Time limit for each call and each wait [default: 30s for a call, 5m for the archive to catch up, none for --wait]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = duration)]
+    timeout: Option<Duration>,
+    #[command(flatten)]
+    bucket: BucketArgs,
+    #[command(subcommand)]
+    command: Option<EraseCommand>,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum EraseCommand {
+    /// Check which copies still have erased data
+    ///
+    /// Exits with 0 once every copy that it has checked is gone, otherwise with 1. It lists what it has not checked.
+    Status {
+        /// Check only this erasure and the earlier ones [default: the latest]
+        #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+        erasure: Option<u64>,
+    },
+}
+
+impl EraseArgs {
+    pub(crate) fn call_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(CALL_TIMEOUT)
+    }
+
+    /// The selection, without an end.
+    fn request(&self) -> EraseRequest {
+        let micros = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
+        EraseRequest {
+            subjects: self.subjects.clone(),
+            prefixes: self.prefixes.clone(),
+            indexes: self.indexes.clone(),
+            before_micros: self
+                .before
+                .map(|time| micros(time).try_into().unwrap_or(u64::MAX)),
+            ..EraseRequest::default()
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Outcome {
+    dry_run: bool,
+    /// The index of the `$erase` operation, if one was appended.
+    index: Option<u64>,
+    /// No later operation is selected.
+    through: u64,
+    /// Absent if the operations could not be read.
+    #[serde(flatten)]
+    matches: Option<Matches>,
+    /// The result of `--wait`.
+    status: Option<Status>,
+}
+
+pub(crate) async fn run(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
+    match arguments.command {
+        Some(_) if arguments.request() != EraseRequest::default() => Err(Failure::usage(
+            "status takes no selection: leave it out, or give the index of an erasure after 'status'",
+        )),
+        Some(EraseCommand::Status { erasure }) => status::run(common, arguments, erasure).await,
+        None => erase(common, arguments).await,
+    }
+}
+
+async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
+    let selection = Erasure::requested(&EraseRequest {
+        through: u64::MAX,
+        ..arguments.request()
+    })
+    .map_err(Failure::usage)?;
+    let client = common.client_within(arguments.call_timeout())?;
+    let range = client
+        .erase(EraseRequest {
+            dry_run: true,
+            ..arguments.request()
+        })
+        .await?;
+    let erasure = Erasure {
+        from: range.first_index,
+        through: range.through,
+        ..selection
+    };
+    let archive = Archive::open(common, arguments).await?;
+    let matches = match Matches::count(common, &client, &erasure, arguments.call_timeout()).await {
+        Ok(matches) => Some(matches),
+        Err(Failure::Exit { message, .. }) if !arguments.dry_run => {
+            print_warning(&format!("cannot count the operations: {message}"));
+            None
+        }
+        Err(failure) => return Err(failure),
+    };
+    let mut outcome = Outcome {
+        dry_run: arguments.dry_run,
+        index: None,
+        through: range.through,
+        matches,
+        status: None,
+    };
+    if common.output == Format::Table {
+        let mut output = Output::stdout();
+        let printed = output.line(&matches::describe(outcome.matches.as_ref(), &erasure));
+        // A closed pipe must not end the command as a success.
+        let _ = printed.and_then(|()| output.flush());
+    }
+    if range.first_index == 0 {
+        wildcards::warn(arguments.subjects.iter().chain(&arguments.prefixes));
+    }
+    if !arguments.dry_run
+        && outcome
+            .matches
+            .as_ref()
+            .is_none_or(|matches| matches.operations > 0)
+    {
+        if !arguments.yes {
+            ask(common.output)?;
+        }
+        if let Some(archive) = &archive {
+            let last = outcome
+                .matches
+                .as_ref()
+                .map_or(range.through, |matches| matches.last_index);
+            archive.wait_for(last, arguments.timeout).await?;
+        }
+        // The range has taken the place of the time.
+        let mut request = EraseRequest {
+            through: range.through,
+            before_micros: None,
+            ..arguments.request()
+        };
+        request.indexes.retain(|index| *index <= range.through);
+        outcome.index = Some(client.erase(request).await?.index);
+    }
+    if arguments.wait && range.first_index > 0 {
+        let status = Status::wait(&client, None, outcome.index, arguments.timeout).await;
+        let note = "the erasure is committed, and continues: see 'raftctl erase status'";
+        outcome.status = Some(status.map_err(|failure| failure.with_note(note))?);
+    }
+    let raw = || outcome.index.unwrap_or(0).to_string();
+    Output::stdout().result(common.output, &outcome, || outcome.text(), raw)?;
+    outcome.status.as_ref().map_or(Ok(()), Status::verdict)
+}
+
+fn ask(format: Format) -> Result<(), Failure> {
+    let unchanged = |why: &str| Failure::failed(format!("nothing was erased: {why}"));
+    if format != Format::Table {
+        return Err(unchanged("give --yes to confirm, or --dry-run to count"));
+    }
+    eprintln!(
+        "Their data and headers will be erased. Only a restore of the whole cluster from its archive can undo that."
+    );
+    match confirm() {
+        Ok(Confirmation::Yes) => Ok(()),
+        Ok(Confirmation::No) => Err(unchanged("the answer was not 'yes'")),
+        Ok(Confirmation::NoTerminal) => Err(unchanged("give --yes to confirm")),
+        Err(error) => Err(unchanged(&format!(
+            "cannot ask on the terminal: {error}; give --yes to confirm"
+        ))),
+    }
+}
+
+impl Outcome {
+    fn text(&self) -> String {
+        let first = match self.index {
+            Some(index) => format!("Erasure {index} is committed: reads return stubs from now on."),
+            None => "Nothing was erased.".to_owned(),
+        };
+        match &self.status {
+            Some(status) => format!("{first}\n{}", status.text()),
+            None if self.index.is_some() => {
+                format!("{first}\nFiles still have the data: see 'raftctl erase status'.")
+            }
+            None => first,
+        }
+    }
+}

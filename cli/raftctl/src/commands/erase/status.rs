@@ -1,0 +1,191 @@
+//! `erase status`: says which copies still have erased data, and which were not checked.
+
+use std::fmt;
+use std::time::Duration;
+
+use raftlog_client::Client;
+use raftlog_proto::v1::{ErasureState, GetErasureRequest, MemberErasure};
+use serde::Serialize;
+
+use super::{Archive, EraseArgs, waiting::Waiting};
+use crate::{common::Common, failure::Failure, output::Output, text::printable};
+
+/// The state of one copy.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum State {
+    Unknown,
+    Pending,
+    /// A person has to act.
+    Blocked,
+    Done,
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Status {
+    /// The erasure; 0 if the log has none.
+    index: u64,
+    done: bool,
+    members: Vec<MemberStatus>,
+    archive: Option<ArchiveStatus>,
+    not_checked: Vec<&'static str>,
+}
+
+#[derive(Serialize)]
+struct MemberStatus {
+    node: u32,
+    state: State,
+    erased_through: u64,
+    message: String,
+}
+
+#[derive(Serialize)]
+pub(super) struct ArchiveStatus {
+    pub(super) url: String,
+    pub(super) state: State,
+    pub(super) message: String,
+}
+
+impl From<MemberErasure> for MemberStatus {
+    fn from(member: MemberErasure) -> Self {
+        let state = match member.state() {
+            ErasureState::Unspecified => State::Unknown,
+            ErasureState::Pending => State::Pending,
+            ErasureState::Blocked => State::Blocked,
+            ErasureState::Done => State::Done,
+        };
+        Self {
+            node: member.node,
+            state,
+            erased_through: member.erased_through,
+            message: member.message,
+        }
+    }
+}
+
+pub(super) async fn run(common: &Common, arguments: &EraseArgs, index: Option<u64>) -> Result<(), Failure> {
+    let client = common.client_within(arguments.call_timeout())?;
+    let archive = Archive::open(common, arguments).await?;
+    let status = if arguments.wait {
+        Status::wait(&client, archive.as_ref(), index, arguments.timeout).await?
+    } else {
+        let request = GetErasureRequest {
+            index: index.unwrap_or(0),
+            hurry: false,
+        };
+        Status::check(&client, archive.as_ref(), request).await?
+    };
+    Output::stdout().result(
+        common.output,
+        &status,
+        || status.text(),
+        || status.done.to_string(),
+    )?;
+    status.verdict()
+}
+
+impl Status {
+    async fn check(
+        client: &Client,
+        archive: Option<&Archive>,
+        request: GetErasureRequest,
+    ) -> Result<Self, Failure> {
+        let answer = client.get_erasure(request).await?;
+        let mut status = Self {
+            index: answer.index,
+            done: answer.done,
+            members: answer.members.into_iter().map(MemberStatus::from).collect(),
+            archive: None,
+            not_checked: vec!["removed members"],
+        };
+        match archive.filter(|_| answer.index > 0) {
+            Some(archive) => {
+                let archive = archive.status(answer.index).await;
+                status.done &= archive.state == State::Done;
+                status.archive = Some(archive);
+            }
+            None => status.not_checked.push("archive"),
+        }
+        Ok(status)
+    }
+
+    /// Hurries the members, and waits until each copy is done or blocked, or the time is up. Later erasures do not prolong that.
+    pub(super) async fn wait(
+        client: &Client,
+        archive: Option<&Archive>,
+        index: Option<u64>,
+        limit: Option<Duration>,
+    ) -> Result<Self, Failure> {
+        let mut waiting = Waiting::up_to(limit.unwrap_or(Duration::MAX));
+        let mut request = GetErasureRequest {
+            index: index.unwrap_or(0),
+            hurry: true,
+        };
+        loop {
+            let status = Self::check(client, archive, request).await?;
+            request.index = status.index;
+            let awaited = status
+                .copies()
+                .find(|(state, _)| matches!(state, State::Unknown | State::Pending));
+            let Some((_, line)) = awaited else {
+                return Ok(status);
+            };
+            if !waiting.pause(line).await {
+                return Ok(status);
+            }
+        }
+    }
+
+    /// Each copy that was checked, with a line about it.
+    fn copies(&self) -> impl Iterator<Item = (State, String)> {
+        let members = self
+            .members
+            .iter()
+            .map(|it| (format!("node {}", it.node), it.state, &it.message));
+        let archive = self
+            .archive
+            .iter()
+            .map(|it| (format!("archive {}", it.url), it.state, &it.message));
+        members.chain(archive).map(|(name, state, message)| match state {
+            State::Done => (state, format!("{name}: {state}")),
+            _ => (
+                state,
+                format!("{name}: {state}, {}", printable(message.as_bytes())),
+            ),
+        })
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut lines = vec![match self.index {
+            0 => "The log has no erasure.".to_owned(),
+            index if self.done => format!("The erasures up to {index} are done in these copies:"),
+            index => format!("Erasure {index} is not done:"),
+        }];
+        lines.extend(self.copies().map(|(_, line)| format!("  {line}")));
+        let archive = if self.archive.is_none() {
+            "the archive ('erase status --archive URL'), "
+        } else {
+            ""
+        };
+        lines.push(format!(
+            "Not checked: {archive}removed members, backups, and the copies of readers."
+        ));
+        lines.join("\n")
+    }
+
+    pub(super) fn verdict(&self) -> Result<(), Failure> {
+        match self.copies().find(|(state, _)| *state != State::Done) {
+            None => Ok(()),
+            Some((_, line)) => Err(Failure::failed(format!(
+                "erasure {} is not done in {line}",
+                self.index
+            ))),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! A file with one small value next to a node's log. It has eight bytes that tell its kind, the value, and the CRC-32 of both.
+
+use bytes::BufMut as _;
+use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, OpenError, Outcome};
+
+/// No such file is as long.
+const READ_BYTES: usize = 512;
+
+/// A value with a file of its own.
+pub(crate) trait Value: Copy + PartialEq {
+    const FILE: FileName;
+    const MAGIC: &[u8; 8];
+    /// The ID of the operation that changes the file. The highest ID is that of the identity file.
+    const CHANGE: OpId;
+
+    fn put(&self, out: &mut Vec<u8>);
+
+    fn get(from: &[u8]) -> Option<Self>;
+}
+
+/// Reads a value; `None` if its file does not exist.
+pub(crate) fn load<V: Value>(disk: &mut dyn Disk) -> Result<Option<V>, OpenError> {
+    let read = Op::Read {
+        file: V::FILE,
+        offset: 0,
+        length: READ_BYTES,
+    };
+    let bytes = match disk.execute(&read) {
+        Ok(Outcome::Data(bytes)) => bytes,
+        Ok(other) => unreachable!("expected data, not {other:?}"),
+        Err(error) if error.kind == DiskErrorKind::Missing => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    let value = bytes.strip_prefix(V::MAGIC).and_then(V::get);
+    let intact = value.filter(|value| encode(value) == bytes);
+    intact.map(Some).ok_or_else(|| OpenError::Corrupt {
+        file: format!("{}/{}", disk.directory(), V::FILE),
+        offset: 0,
+        problem: "it does not match its CRC".to_owned(),
+    })
+}
+
+/// The operation that writes a value.
+pub(crate) fn store<V: Value>(value: &V) -> Op {
+    Op::Replace {
+        file: V::FILE,
+        data: encode(value).into(),
+    }
+}
+
+fn encode<V: Value>(value: &V) -> Vec<u8> {
+    let mut out = V::MAGIC.to_vec();
+    value.put(&mut out);
+    out.put_u32_le(crc32fast::hash(&out));
+    out
+}
+
+/// The contents of the file, and their change.
+#[derive(Debug)]
+pub(crate) struct SmallFile<V> {
+    stored: Option<V>,
+    /// It differs from `stored` only while there is a change.
+    wanted: Option<V>,
+    change: Option<Change>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Due,
+    InFlight,
+    /// The disk had no space.
+    Held,
+}
+
+impl<V: Value> SmallFile<V> {
+    pub(crate) fn open(disk: &mut dyn Disk) -> Result<Self, OpenError> {
+        let stored = load(disk)?;
+        Ok(Self {
+            stored,
+            wanted: stored,
+            change: None,
+        })
+    }
+
+    /// The contents on disk.
+    pub(crate) fn stored(&self) -> Option<V> {
+        self.stored
+    }
+
+    pub(crate) fn is_changing(&self) -> bool {
+        self.change.is_some()
+    }
+
+    /// Writes the file, or removes it for `None`. The call has no effect during another change.
+    pub(crate) fn set(&mut self, value: Option<V>) {
+        if !self.is_changing() && value != self.stored {
+            self.wanted = value;
+            self.change = Some(Change::Due);
+        }
+    }
+
+    pub(crate) fn next_op(&mut self) -> Option<(OpId, Op)> {
+        if self.change != Some(Change::Due) {
+            return None;
+        }
+        self.change = Some(Change::InFlight);
+        let op = self
+            .wanted
+            .map_or(Op::Remove { file: V::FILE }, |value| store(&value));
+        Some((V::CHANGE, op))
+    }
+
+    /// Takes the result of the operation. An error is fatal.
+    pub(crate) fn complete(&mut self, result: Result<Outcome, DiskError>) -> Result<(), DiskError> {
+        match result {
+            Ok(_) => {
+                self.stored = self.wanted;
+                self.change = None;
+            }
+            Err(error) if error.kind == DiskErrorKind::Full => self.change = Some(Change::Held),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_full_disk(&self) -> bool {
+        self.change == Some(Change::Held)
+    }
+
+    pub(crate) fn retry(&mut self) {
+        if self.is_full_disk() {
+            self.change = Some(Change::Due);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Operations that a member copies from the replicator of another. They pass two nodes, which leave them encoded.
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use raftlog_proto::v1;
+use raftlog_raft::ids::OperationIndex;
+
+use crate::{InvalidRecord, Operation};
+
+/// A replicator answers a member that copies history with operations of about this [weight](Operation::weight) at most.
+pub const COPIED_BYTES_MAX: usize = 1 << 20;
+
+const LENGTH_BYTES: usize = size_of::<u32>();
+
+/// Consecutive, committed operations. The default has none.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CopiedOperations {
+    /// The first operation.
+    pub first: OperationIndex,
+    /// The last operation.
+    pub last: OperationIndex,
+    /// The commit index of the source. The operations obey all erasures up to it.
+    pub source_commit: OperationIndex,
+    records: Bytes,
+}
+
+impl CopiedOperations {
+    /// Encodes the operations that a replicator with this commit index has read.
+    pub fn new(operations: &[Operation], source_commit: OperationIndex) -> Self {
+        let mut records = Vec::with_capacity(operations.iter().map(Operation::weight).sum());
+        for operation in operations {
+            let start = records.len();
+            records.put_u32_le(0);
+            operation.encode(&mut records);
+            let length =
+                u32::try_from(records.len() - start - LENGTH_BYTES).expect("an operation is bounded");
+            records[start..][..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
+        }
+        Self {
+            first: operations.first().map_or(OperationIndex(0), |first| first.index),
+            last: operations.last().map_or(OperationIndex(0), |last| last.index),
+            source_commit,
+            records: records.into(),
+        }
+    }
+
+    /// The number of operations, as the source states it.
+    pub fn count(&self) -> u64 {
+        self.last.since(self.first.saturating_sub(1))
+    }
+
+    /// A little more than the [weight](Operation::weight) of the operations.
+    pub fn weight(&self) -> u64 {
+        let fixed = self.count().saturating_mul(size_of::<Operation>() as u64);
+        fixed.saturating_add(self.records.len() as u64)
+    }
+
+    /// Decodes the operations, which share one buffer.
+    pub fn unpack(&self) -> Result<Vec<Operation>, InvalidRecord> {
+        let mut rest = self.records.clone();
+        let mut operations = Vec::new();
+        for _ in 0..self.count() {
+            let length = rest.try_get_u32_le().map_or(usize::MAX, |length| length as usize);
+            if length > rest.len() {
+                return Err(InvalidRecord::CutShort);
+            }
+            operations.push(Operation::decode(rest.split_to(length))?);
+        }
+        Ok(operations)
+    }
+}
+
+impl From<CopiedOperations> for v1::CopiedOperations {
+    fn from(copied: CopiedOperations) -> Self {
+        Self {
+            first_index: copied.first.0,
+            last_index: copied.last.0,
+            source_commit_index: copied.source_commit.0,
+            records: copied.records,
+        }
+    }
+}
+
+impl From<v1::CopiedOperations> for CopiedOperations {
+    fn from(copied: v1::CopiedOperations) -> Self {
+        Self {
+            first: OperationIndex(copied.first_index),
+            last: OperationIndex(copied.last_index),
+            source_commit: OperationIndex(copied.source_commit_index),
+            records: copied.records,
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! An *erasure* is an operation with the subject `$erase`, whose data select earlier operations. Replicators and archives replace these by
+//! *stubs*. A stub has the data `erased` and the header `erased: true`, and keeps everything else, also the hashes.
+
+mod mask;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use raftlog_application::attributes::{Attributes, Envelope, InvalidEnvelope, check_subject};
+use raftlog_proto::{ERASURE_ENTRIES_MAX, v1};
+use raftlog_raft::ids::OperationIndex;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::Operation;
+pub use mask::Mask;
+
+/// The subject of an erasure.
+pub const ERASE_SUBJECT: &str = "$erase";
+/// The data of every stub.
+pub const STUB_DATA: &[u8] = b"erased";
+/// A leader refuses further erasures while this many wait for their pass, because replicators keep them in memory.
+pub const PENDING_MAX: u64 = 10_000;
+
+/// No operation whose subject begins with this is ever erased.
+const RESERVED: char = '$';
+
+/// The data of an `$erase` operation. It selects the operations from `from` to `through` that match a subject, a prefix or an index.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Erasure {
+    /// Whole subjects.
+    pub subjects: BTreeSet<String>,
+    /// Beginnings of subjects.
+    pub prefixes: BTreeSet<String>,
+    /// Single operations.
+    pub indexes: BTreeSet<u64>,
+    /// The first index of the range. It is above `through` if nothing has matched.
+    pub from: u64,
+    /// The last index of the range, which is before the erasure itself.
+    pub through: u64,
+}
+
+/// Why a selection is refused. The texts do not quote it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the texts describe the variants")]
+pub enum InvalidErasure {
+    #[error("the selection is empty: give a subject, a prefix or an index")]
+    Empty,
+    #[error(
+        "the selection has {0} subjects, prefixes and indexes: give at most {ERASURE_ENTRIES_MAX} in one erasure"
+    )]
+    TooMany(usize),
+    #[error("a subject or prefix is empty: give at least one character, or erase by index")]
+    EmptyText,
+    #[error("a subject or prefix is invalid: {0}")]
+    Text(#[from] InvalidEnvelope),
+    #[error("subjects that begin with '$' cannot be erased: leave them out")]
+    Reserved,
+    #[error("the index {index} is not between 1 and {through}, where the erasure ends: check the index")]
+    Index { index: u64, through: u64 },
+}
+
+impl Erasure {
+    /// Checks the selection of a request. The range begins with the first operation.
+    pub fn requested(request: &v1::EraseRequest) -> Result<Self, InvalidErasure> {
+        match request.subjects.len() + request.prefixes.len() + request.indexes.len() {
+            0 => return Err(InvalidErasure::Empty),
+            1..=ERASURE_ENTRIES_MAX => {}
+            count => return Err(InvalidErasure::TooMany(count)),
+        }
+        for text in request.subjects.iter().chain(&request.prefixes) {
+            check_subject(text)?;
+            if text.is_empty() {
+                return Err(InvalidErasure::EmptyText);
+            }
+            if text.starts_with(RESERVED) {
+                return Err(InvalidErasure::Reserved);
+            }
+        }
+        let through = request.through;
+        if let Some(&index) = request
+            .indexes
+            .iter()
+            .find(|index| !(1..=through).contains(index))
+        {
+            return Err(InvalidErasure::Index { index, through });
+        }
+        Ok(Self {
+            subjects: request.subjects.iter().cloned().collect(),
+            prefixes: request.prefixes.iter().cloned().collect(),
+            indexes: request.indexes.iter().copied().collect(),
+            from: 1,
+            through,
+        })
+    }
+
+    /// The erasure that an operation is, if any.
+    #[inline]
+    pub fn of(operation: &Operation) -> Option<Self> {
+        let envelope = &operation.attributes.as_ref()?.envelope;
+        if !envelope.has_subject(ERASE_SUBJECT) {
+            return None;
+        }
+        Self::decode(operation.index, &operation.data)
+    }
+
+    /// Reads the data of the `$erase` operation at this index. It is `None` for the stub that a restore leaves of an ignored erasure.
+    pub fn decode(index: OperationIndex, data: &[u8]) -> Option<Self> {
+        let erasure: Self = serde_json::from_slice(data).ok()?;
+        (erasure.through < index.0).then_some(erasure)
+    }
+
+    /// The envelope and the data of its operation.
+    pub fn encode(&self) -> (Envelope, Bytes) {
+        let envelope = Envelope::new(ERASE_SUBJECT, [("content-type", "application/json")]);
+        let data = serde_json::to_vec(self).expect("it has only texts and numbers");
+        (envelope.expect("the texts are valid"), data.into())
+    }
+
+    /// The operations among which it selects.
+    pub fn range(&self) -> RangeInclusive<OperationIndex> {
+        OperationIndex(self.from)..=OperationIndex(self.through)
+    }
+
+    /// Whether it has subjects or prefixes.
+    pub fn has_texts(&self) -> bool {
+        !self.subjects.is_empty() || !self.prefixes.is_empty()
+    }
+
+    /// Whether it selects the operations of this subject, as far as they are in its range.
+    pub fn names(&self, subject: &str) -> bool {
+        self.subjects.contains(subject) || self.prefixes.iter().any(|prefix| subject.starts_with(prefix))
+    }
+
+    /// Whether it selects this operation.
+    pub fn selects(&self, index: OperationIndex, subject: &str) -> bool {
+        self.range().contains(&index)
+            && !subject.starts_with(RESERVED)
+            && (self.indexes.contains(&index.0) || self.names(subject))
+    }
+
+    /// Whether it selects one of the operations from `first` to `last` by its index.
+    pub fn has_index_in(&self, first: OperationIndex, last: OperationIndex) -> bool {
+        let next = self.indexes.range(self.from.max(first.0)..).next();
+        next.is_some_and(|next| *next <= self.through.min(last.0))
+    }
+
+    /// Whether it may select one of the operations from `first` to `last`, whatever their subjects are.
+    pub fn may_select_in(&self, first: OperationIndex, last: OperationIndex) -> bool {
+        let overlaps = self.from.max(first.0) <= self.through.min(last.0);
+        overlaps && self.has_texts() || self.has_index_in(first, last)
+    }
+}
+
+/// The envelope of a stub with this valid subject.
+pub fn stub_envelope(subject: &str) -> Envelope {
+    Envelope::new(subject, [("erased", "true")]).expect("the subject is that of an envelope")
+}
+
+/// Replaces the data and the headers of an operation by those of a stub.
+pub fn make_stub(data: &mut Bytes, attributes: Option<&mut Attributes>) {
+    *data = Bytes::from_static(STUB_DATA);
+    if let Some(attributes) = attributes {
+        attributes.envelope = stub_envelope(attributes.envelope.subject());
+    }
+}
+
+impl Operation {
+    /// Turns it into a stub.
+    pub fn erase(&mut self) {
+        make_stub(&mut self.data, self.attributes.as_mut());
+        self.is_erased = true;
+    }
+}

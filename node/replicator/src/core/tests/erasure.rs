@@ -1,0 +1,79 @@
+//! The pass that removes erased data from chunks. The simulator adds crashes and full disks.
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_storage::{FileName, Op};
+use replicate_log::erasure::Erasure;
+
+use super::rig::{Rig, follows_at};
+use super::sealing::{assert_readable, chunk, events, put, sealed};
+use crate::core::{Event, Operation, StartAction};
+
+/// Commits an erasure of the operation with this index, and turns that into a stub in `log`.
+fn erase(rig: &mut Rig, log: &mut Vec<Operation>, index: u64) {
+    let last = log.last().unwrap().position();
+    let erasure = Erasure {
+        indexes: [index].into(),
+        from: index,
+        through: last.index.0,
+        ..Erasure::default()
+    };
+    let (envelope, data) = erasure.encode();
+    let mut operation = follows_at(last, 1000, data);
+    let attributes = operation.attributes.as_mut().unwrap();
+    attributes.envelope = envelope;
+    attributes.hash = attributes.expected_hash(last.attributes_hash);
+    let stream = rig.started(StartAction::CutTo(last.index), 0);
+    rig.feed(stream, std::slice::from_ref(&operation), operation.index.0);
+    rig.settle();
+    log[usize::try_from(index - 1).unwrap()].erase();
+    log.push(operation);
+}
+
+/// Runs a pass, and returns the files that it writes as a whole.
+fn pass(rig: &mut Rig) -> Vec<FileName> {
+    rig.handle(Event::EraseNow(rig.core.erasure().last));
+    let mut written = Vec::new();
+    loop {
+        if let Some((_, Op::Replace { file, .. })) = rig.disk_queue.front() {
+            written.push(*file);
+        }
+        if !rig.disk_step() && !rig.wake_step() {
+            return written;
+        }
+    }
+}
+
+#[test]
+fn one_pass_writes_each_affected_chunk_once_and_none_that_obeys() {
+    let mut log = events("order", 30);
+    let mut rig = sealed(&log, 1);
+    for index in [12, 13, 25] {
+        erase(&mut rig, &mut log, index);
+    }
+    assert_readable(&mut rig, &log);
+    assert_eq!(rig.core.erasure().erased_through, OperationIndex(0));
+    assert_eq!(pass(&mut rig), [chunk(11, 20), chunk(21, 30), chunk(31, 33)]);
+
+    erase(&mut rig, &mut log, 12);
+    assert_eq!(pass(&mut rig), [chunk(34, 34)]);
+    rig.restart_after_power_failure();
+    assert_eq!(rig.core.erasure().erased_through, OperationIndex(34));
+    assert_readable(&mut rig, &log);
+}
+
+#[test]
+fn a_damaged_chunk_blocks_a_pass_until_it_is_put_back() {
+    let mut log = events("order", 30);
+    let mut rig = sealed(&log, 1);
+    let intact = rig.disk.content(chunk(11, 20)).unwrap().to_vec();
+    put(&mut rig, chunk(11, 20), &intact[..intact.len() - 1]);
+    erase(&mut rig, &mut log, 12);
+    pass(&mut rig);
+    assert!(rig.core.erasure().is_blocked);
+    assert_eq!(rig.core.erasure().erased_through, OperationIndex(0));
+
+    put(&mut rig, chunk(11, 20), &intact);
+    pass(&mut rig);
+    assert_eq!(rig.core.erasure().erased_through, OperationIndex(31));
+    assert_readable(&mut rig, &log);
+}

@@ -1,0 +1,80 @@
+//! The work that the core leaves to other tasks: compression, and the searches and the timer of erasures.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_log::reader::OperationReader;
+use raftlog_replicator_log::{Compression, Search};
+use replicate_log::ErasureProgress;
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep};
+
+use crate::core::Event;
+
+/// An erasure waits this long for others, because they can share its pass.
+const ERASURE_DELAY: Duration = Duration::from_mins(10);
+/// While operations are committed, a pass pauses this many times as long as it has worked, which leaves the CPU to the writers.
+const PAUSE_PER_WORK: u32 = 4;
+
+pub(in crate::runtime) struct Background {
+    reader: Arc<OperationReader>,
+    /// At most one task of each kind.
+    tasks: JoinSet<Result<Event, JoinError>>,
+    has_timer: bool,
+}
+
+impl Background {
+    pub(in crate::runtime) fn new(reader: Arc<OperationReader>) -> Self {
+        Self {
+            reader,
+            tasks: JoinSet::new(),
+            has_timer: false,
+        }
+    }
+
+    pub(super) fn compress(&mut self, work: Compression) {
+        if !work.is_erasure() {
+            self.tasks.spawn_blocking(|| Ok(Event::Compressed(work.run())));
+            return;
+        }
+        let commit = self.reader.log().commit();
+        self.tasks.spawn(async move {
+            let before: OperationIndex = *commit.borrow();
+            let began = Instant::now();
+            let compressed = spawn_blocking(|| work.run()).await?;
+            let has_writers = *commit.borrow() > before;
+            if has_writers {
+                sleep(began.elapsed() * PAUSE_PER_WORK).await;
+            }
+            Ok(Event::Compressed(compressed))
+        });
+    }
+
+    pub(super) fn search(&mut self, search: Search) {
+        let reader = Arc::clone(&self.reader);
+        self.tasks
+            .spawn(async move { Ok(Event::Searched(reader.search_chunks(&search).await)) });
+    }
+
+    /// Starts the timer if an erasure is not carried out.
+    pub(super) fn watch_erasures(&mut self, erasure: ErasureProgress) {
+        if erasure.erased_through < erasure.last && !self.has_timer {
+            self.has_timer = true;
+            let last = self.reader.log().last_erasure();
+            self.tasks.spawn(async move {
+                sleep(ERASURE_DELAY).await;
+                Ok(Event::EraseNow(*last.borrow()))
+            });
+        }
+    }
+
+    /// The result of the next task; `None` if none runs. This may be cancelled.
+    pub(super) async fn next(&mut self) -> Option<Result<Event, JoinError>> {
+        let event = self.tasks.join_next().await?.flatten();
+        if let Ok(Event::EraseNow(_)) = event {
+            self.has_timer = false;
+        }
+        Some(event)
+    }
+}

@@ -1,0 +1,131 @@
+//! Answers the node's questions about erasures. No answer has the data of an operation.
+
+use std::path::Path;
+
+use raftlog_proto::v1::{self, ErasureState};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator_executors::has_dead_letters;
+use raftlog_replicator_log::committed::{CommittedLog, ReadError};
+use raftlog_storage::quarantine;
+use raftlog_time::UnixMicros;
+use replicate_log::erasure::Erasure;
+use tonic::Status;
+
+use super::shared::Shared;
+use super::wire;
+use crate::runtime::handle::Request;
+
+/// The range of a new erasure. The node limits the time.
+pub(super) async fn range(request: &v1::EraseRequest, shared: &Shared) -> Result<v1::HistoryPart, Status> {
+    let mut erasure = Erasure::requested(request).map_err(|why| wire::invalid(&why.to_string()))?;
+    await_commit(request.through, shared).await?;
+    shared
+        .reader
+        .narrow(&mut erasure, request.before_micros.map(UnixMicros))
+        .await?;
+    let range = v1::EraseResponse {
+        index: 0,
+        first_index: if erasure.range().is_empty() {
+            0
+        } else {
+            erasure.from
+        },
+        through: erasure.through,
+    };
+    Ok(v1::HistoryPart {
+        range: Some(range),
+        ..Default::default()
+    })
+}
+
+async fn await_commit(index: u64, shared: &Shared) -> Result<(), Status> {
+    let mut commit = shared.handle.commit();
+    let reached = commit.wait_for(|commit| commit.0 >= index).await;
+    reached.map(drop).map_err(|_| wire::stopping())
+}
+
+/// The progress of an erasure in this replicator, once it has this commit index.
+pub(super) async fn progress(
+    request: v1::GetErasureRequest,
+    commit: u64,
+    shared: &Shared,
+) -> Result<v1::HistoryPart, Status> {
+    await_commit(commit, shared).await?;
+    let last = *shared.handle.last_erasure().borrow();
+    let index = match request.index {
+        0 => last,
+        index => OperationIndex(index),
+    };
+    let is_erasure = match CommittedLog::look_up(&shared.handle, index).await {
+        Ok(operation) => operation.is_some_and(|operation| Erasure::of(&operation).is_some()),
+        Err(ReadError::Dropped { .. } | ReadError::Damaged(_)) => index <= last,
+        Err(error) => return Err(error.into()),
+    };
+    if request.hurry {
+        shared
+            .handle
+            .request(Request::EraseNow(index))
+            .await
+            .map_err(|_| wire::stopping())?;
+    }
+    let directory = shared.data_dir.clone();
+    let left_over = tokio::task::spawn_blocking(move || copies_out_of_reach(&directory)).await;
+    let left_over = left_over.map_err(|_| wire::stopping())?;
+    let status = shared.handle.status();
+    let (state, message) = match left_over {
+        Some(why) => (ErasureState::Blocked, why),
+        None => judge(index, &status),
+    };
+    let erasure = v1::MemberErasure {
+        node: status.node,
+        state: state.into(),
+        erased_through: status.erasure.erased_through.0,
+        message,
+    };
+    Ok(v1::HistoryPart {
+        through_index: if is_erasure { index.0 } else { 0 },
+        erasure: Some(erasure),
+        ..Default::default()
+    })
+}
+
+/// Describes files that may have erased data, and that only a person may delete.
+fn copies_out_of_reach(directory: &Path) -> Option<String> {
+    if has_dead_letters(directory) {
+        return Some(format!(
+            "an earlier executor has left dead letters in {}: delete dead-letters*.jsonl there",
+            directory.display()
+        ));
+    }
+    quarantine::check_none(directory).err().map(|why| why.to_string())
+}
+
+fn judge(index: OperationIndex, status: &crate::core::Status) -> (ErasureState, String) {
+    let blocked = |why: &str| (ErasureState::Blocked, why.to_owned());
+    let pending = |why: &str| (ErasureState::Pending, why.to_owned());
+    if status.parked.operations > 0 {
+        blocked("its executor has copies of parked operations: retry or drop them with 'raftctl parked'")
+    } else if index <= status.erasure.erased_through {
+        (ErasureState::Done, String::new())
+    } else if !status.retain_all {
+        blocked("its replicator runs without --retain-all: start it with that flag")
+    } else if status.chunks_to_erase > 0 {
+        pending(&format!(
+            "its replicator has {} chunks left to rewrite",
+            status.chunks_to_erase
+        ))
+    } else if status.erasure.is_blocked {
+        blocked("a damaged chunk may have the data: replace the member, as 'raftctl explain' says")
+    } else if status.disk_full {
+        pending("its replicator's disk is full: make room")
+    } else if status.commit.index < index {
+        pending(&format!(
+            "its replicator catches up, and has operation {}",
+            status.commit.index
+        ))
+    } else {
+        pending(
+            "its replicator removes the data within ten minutes, or at once with 'raftctl erase status --wait'",
+        )
+    }
+}

@@ -1,0 +1,278 @@
+//! The service Erasures. The leader checks a request, has its replicator find the range, and appends the `$erase` operation. Each member
+//! then carries it out by itself.
+
+mod preconditions;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use raftlog_access::{Identity, Permission, audit_erasure};
+use raftlog_application::entry::Operations;
+use raftlog_core::Leader;
+use raftlog_proto::v1::history_question::Wanted;
+use raftlog_proto::v1::{self, ErasureState, erasures_client::ErasuresClient, erasures_server::Erasures};
+use raftlog_proto::{error, reason};
+use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::membership::Member;
+use replicate_log::erasure::Erasure;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use crate::grpc::forward::{Hop, Needed};
+use crate::grpc::operations::{OperationsService, Route};
+use crate::grpc::origin::Origin;
+use crate::grpc::refusal;
+use crate::replicator::member_history::MemberHistory;
+
+/// Maximum time for a call, and the default if the caller sets no deadline.
+const CALL_MAX: Duration = Duration::from_mins(1);
+/// This many calls ask replicators at a time. The others wait, within the node's limit on requests in progress.
+const ASKING_MAX: usize = 8;
+
+/// Clones share its state.
+#[derive(Clone)]
+pub(crate) struct ErasureService {
+    operations: OperationsService,
+    history: Arc<MemberHistory>,
+    asking: Arc<Semaphore>,
+}
+
+#[tonic::async_trait]
+impl Erasures for ErasureService {
+    async fn erase(&self, request: Request<v1::EraseRequest>) -> Result<Response<v1::EraseResponse>, Status> {
+        let origin = self.operations.origin(&request)?;
+        self.operations
+            .answer(self.begin(request.into_inner(), &origin).await)
+    }
+
+    async fn get_erasure(
+        &self,
+        request: Request<v1::GetErasureRequest>,
+    ) -> Result<Response<v1::GetErasureResponse>, Status> {
+        let origin = self.operations.origin(&request)?;
+        self.operations
+            .answer(self.progress(request.into_inner(), &origin).await)
+    }
+}
+
+impl ErasureService {
+    pub(crate) fn new(operations: OperationsService, history: Arc<MemberHistory>) -> Self {
+        Self {
+            operations,
+            history,
+            asking: Arc::new(Semaphore::new(ASKING_MAX)),
+        }
+    }
+
+    /// Serves `Erase`.
+    pub(crate) async fn begin(
+        &self,
+        request: v1::EraseRequest,
+        origin: &Origin,
+    ) -> Result<v1::EraseResponse, Status> {
+        preconditions::of_node(&self.operations.config)?;
+        let bytes = prost::Message::encoded_len(&request);
+        self.within_limits(origin, bytes, async {
+            let Route::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
+                return self.erase_as_leader(request, origin).await;
+            };
+            let (mut client, request) = self.to_leader(request, &leader, origin, Needed::Submitter)?;
+            self.answer_of(&leader, client.erase(request)).await
+        })
+        .await
+    }
+
+    /// Serves `GetErasure`.
+    pub(crate) async fn progress(
+        &self,
+        request: v1::GetErasureRequest,
+        origin: &Origin,
+    ) -> Result<v1::GetErasureResponse, Status> {
+        self.within_limits(origin, size_of_val(&request), async {
+            let Route::Leader(leader) = self.operations.route(origin.is_forwarded)? else {
+                return self.ask_members(request).await;
+            };
+            let (mut client, request) =
+                self.to_leader(request, &leader, origin, Needed::Permission(Permission::Erase))?;
+            self.answer_of(&leader, client.get_erasure(request)).await
+        })
+        .await
+    }
+
+    async fn within_limits<T>(
+        &self,
+        origin: &Origin,
+        bytes: usize,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let _reservation = self
+            .operations
+            .limits
+            .try_reserve(1, bytes)
+            .ok_or_else(refusal::backpressure)?;
+        let limit = origin.time.map_or(CALL_MAX, |(_, timeout)| timeout.min(CALL_MAX));
+        timeout(limit, call).await.unwrap_or_else(|_| {
+            let message =
+                "no answer within the deadline, so the outcome is unknown: repeat the call, which is safe";
+            Err(error::status(Code::DeadlineExceeded, reason::TIMED_OUT, message))
+        })
+    }
+
+    fn to_leader<T>(
+        &self,
+        message: T,
+        leader: &Leader,
+        origin: &Origin,
+        needed: Needed,
+    ) -> Result<(ErasuresClient<Channel>, Request<T>), Status> {
+        let timeout = origin.time.map(|(_, timeout)| timeout);
+        let (channel, request) = self.operations.to_leader(
+            message,
+            Hop {
+                leader,
+                origin,
+                needed,
+                timeout,
+            },
+        )?;
+        Ok((ErasuresClient::new(channel), request))
+    }
+
+    async fn answer_of<T>(
+        &self,
+        leader: &Leader,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, Status> {
+        match self.operations.forwarder.answer(leader, call).await {
+            Err(status) if status.code() == Code::Unimplemented => Err(refusal::feature_unavailable(
+                FeatureLevel::CHUNKS,
+                Holdback::OldNode(leader.node),
+            )),
+            answer => answer.map(Response::into_inner),
+        }
+    }
+
+    async fn commit_index(&self) -> Result<OperationIndex, Status> {
+        self.operations
+            .core
+            .confirmed_commit_index()
+            .await
+            .ok_or_else(|| refusal::no_leader(None))
+    }
+
+    async fn erase_as_leader(
+        &self,
+        mut request: v1::EraseRequest,
+        origin: &Origin,
+    ) -> Result<v1::EraseResponse, Status> {
+        let slot = self.asking.acquire().await;
+        let commit = self.commit_index().await?.0;
+        if request.through == 0 && request.dry_run {
+            request.through = commit;
+        } else if !(1..=commit).contains(&request.through) {
+            return Err(invalid(format!(
+                "through has to be the index of a committed operation, so that a repeat erases nothing newer: give at most {commit}"
+            )));
+        }
+        let mut erasure = Erasure::requested(&request).map_err(|why| invalid(why.to_string()))?;
+        preconditions::of_cluster(&*self.operations.core.status().await)?;
+        let is_dry_run = request.dry_run;
+        let question = v1::HistoryQuestion {
+            wanted: Some(Wanted::ErasureRange(request)),
+            ..Default::default()
+        };
+        let mut response = self.history.own_part(question).await?.range.unwrap_or_default();
+        drop(slot);
+        if !is_dry_run {
+            erasure.through = response.through;
+            erasure.from = match response.first_index {
+                0 => response.through + 1,
+                first => first,
+            };
+            response.index = self.append(&erasure, origin).await?.0;
+        }
+        Ok(response)
+    }
+
+    /// Returns once this node's replicator masks the operations, because it also serves the consumers.
+    async fn append(&self, erasure: &Erasure, origin: &Origin) -> Result<OperationIndex, Status> {
+        let (envelope, data) = erasure.encode();
+        let selection =
+            raftlog_text::escape_unicode_instructions(&String::from_utf8_lossy(&data)).into_owned();
+        let operations = Operations::new(&[(envelope, data)]).map_err(|why| invalid(why.to_string()))?;
+        let service = self.operations.clone();
+        let origin = origin.clone();
+        // A task of its own, so that a client cannot avoid the audit line by hanging up.
+        let appending = tokio::spawn(async move {
+            let appended = service.append_own(operations, selection.len(), &origin).await;
+            let refused = appended.as_ref().err().and_then(error::reason_of);
+            if refused.is_none_or(|why| !reason::NOTHING_APPENDED.contains(&why.as_str())) {
+                let index = appended.as_ref().ok().map(|index| index.0);
+                audit_erasure(
+                    index,
+                    &selection,
+                    origin.identity.as_ref().unwrap_or(&Identity::Anonymous),
+                    origin.from,
+                );
+            }
+            appended
+        });
+        let index = appending.await.map_err(|_| refusal::timed_out())??;
+        self.operations.executed(index).await?;
+        Ok(index)
+    }
+
+    async fn ask_members(&self, request: v1::GetErasureRequest) -> Result<v1::GetErasureResponse, Status> {
+        let _slot = self.asking.acquire().await;
+        let commit = self.commit_index().await?;
+        let status = self.operations.core.status().await;
+        preconditions::of_level(&status)?;
+        // No member is hurried before the index is known to be that of an erasure.
+        let own = v1::HistoryQuestion {
+            to_index: commit.0,
+            wanted: Some(Wanted::Erasure(v1::GetErasureRequest {
+                hurry: false,
+                ..request
+            })),
+            ..Default::default()
+        };
+        let index = self.history.own_part(own).await?.through_index;
+        if index == 0 && request.index > 0 {
+            let message = format!(
+                "operation {} is no erasure: read the subject $erase to list them",
+                request.index
+            );
+            return Err(error::status(Code::OutOfRange, reason::OUT_OF_RANGE, message));
+        }
+        let asked = status.configuration.members().iter().filter(|_| index > 0);
+        let request = v1::GetErasureRequest { index, ..request };
+        let mut members = join_all(asked.map(|member| self.ask_member(member, request))).await;
+        members.sort_by_key(|member| member.node);
+        Ok(v1::GetErasureResponse {
+            index,
+            done: members.iter().all(|member| member.state() == ErasureState::Done),
+            members,
+        })
+    }
+
+    async fn ask_member(&self, member: &Member, request: v1::GetErasureRequest) -> v1::MemberErasure {
+        let question = v1::HistoryQuestion {
+            wanted: Some(Wanted::Erasure(request)),
+            ..Default::default()
+        };
+        let answer = self.history.part_of(member, question).await;
+        answer.and_then(|part| part.erasure).unwrap_or_else(|| v1::MemberErasure {
+node: member.node,
+message: "its node or its replicator does not answer: start them, or remove the member and destroy its volume".to_owned(),
+..Default::default()
+})
+    }
+}
+
+fn invalid(message: String) -> Status {
+    error::status(Code::InvalidArgument, reason::INVALID_REQUEST, message)
+}

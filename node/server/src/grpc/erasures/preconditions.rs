@@ -1,0 +1,86 @@
+//! What a cluster needs before it erases. Each refusal says how to get there.
+
+use raftlog_core::Status;
+use raftlog_proto::{error, reason};
+use raftlog_raft::feature::{FeatureLevel, Holdback};
+use replicate_log::erasure::PENDING_MAX;
+use tonic::Code;
+
+use crate::config::Config;
+use crate::grpc::refusal;
+
+pub(super) fn of_node(config: &Config) -> Result<(), tonic::Status> {
+    if config.allow_erasure {
+        return Ok(());
+    }
+    Err(not_applicable(format!(
+        "node {} does not allow erasure: start every node with --allow-erasure, or set spec.allowErasure on Kubernetes",
+        config.node
+    )))
+}
+
+pub(super) fn of_level(leader: &Status) -> Result<(), tonic::Status> {
+    if leader.feature_level >= Some(FeatureLevel::CHUNKS) {
+        return Ok(());
+    }
+    Err(refusal::feature_unavailable(
+        FeatureLevel::CHUNKS,
+        leader.feature_level_holdback.unwrap_or(Holdback::Raising),
+    ))
+}
+
+/// A member that has never answered this leader does not hold an erasure up. It carries it out when it returns.
+pub(super) fn of_cluster(leader: &Status) -> Result<(), tonic::Status> {
+    let followers = || leader.progress.iter().filter(|member| member.supports.is_some());
+    let replicator = &leader.replicator;
+    let drops = !leader.kept.retain_all || replicator.connected && !replicator.retain_all;
+    let dropping = followers()
+        .find(|member| !member.retain_all)
+        .map(|member| member.node);
+    if let Some(node) = drops.then_some(leader.node).or(dropping) {
+        return Err(not_applicable(format!(
+            "erasure needs --retain-all, which member {node} lacks: give it to every node and replicator, or set \
+             spec.replicator.retention.all on Kubernetes"
+        )));
+    }
+    let executes = replicator
+        .executor
+        .as_ref()
+        .is_some_and(|executor| executor.kind != "none");
+    let executing = followers()
+        .find(|member| member.has_executor)
+        .map(|member| member.node);
+    if let Some(node) = executes.then_some(leader.node).or(executing) {
+        return Err(not_applicable(format!(
+            "the replicator of node {node} has an executor, which may keep data that no erasure reaches: start every replicator with \
+             --executor none, and use consumers instead; or erase with 'raftctl archive restore'"
+        )));
+    }
+    of_level(leader)?;
+    let Some(kept) = replicator
+        .progress
+        .history
+        .filter(|_| replicator.connected && replicator.executor.is_some())
+    else {
+        let message = format!(
+            "the replicator of the leader, node {}, is not ready: try again",
+            leader.node
+        );
+        return Err(error::status(Code::Unavailable, reason::NO_REPLICATOR, message));
+    };
+    if kept.erasure.pending >= PENDING_MAX {
+        let message = format!(
+            "{PENDING_MAX} erasures are not carried out yet: try again after 'raftctl erase status --wait'"
+        );
+        return Err(error::status(
+            Code::ResourceExhausted,
+            reason::BACKPRESSURE,
+            message,
+        ));
+    }
+    Ok(())
+}
+
+fn not_applicable(message: String) -> tonic::Status {
+    error::status(Code::FailedPrecondition, reason::NOT_APPLICABLE, message)
+}

@@ -1,0 +1,55 @@
+//! The calls of the gRPC service `Erasures`, for `raftctl`. They are hidden, because an application should not hold that permission.
+
+use raftlog_proto::v1::{self, erasures_client::ErasuresClient};
+use tonic::{Request, Response, Status};
+
+use crate::client::{Call, Client, Writes};
+use crate::connection::Connection;
+use crate::error::Error;
+
+impl Client {
+    #[doc(hidden)]
+    pub async fn erase(&self, message: v1::EraseRequest) -> Result<v1::EraseResponse, Error> {
+        let writes = if message.dry_run {
+            Writes::Nothing
+        } else {
+            Writes::Erasure
+        };
+        self.call_erasures("erase", writes, message, |mut service, request| async move {
+            service.erase(request).await
+        })
+        .await
+    }
+
+    #[doc(hidden)]
+    pub async fn get_erasure(&self, message: v1::GetErasureRequest) -> Result<v1::GetErasureResponse, Error> {
+        self.call_erasures(
+            "check the erasure",
+            Writes::Nothing,
+            message,
+            |mut service, request| async move { service.get_erasure(request).await },
+        )
+        .await
+    }
+
+    async fn call_erasures<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        action: &'static str,
+        writes: Writes,
+        message: M,
+        method: impl Fn(ErasuresClient<Connection>, Request<M>) -> F,
+    ) -> Result<T, Error> {
+        let call = Call {
+            action,
+            timeout: self.options().timeout,
+            writes,
+            repeatable: true,
+        };
+        let answer = self.call(call, |connection, remaining| {
+            let mut request = Request::new(message.clone());
+            request.set_timeout(remaining);
+            method(ErasuresClient::new(connection), request)
+        });
+        Ok(answer.await?.0)
+    }
+}
