@@ -1,4 +1,4 @@
-//! The page "Personal data and leaked secrets": its commands erase a secret from every byte, and its recipe for encryption works.
+//! The page "Personal data and leaked secrets": its commands erase a secret from every byte, and its programs work.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,12 +26,28 @@ async fn follow(cluster: &Cluster, words: &str, data_directory: &str) -> Finishe
     let blocks = manual::blocks(PAGE, "shell").concat().replace("\\\n", "");
     let line = blocks.lines().find(|line| line.contains(words)).expect(words);
     let line = (line.split(" #").next().unwrap())
+        .replace("s3://backups/raftlog", &url(cluster))
         .replace("s3://backups/old", &url(cluster))
         .replace("s3://backups/new", &format!("{}-new", url(cluster)))
         .replace("new/node1", data_directory);
     cluster
         .raftctl(&line.split_whitespace().skip(1).collect::<Vec<_>>())
         .await
+}
+
+/// The program of the page that has this database, with the address and the directory of this test.
+fn program(cluster: &Cluster, database: &str) -> String {
+    let blocks = manual::blocks(PAGE, "python");
+    let block = blocks
+        .iter()
+        .find(|block| block.contains(database))
+        .expect(database);
+    block
+        .replace("127.0.0.1:5001", &cluster.address(1).to_string())
+        .replace(
+            database,
+            &cluster.directory().join(database).display().to_string(),
+        )
 }
 
 /// The files below a path that have one of these byte strings.
@@ -178,10 +194,12 @@ async fn an_erased_secret_is_in_no_byte_of_the_new_cluster_and_its_archive() {
     let traces = [secret, hashes].concat();
 
     let directory = lose_all_data(&mut cluster).await;
-    follow(&cluster, "--dry-run", &directory)
+    follow(&cluster, "new/node1 --id 1 --dry-run", &directory)
         .await
         .expect(0, &["Erased: the data and headers of 3 operations"]);
-    follow(&cluster, "--yes", &directory).await.expect(0, &[]);
+    follow(&cluster, "new/node1 --id 1 --yes", &directory)
+        .await
+        .expect(0, &[]);
     cluster.start_all();
     cluster.wait_until_ready().await;
     let second = cluster.start_new_node().await;
@@ -277,6 +295,65 @@ async fn expect_only_the_erasure(cluster: &Cluster, original: &[Value]) {
 }
 
 #[test_support::test]
+async fn a_projection_forgets_what_the_running_cluster_erases() {
+    let mut command = Python::find().launcher();
+    let mut options = Options::quick()
+        .of(1)
+        .with_node_flags(&["--retain-all", "--allow-erasure"]);
+    options.replicator_flags = vec!["--retain-all".to_owned(), "--executor=none".to_owned()];
+    let cluster = Cluster::start(options).await;
+    command.extend(["-c".to_owned(), program(&cluster, "notes.db")]);
+    let expect_notes = async |notes: &str| {
+        let ran = process::run("/usr/bin/env".as_ref(), &command, b"").await;
+        assert_eq!(ran.expect(0, &[]).text().trim_end(), notes);
+    };
+    let http = Http::at(cluster.address(1));
+    for (subject, note) in [
+        ("customers/7", "Lovelace"),
+        ("customers/70", "Turing"),
+        ("customers/70", "Hopper"),
+        ("customers/8/calls", "Liskov"),
+        ("visits/1", "today"),
+    ] {
+        cluster
+            .wait_until_executed(http.append(subject, note).await)
+            .await;
+    }
+    expect_notes("['Lovelace', 'Turing', 'Hopper', 'Liskov']").await;
+    let database = cluster.directory().join("notes.db");
+    let erased = ["Lovelace", "Hopper", "Liskov"].map(|note| note.as_bytes().to_vec());
+    assert!(!having(&database, &erased).is_empty());
+
+    follow(&cluster, "--to s3://backups/old", "")
+        .await
+        .expect(0, &["up to 5"]);
+    for (words, output) in [
+        ("customers/7 --dry-run", "matches 1 operation of 1 subject"),
+        ("customers/7 --archive", "Erasure 6 is committed"),
+        ("erase status --wait", "up to 6 are done"),
+        ("--before 30d", "matches nothing"),
+    ] {
+        follow(&cluster, words, "").await.expect(0, &[output]);
+    }
+    follow(&cluster, "erase status --archive", "")
+        .await
+        .expect(1, &["not done in archive"]);
+    cluster
+        .raftctl(&["erase", "--prefix=customers/8/", "--index=3", "--yes"])
+        .await
+        .expect(0, &[]);
+    cluster
+        .wait_until_executed(http.append("customers/7", "returned").await)
+        .await;
+    expect_notes("['Turing', 'returned']").await;
+    assert!(having(&database, &erased).is_empty());
+
+    // A new projection gets stubs, and comes to the same result.
+    fs::remove_file(&database).unwrap();
+    expect_notes("['Turing', 'returned']").await;
+}
+
+#[test_support::test]
 async fn events_of_a_customer_are_unreadable_once_the_key_is_destroyed() {
     let python = Python::find();
     if !python.succeeds("import cryptography") {
@@ -284,9 +361,7 @@ async fn events_of_a_customer_are_unreadable_once_the_key_is_destroyed() {
     }
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let keys = cluster.directory().join("keys.db");
-    let script = (manual::blocks(PAGE, "python").concat())
-        .replace("127.0.0.1:5001", &cluster.address(1).to_string())
-        .replace("keys.db", &keys.display().to_string());
+    let script = program(&cluster, "keys.db");
     let mut command = python.launcher();
     command.extend(["-c".to_owned(), script.clone()]);
     let ran = process::run("/usr/bin/env".as_ref(), &command, b"").await;
