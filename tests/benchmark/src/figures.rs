@@ -8,7 +8,7 @@ pub(crate) const RATE: &str = "operations/s";
 pub(crate) const P50: &str = "p50 in ms";
 pub(crate) const P99: &str = "p99 in ms";
 
-/// The result of one measurement: the name of each figure, with its unit, and its value.
+/// The result of one measurement: the name of each figure, with its unit, and its value. A repeated figure appears once for each value.
 pub(crate) type Sample = Vec<(&'static str, f64)>;
 
 /// The binaries of a measurement.

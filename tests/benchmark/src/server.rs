@@ -16,7 +16,10 @@ use processes::{ports::Ports, reaper::Registration};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 
-use crate::{flags::Common, usage::Usage};
+use crate::{
+    flags::Common,
+    usage::{self, Usage},
+};
 
 /// Time limit for servers, long enough for a host with few cores.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
@@ -223,6 +226,14 @@ impl Servers {
             .iter()
             .filter(|server| server.name.starts_with(prefix));
         chosen.map(|server| Usage::of_process(server.child.id())).sum()
+    }
+
+    /// The bytes that all servers have written to disks.
+    pub(crate) fn written_bytes(&self) -> Result<u64> {
+        let servers = self.running.iter();
+        servers
+            .map(|server| usage::written_bytes(server.child.id()))
+            .sum()
     }
 
     /// Resets the peak memory of all servers.

@@ -1,4 +1,4 @@
-//! Reads the CPU time and memory of processes from `/proc` (see proc(5)).
+//! Reads the CPU time, memory and writes of processes from `/proc` (see proc(5)).
 
 use std::{fs, iter::Sum, time::Duration};
 
@@ -47,6 +47,14 @@ impl Sum for Usage {
 pub(crate) fn of_machine() -> Result<Duration> {
     busy_in(&read("stat")?, rustix::param::clock_ticks_per_second())
         .context("/proc/stat contains no CPU time")
+}
+
+/// The bytes that a process has caused to be written to disks. Sockets and file systems in memory do not count.
+pub(crate) fn written_bytes(id: u32) -> Result<u64> {
+    read(&format!("{id}/io"))?
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok())
+        .with_context(|| format!("/proc/{id}/io contains no write_bytes"))
 }
 
 fn read(file: &str) -> Result<String> {

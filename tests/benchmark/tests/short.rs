@@ -173,6 +173,18 @@ async fn storage_is_compared_with_jetstream() {
 }
 
 #[test_support::test]
+async fn storage_reports_the_cost_of_erasures() {
+    let rows = [
+        "erasure | subject, whole: chunks replaced",
+        "erasure | 1,000 erasures: passes",
+        "erasure | commits/s, during / without",
+        "erasure | pass: chunks replaced",
+        "erasure | daily: chunks replaced",
+    ];
+    expect_rows("storage --cases erasure --mebibytes 1 --duration 200ms", &rows).await;
+}
+
+#[test_support::test]
 async fn subjects_compares_pages() {
     let rows = [
         "11000 subjects / 10000 subjects | ms for a page",

@@ -1,9 +1,11 @@
-//! Measures an event store with JSON orders: its disk space, and the cost of writing, reading, copying and restoring its history.
+//! Measures an event store with JSON orders: its disk space, and the cost of writing, reading, copying, restoring and erasing its history.
 
+mod erasure;
 mod files;
 
 use std::{
     cell::Cell,
+    ffi::OsString,
     fs::{self, File},
     io::{BufWriter, Write as _},
     path::Path,
@@ -57,7 +59,7 @@ pub(crate) struct Flags {
     /// Payload of the history in MiB
     #[arg(long, value_name = "MIB", default_value_t = 2_048, value_parser = value_parser!(u64).range(1..=1 << 20))]
     mebibytes: u64,
-    /// Duration of the load in the case commits
+    /// Duration of the load in the case commits, and of the load without a pass in the case erasure
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = duration)]
     duration: Duration,
     #[command(flatten)]
@@ -74,10 +76,17 @@ pub(crate) enum Case {
     Commits,
     /// The disk space of one JetStream server with s2
     Nats,
+    /// One member: the cost of erasures. It repeats each measurement three times, so one round is enough
+    Erasure,
 }
 
 pub(crate) async fn run(flags: &Flags) -> Result<()> {
-    rounds::run(flags, &flags.cases, &flags.common).await.map(drop)
+    rounds::run(flags, &flags.cases, &flags.common).await?;
+    if flags.cases.contains(&Case::Erasure) {
+        // A closed stdout is not an error.
+        let _ = std::io::stdout().write_all(erasure::note().as_bytes());
+    }
+    Ok(())
 }
 
 impl Benchmark for Flags {
@@ -89,7 +98,7 @@ impl Benchmark for Flags {
     }
 
     fn is_peer(&self, case: Case) -> bool {
-        matches!(case, Case::Long | Case::Nats)
+        matches!(case, Case::Long | Case::Nats | Case::Erasure)
     }
 
     fn comparisons(&self) -> Vec<(Case, Case)> {
@@ -114,14 +123,26 @@ impl Benchmark for Flags {
             }
             Case::Commits => commits(self.start(3, programs).await?, self.duration, programs).await,
             Case::Nats => jetstream(Servers::new(&self.common, 1).await?, events).await,
+            Case::Erasure => {
+                let cluster = self
+                    .start_with(1, programs, vec!["--allow-erasure".into()])
+                    .await?;
+                erasure::measure(cluster, events, self.duration).await
+            }
         }
     }
 }
 
 impl Flags {
     async fn start(&self, members: u16, programs: &Path) -> Result<Cluster> {
+        self.start_with(members, programs, Vec::new()).await
+    }
+
+    /// `node` has further flags for the nodes.
+    async fn start_with(&self, members: u16, programs: &Path, mut node: Vec<OsString>) -> Result<Cluster> {
+        node.push("--retain-all".into());
         let flags = ServerFlags {
-            node: vec!["--retain-all".into()],
+            node,
             replicators: vec![vec!["--retain-all".into(), flag("executor", "none")]; members.into()],
         };
         Cluster::start(Servers::new(&self.common, members).await?, programs, flags).await
