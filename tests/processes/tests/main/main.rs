@@ -27,6 +27,7 @@ mod disk_full;
 mod disk_stalled;
 mod disk_use;
 mod diverged;
+mod erasure;
 mod execution_on_leader;
 mod explain;
 mod failing_snapshots;

@@ -33,6 +33,7 @@ async fn every_grpc_port_serves_health_and_reflection() {
                 "raftlog.v1.Operations",
                 "raftlog.v1.OperationLog",
                 "raftlog.v1.Consumers",
+                "raftlog.v1.Erasures",
                 "raftlog.v1.Cluster",
                 "raftlog.v1.Raft",
             ],

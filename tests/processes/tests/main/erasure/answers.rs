@@ -1,0 +1,574 @@
+//! The property: no RPC and no route returns erased data.
+//!
+//! The test goes through the table of all RPCs and routes, and fails at one that it does not know. The same calls before the erasure show
+//! that the search finds the secret, and fill the caches.
+
+use std::collections::BTreeMap;
+
+use processes::address::Address;
+use processes::api;
+use processes::cluster::Cluster;
+use processes::wait::{PATIENCE, eventually};
+use prost::Message;
+use raftlog_access::TABLE;
+use raftlog_proto::v1::cluster_client::ClusterClient;
+use raftlog_proto::v1::consumers_client::ConsumersClient;
+use raftlog_proto::v1::history_question::{Selection, Wanted};
+use raftlog_proto::v1::{self, consumer_call};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+use tonic::Streaming;
+
+use super::{
+    DATA, ERROR, HEADER, OTHER, SECRET, SUBJECT, append, append_other, erasable, erase, park, secret_request,
+    wait_until_done,
+};
+use crate::consumers::Consumer;
+use crate::http_api::client::{Http, Open};
+
+/// What these calls return before the erasure.
+const REVEALING: &[(&str, &[&str])] = &[
+    ("OperationLog/Watch", &[DATA, HEADER]),
+    ("OperationLog/Read", &[DATA, HEADER]),
+    ("OperationLog/ListSubjects", &[DATA, HEADER]),
+    ("Operations/Query", &[DATA]),
+    ("Consumers/Pull", &[DATA, HEADER]),
+    ("Consumers/ListQueues", &[ERROR]),
+    ("Cluster/DownloadSnapshot", &[ERROR]),
+    ("Raft/ReadHistory", &[DATA, HEADER]),
+    ("Replicator/ReadOwnHistory", &[DATA, HEADER]),
+    ("Replicator/CallConsumers", &[ERROR]),
+    ("GET /v1/operations", &[DATA, HEADER]),
+    ("GET /v1/operations/{index}", &[DATA]),
+    ("GET /v1/subjects", &[DATA, HEADER]),
+    ("POST /v1/query", &[DATA]),
+    ("POST /v1/consumers/{name}/pull", &[DATA, HEADER]),
+    ("GET /v1/consumers/{name}/queues", &[ERROR]),
+];
+
+/// They return what a node has stored, which may have a worker's error until the erasure is done.
+const STORED: &[&str] = &[
+    "Cluster/TakeSnapshot",
+    "Cluster/DownloadSnapshot",
+    "Cluster/ExportConsumers",
+];
+
+/// The RPCs that are not called. Their routes are.
+const WITHOUT_DATA: &[&str] = &[
+    // Their answers have only numbers, hashes, tokens and members.
+    "Operations/OpenSession",
+    "Consumers/Acknowledge",
+    "Consumers/DeleteConsumer",
+    "Consumers/RetryQueues",
+    "Consumers/DropOperations",
+    "ResultLog/GetResultHashes",
+    "Erasures/Erase",
+    "Cluster/Bootstrap",
+    "Cluster/TransferLeadership",
+    "Cluster/ChangeMembership",
+    "Cluster/RaiseFeatureLevel",
+    "Cluster/AcceptHistoryLoss",
+    "Cluster/ControlExecution",
+    "Raft/RequestVote",
+    "Raft/AppendEntries",
+    "Raft/InstallSnapshot",
+    "Raft/TimeoutNow",
+    "Raft/CompareHash",
+    "Raft/AnnounceAddresses",
+    "Raft/ReadResults",
+    "Replicator/HashOperations",
+    "Replicator/LookUpSubjects",
+    "Replicator/ControlOwnExecution",
+    "Replicator/DeliverHistory",
+    "Replicator/ReadOwnResults",
+    // The consumer in its answer has no queues.
+    "Consumers/ResetConsumer",
+    // They can return the results of an executor, and a cluster that erases has none.
+    "Operations/SubmitClientRequest",
+    "Operations/SubmitMany",
+    "Operations/SubmitStream",
+    // A second caller would displace the node. Queries and snapshots show what the node gets from it.
+    "Replicator/ReplicateLog",
+];
+
+/// The consumer with the worker's error, and the one with the operation in its memory.
+const PARKED: &str = "parked";
+const WARM: &str = "warm";
+/// More than one message of a watch, so that a new follower takes the later operations from a cache.
+const FILLER_BYTES: usize = 300 << 10;
+
+#[test_support::test]
+async fn no_rpc_and_no_route_returns_erased_data() {
+    let cluster = Cluster::start(erasable(2)).await;
+    let first = append_other(&cluster).await;
+    // Tails and feeds exist only while several clients follow the log.
+    let mut followers = Vec::new();
+    for at in cluster.addresses().repeat(2) {
+        let mut follower = Follower::open(at, first).await;
+        follower.read_through(first).await;
+        followers.push(follower);
+    }
+    let http = Http::at(cluster.address(1));
+    for _ in 0..2 {
+        let filler = http.append("customers/8", ".".repeat(FILLER_BYTES)).await;
+        for follower in &mut followers {
+            follower.read_through(filler).await;
+        }
+    }
+    let index = append(&cluster, secret_request("key")).await;
+    for follower in &mut followers {
+        assert!(
+            follower
+                .read_through(index)
+                .await
+                .iter()
+                .all(|text| text.contains(DATA))
+        );
+    }
+    let settings = json!({"start": "first", "order": "log", "subjects": [SUBJECT, OTHER]});
+    let warm = Consumer::new(&http, WARM).create(settings).await;
+    assert!(warm.end(&warm.lease("max=1").await, json!({})).await);
+    park(&cluster, PARKED, SUBJECT, ERROR).await;
+    append_other(&cluster).await;
+
+    let before = all_answers(&cluster, index, None).await;
+    for (call, texts) in REVEALING {
+        for text in *texts {
+            assert!(
+                before[call].contains(text),
+                "no {text} in {call}: {}",
+                before[call]
+            );
+        }
+    }
+    let erasure = erase(&cluster, &[]).await;
+    cluster.wait_until_executed(erasure).await;
+    for (call, answer) in all_answers(&cluster, index, Some(erasure)).await {
+        assert!(
+            STORED.contains(&call) || !answer.contains(SECRET),
+            "{call}: {answer}"
+        );
+    }
+    wait_until_done(&cluster).await;
+    for (call, answer) in all_answers(&cluster, index, Some(erasure)).await {
+        assert!(!answer.contains(SECRET), "{call}: {answer}");
+    }
+    let stub = http
+        .get(&format!("/v1/operations?subject={SUBJECT}"))
+        .await
+        .lines()
+        .remove(0);
+    assert!(stub["erased"] == true && stub["data"] == "erased", "{stub}");
+}
+
+/// The answers of all members, by RPC and by route.
+async fn all_answers(cluster: &Cluster, index: u64, erasure: Option<u64>) -> BTreeMap<&'static str, String> {
+    let mut answers = BTreeMap::<_, String>::new();
+    for node in cluster.numbers() {
+        let own = cluster.status(node).await.unwrap();
+        let peer = cluster.status(cluster.others(&[node])[0]).await.unwrap();
+        let caller = Caller {
+            node: cluster.address(node),
+            replicator: cluster.replicator_address(node),
+            header: v1::Header {
+                cluster_id: own.cluster_id,
+                from_member: peer.member_id,
+                to_member: own.member_id,
+                feature_level: own.feature_level,
+                ..Default::default()
+            },
+            index,
+            erasure,
+        };
+        for row in TABLE {
+            if !WITHOUT_DATA.contains(&row.rpc) {
+                let answer = Box::pin(caller.call(row.rpc)).await;
+                answers.entry(row.rpc).or_default().push_str(&answer);
+            }
+            for &route in row.routes {
+                let answer = Box::pin(caller.ask(route)).await;
+                answers.entry(route).or_default().push_str(&answer);
+            }
+        }
+    }
+    answers
+}
+
+/// A client that follows the log in each way that has a cache.
+struct Follower {
+    watch: Streaming<v1::WatchResponse>,
+    /// The filter of the second hides the erasure from it.
+    events: [Open; 2],
+}
+
+impl Follower {
+    async fn open(at: Address, from_index: u64) -> Self {
+        let request = v1::WatchRequest {
+            from_index,
+            ..Default::default()
+        };
+        let watch = api::operation_log(at).watch(request).await.unwrap().into_inner();
+        let http = Http::at(at);
+        let all = http.events(&format!("from={from_index}"), None).await;
+        let filtered = http
+            .events(&format!("from={from_index}&prefix=customers/"), None)
+            .await;
+        Self {
+            watch,
+            events: [all, filtered],
+        }
+    }
+
+    /// The operation with this index, as each stream has it.
+    async fn read_through(&mut self, index: u64) -> Vec<String> {
+        let mut texts = Vec::new();
+        while texts.is_empty() {
+            let message = timeout(PATIENCE, self.watch.message())
+                .await
+                .expect("the watch goes on");
+            let operations = message.unwrap().unwrap().operations;
+            texts.extend(
+                operations
+                    .iter()
+                    .find(|it| it.index == index)
+                    .map(|it| format!("{it:?}")),
+            );
+        }
+        for events in &mut self.events {
+            events
+                .until(&format!("\"index\":{index},"))
+                .await
+                .unwrap()
+                .unwrap();
+            texts.push(events.message().await);
+        }
+        texts
+    }
+}
+
+/// The bytes of the answer to any RPC, or its refusal.
+async fn try_rpc(at: Address, name: &str, request: impl Message) -> Result<String, String> {
+    let length = u32::try_from(request.encoded_len()).unwrap();
+    let mut frame = vec![0_u8];
+    frame.extend(length.to_be_bytes());
+    frame.extend(request.encode_to_vec());
+    let headers = [("content-type", "application/grpc"), ("te", "trailers")];
+    let http = Http::at(at).with_http2().await;
+    let answer = http
+        .ask(&format!("POST /raftlog.v1.{name}"), &headers, frame)
+        .await;
+    let text = format!("{answer:?}");
+    if answer.status == 200 && !answer.body.is_empty() {
+        Ok(text)
+    } else {
+        Err(text)
+    }
+}
+
+async fn rpc(at: Address, name: &str, request: impl Message) -> String {
+    try_rpc(at, name, request).await.expect(name)
+}
+
+async fn rpc_or_refusal(at: Address, name: &str, request: impl Message) -> String {
+    let (Ok(text) | Err(text)) = try_rpc(at, name, request).await;
+    text
+}
+
+/// A client at the ports of one member.
+struct Caller {
+    node: Address,
+    replicator: Address,
+    /// That of a call from the other member.
+    header: v1::Header,
+    /// The operation with the secret.
+    index: u64,
+    erasure: Option<u64>,
+}
+
+impl Caller {
+    async fn call(&self, name: &str) -> String {
+        let query = v1::QueryRequest {
+            query: self.index.to_string().into(),
+            allow_stale: true,
+        };
+        let queues = v1::ListQueuesRequest {
+            name: PARKED.to_owned(),
+            ..Default::default()
+        };
+        let parked = v1::ListParkedRequest {
+            selection: Some(v1::ParkedSelection {
+                all: true,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        match name {
+            "Operations/GetStatus"
+            | "OperationLog/GetLogStatus"
+            | "Consumers/ListConsumers"
+            | "Cluster/ExportConsumers"
+            | "Erasures/GetErasure" => rpc(self.node, name, ()).await,
+            "Operations/Append" => rpc(self.node, name, secret_request("key")).await,
+            "Operations/Query" => rpc(self.node, name, query).await,
+            "Raft/ForwardQuery" => {
+                let request = v1::ForwardQueryRequest {
+                    header: Some(self.header),
+                    query: Some(query),
+                };
+                rpc_or_refusal(self.node, name, request).await
+            }
+            "OperationLog/Watch" => self.follow().await,
+            "OperationLog/Read" => self.read(name).await,
+            "OperationLog/ListSubjects" => {
+                let request = v1::ListSubjectsRequest {
+                    prefix: SUBJECT.to_owned(),
+                    with_operations: true,
+                    ..Default::default()
+                };
+                rpc(self.node, name, request).await
+            }
+            "Consumers/Pull" => self.pull().await,
+            "Consumers/DeclareConsumer" => {
+                let request = v1::DeclareConsumerRequest {
+                    name: PARKED.to_owned(),
+                    settings: Some(v1::ConsumerSettings::default()),
+                    ..Default::default()
+                };
+                rpc(self.node, name, request).await
+            }
+            "Consumers/GetConsumer" => {
+                rpc(
+                    self.node,
+                    name,
+                    v1::GetConsumerRequest {
+                        name: PARKED.to_owned(),
+                    },
+                )
+                .await
+            }
+            "Consumers/ListQueues" => rpc(self.node, name, queues).await,
+            "Replicator/CallConsumers" => {
+                let request = v1::ConsumerCall {
+                    member_id: self.header.to_member,
+                    caller: Some(v1::ConsumerCaller {
+                        admin: true,
+                        views_all: true,
+                        consumes_all: true,
+                        ..Default::default()
+                    }),
+                    commit_index: self.index,
+                    request: Some(consumer_call::Request::Queues(queues)),
+                };
+                rpc_or_refusal(self.replicator, name, request).await
+            }
+            "Cluster/ListParked" => rpc_or_refusal(self.node, name, parked).await,
+            "Replicator/ListOwnParked" => rpc_or_refusal(self.replicator, name, parked).await,
+            "Cluster/WatchStatus" => {
+                let mut client = ClusterClient::new(api::channel(self.node));
+                let mut watch = client
+                    .watch_status(v1::WatchStatusRequest::default())
+                    .await
+                    .unwrap()
+                    .into_inner();
+                format!("{:?}", watch.message().await.unwrap())
+            }
+            "Cluster/TakeSnapshot" | "Cluster/DownloadSnapshot" => self.snapshot().await,
+            "Raft/ReadHistory" | "Replicator/ReadOwnHistory" => self.read_as_member(name).await,
+            _ => panic!("{name} may return erased data: let this test call it"),
+        }
+    }
+
+    async fn follow(&self) -> String {
+        let mut texts = Vec::new();
+        for from in [self.index - 2, self.index] {
+            texts.extend(
+                Follower::open(self.node, from)
+                    .await
+                    .read_through(self.index)
+                    .await,
+            );
+        }
+        texts.concat()
+    }
+
+    async fn read(&self, name: &str) -> String {
+        let mut text = String::new();
+        for at in [self.node, self.replicator] {
+            for request in [
+                v1::ReadRequest {
+                    from_index: self.index,
+                    allow_stale: true,
+                    ..Default::default()
+                },
+                v1::ReadRequest {
+                    subjects: vec![SUBJECT.to_owned()],
+                    last: 1,
+                    ..Default::default()
+                },
+                v1::ReadRequest {
+                    subject_prefixes: vec![SUBJECT.to_owned()],
+                    ..Default::default()
+                },
+            ] {
+                text += &rpc(at, name, request).await;
+            }
+        }
+        text
+    }
+
+    async fn read_as_member(&self, name: &str) -> String {
+        let mut text = String::new();
+        for wanted in [Wanted::Copy(true), Wanted::OperationsBytes(1 << 10)] {
+            let question = Some(v1::HistoryQuestion {
+                from_index: self.index,
+                to_index: self.index,
+                selection: Some(Selection::Subject(SUBJECT.to_owned())),
+                wanted: Some(wanted),
+            });
+            let answer = if name.starts_with("Raft/") {
+                rpc(
+                    self.node,
+                    name,
+                    v1::ReadHistoryRequest {
+                        header: Some(self.header),
+                        question,
+                    },
+                )
+                .await
+            } else {
+                let member_id = self.header.to_member;
+                rpc(
+                    self.replicator,
+                    name,
+                    v1::ReadOwnHistoryRequest { member_id, question },
+                )
+                .await
+            };
+            text += &answer;
+        }
+        text
+    }
+
+    async fn pull(&self) -> String {
+        let request = v1::PullRequest {
+            name: WARM.to_owned(),
+            max_operations: 9,
+            wait_milliseconds: Some(60_000),
+            ..Default::default()
+        };
+        let pulled = ConsumersClient::new(api::channel(self.node))
+            .pull(request)
+            .await
+            .unwrap()
+            .into_inner();
+        self.release(&json!({"token": pulled.leases[0].token})).await;
+        format!("{pulled:?}")
+    }
+
+    async fn release(&self, lease: &Value) {
+        let consumer = Consumer::new(&Http::at(self.node), WARM);
+        assert!(consumer.end(lease, json!({"action": "release"})).await);
+    }
+
+    /// The manifest and the bytes of a snapshot.
+    async fn snapshot(&self) -> String {
+        let mut client = ClusterClient::new(api::channel(self.node));
+        eventually("a snapshot", async || {
+            let taken = client.take_snapshot(v1::TakeSnapshotRequest {}).await;
+            let manifest = taken
+                .map_err(|why| why.to_string())?
+                .into_inner()
+                .snapshot
+                .unwrap();
+            let request = v1::DownloadSnapshotRequest {
+                last_log_index: manifest.last_log_index,
+                crc: manifest.crc,
+                offset: 0,
+            };
+            let bytes = try_rpc(self.node, "Cluster/DownloadSnapshot", request).await?;
+            Ok(format!("{manifest:?} {bytes}"))
+        })
+        .await
+    }
+
+    async fn ask(&self, route: &str) -> String {
+        let http = Http::at(self.node);
+        let mut index = self.index;
+        let mut consumer = PARKED;
+        let mut headers = Vec::new();
+        // The appends have failing conditions or other subjects, and no request changes the parked queue.
+        let (parameters, body) = match route {
+            "POST /v1/operations" => (format!("?subject={SUBJECT}&unchanged_since=0"), json!("new")),
+            "POST /v1/submissions" => {
+                let conditions = [json!({"subject": SUBJECT, "unchanged_since": 0})];
+                (
+                    String::new(),
+                    json!({"operations": [{"data": "new"}], "conditions": conditions}),
+                )
+            }
+            "POST /v1/cloudevents" => {
+                headers.push(("content-type", "application/cloudevents+json"));
+                (
+                    String::new(),
+                    json!({"specversion": "1.0", "id": "1", "source": "s", "type": "t", "subject": "s"}),
+                )
+            }
+            "GET /v1/operations" => (format!("?from={index}"), Value::Null),
+            "GET /v1/subjects" => (format!("?data=true&prefix={SUBJECT}"), Value::Null),
+            "POST /v1/query" => (String::new(), json!(index)),
+            "POST /v1/consumers/{name}/pull" => {
+                let lease = Consumer::new(&http, WARM).lease("max=9").await;
+                self.release(&lease).await;
+                return lease.to_string();
+            }
+            "PUT /v1/consumers/{name}" => (String::new(), json!({"start": "first", "subjects": [SUBJECT]})),
+            "POST /v1/consumers/{name}/ack" => (String::new(), json!({"acks": []})),
+            "POST /v1/consumers/{name}/retry" => (String::new(), json!({"subjects": [OTHER]})),
+            "POST /v1/consumers/{name}/drop" => (String::new(), json!({"indexes": [1]})),
+            "POST /v1/consumers/{name}/reset" | "DELETE /v1/consumers/{name}" => {
+                consumer = "spare";
+                let start = json!({"start": "first"});
+                Consumer::new(&http, consumer).ask("PUT", start.clone()).await;
+                (
+                    String::new(),
+                    if route.starts_with("POST") {
+                        start
+                    } else {
+                        Value::Null
+                    },
+                )
+            }
+            "POST /v1/erasures" | "GET /v1/erasures/{index}" if self.erasure.is_none() => {
+                return String::new();
+            }
+            "POST /v1/erasures" => (String::new(), json!({"subjects": [SUBJECT], "through": index})),
+            "GET /v1/erasures/{index}" => {
+                index = self.erasure.unwrap();
+                (String::new(), Value::Null)
+            }
+            "GET /"
+            | "GET /openapi.json"
+            | "GET /v1/status"
+            | "GET /v1/operations/{index}"
+            | "GET /v1/consumers"
+            | "GET /v1/consumers/{name}"
+            | "GET /v1/consumers/{name}/queues" => (String::new(), Value::Null),
+            _ => panic!("{route} may return erased data: let this test ask for it"),
+        };
+        let line = route
+            .replace("{name}", consumer)
+            .replace("{index}", &index.to_string())
+            + &parameters;
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        let answer = http.ask(&line, &headers, body).await;
+        assert!(
+            [200, 204, 409, 412].contains(&answer.status),
+            "{line}: {answer:?}"
+        );
+        format!("{answer:?}")
+    }
+}

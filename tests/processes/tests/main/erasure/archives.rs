@@ -1,0 +1,351 @@
+//! An archive masks erased data at once, can bring them back for a while, and then loses them.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
+
+use processes::cluster::Cluster;
+use processes::process::{self, Finished, Process};
+use processes::released::{Released, Version};
+use processes::s3::{self, S3};
+use processes::wait::eventually;
+use processes::{binaries, http};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::{
+    DATA, ERROR, HEADER, SECRET, SUBJECT, append_other, append_secret, assert_fails, assert_no_secret,
+    directories, erasable, erase, history, park, printed, wait_until_done, wait_until_stored, with_stubs,
+};
+use crate::consumers::append_all;
+use crate::http_api::client::Http;
+
+struct Archive<'a> {
+    url: String,
+    /// Where its objects are files.
+    directory: PathBuf,
+    environment: Vec<(&'a str, &'a str)>,
+}
+
+impl Archive<'_> {
+    fn beside(cluster: &Cluster) -> Self {
+        let directory = cluster.directory().join("archive");
+        Self {
+            url: format!("file://{}", directory.display()),
+            directory,
+            environment: Vec::new(),
+        }
+    }
+
+    fn arguments(&self, cluster: &Cluster, more: &[&str]) -> Vec<String> {
+        cluster.with_addresses(&[&["archive", "--to", &self.url], more].concat())
+    }
+
+    /// Runs `raftctl archive`, which has to succeed.
+    async fn run(&self, cluster: &Cluster, more: &[&str]) -> Finished {
+        let arguments = self.arguments(cluster, more);
+        let finished = process::run_with(binaries::path("raftctl"), &arguments, &self.environment, b"").await;
+        finished.expect(0, &[]);
+        finished
+    }
+
+    async fn status(&self, cluster: &Cluster, more: &[&str]) -> Finished {
+        let arguments =
+            cluster.with_addresses(&[&["erase", "status", "--archive", &self.url], more].concat());
+        process::run_with(binaries::path("raftctl"), &arguments, &self.environment, b"").await
+    }
+
+    /// Puts the secret into a segment that is long enough to be compressed, and a worker's error into a snapshot.
+    async fn store_secret(&self, cluster: &Cluster) {
+        append_secret(cluster).await;
+        append_all(&Http::at(cluster.address(1)), vec!["orders/1"; 200]).await;
+        park(cluster, "mail", SUBJECT, ERROR).await;
+        append_other(cluster).await;
+        self.run(cluster, &["--once"]).await;
+        wait_until_stored(&self.directory, HEADER, "/log/").await;
+        wait_until_stored(&self.directory, ERROR, "/snapshots/").await;
+    }
+
+    /// They apply erasures at once, and have their metrics at the spare ports 1 and 2.
+    fn start_two_archivers(&self, cluster: &Cluster) -> [Process; 2] {
+        [1, 2].map(|number| {
+            let listen = format!("--http-listen=127.0.0.1:{}", cluster.spare_port(number));
+            let arguments = self.arguments(cluster, &["--flush-interval=20ms", "--erase-after=0s", &listen]);
+            Process::spawn_with(
+                "archiver",
+                binaries::path("raftctl"),
+                &arguments,
+                &self.environment,
+                Stdio::null(),
+            )
+        })
+    }
+
+    async fn assert_masked(&self, cluster: &Cluster) {
+        let text = self.run(cluster, &["read", "--output=json"]).await.text();
+        assert!(
+            text.contains(SUBJECT) && text.contains("kept") && !text.contains(SECRET),
+            "{text}"
+        );
+    }
+
+    async fn wait_until_erased(&self, cluster: &Cluster) {
+        self.status(cluster, &["--wait", "--timeout=1m"])
+            .await
+            .expect(0, &["are done", &self.url]);
+        assert_no_secret(&self.directory);
+        self.assert_masked(cluster).await;
+    }
+
+    /// Replaces the only member by a restored one, and returns the report.
+    async fn restore(&self, cluster: &mut Cluster, with_replicator: bool, more: &[&str]) -> Value {
+        cluster.kill_all().await;
+        cluster.node(1).delete_directory();
+        cluster.replicator(1).delete_directory();
+        let [node, replicator] = directories(cluster, 1).map(|it| it.display().to_string());
+        let mut flags = vec!["restore", "--data-dir", &node, "--id=1", "--yes", "--output=json"];
+        if with_replicator {
+            flags.extend(["--replicator-data-dir", &replicator]);
+        }
+        flags.extend(more);
+        let report = printed(&self.run(cluster, &flags).await, 0);
+        assert_eq!(
+            report["replicator_data_dir"].is_string(),
+            with_replicator,
+            "{report}"
+        );
+        cluster.start_all();
+        cluster.wait_until_ready().await;
+        report
+    }
+}
+
+#[test_support::test]
+async fn restores_obey_an_erasure_unless_they_undo_it() {
+    let mut cluster = Cluster::start(erasable(1)).await;
+    let archive = Archive::beside(&cluster);
+    archive.store_secret(&cluster).await;
+    let last = append_secret(&cluster).await;
+    let original = history(&cluster, 1).await;
+    let stubs = with_stubs(original.clone());
+
+    let flags = [
+        "erase",
+        "--subject",
+        SUBJECT,
+        "--yes",
+        "--archive",
+        &archive.url,
+        "--timeout=2s",
+    ];
+    assert_fails(&cluster.raftctl(&flags).await, "nothing was erased");
+    archive.run(&cluster, &["--once"]).await;
+    let index = erase(&cluster, &["--archive", &archive.url, "--wait"]).await;
+    assert_eq!(index, last + 1);
+    archive.run(&cluster, &["--once"]).await;
+    assert_fails(&archive.status(&cluster, &[]).await, "--erase-after");
+    archive.assert_masked(&cluster).await;
+
+    for with_replicator in [false, true] {
+        for target in [last, index] {
+            archive
+                .restore(&mut cluster, with_replicator, &[&format!("--at={target}")])
+                .await;
+            let log = history(&cluster, 1).await;
+            assert_eq!(log.len() as u64, target);
+            for (restored, stub) in log.iter().zip(&stubs) {
+                assert_eq!((&restored.data, &restored.headers), (&stub.data, &stub.headers));
+                // Stubs in the log of a node get new hashes.
+                if with_replicator {
+                    assert_eq!(restored, stub);
+                }
+            }
+            for directory in directories(&mut cluster, 1) {
+                assert_no_secret(&directory);
+            }
+        }
+        wait_until_done(&cluster).await;
+
+        let report = archive
+            .restore(
+                &mut cluster,
+                with_replicator,
+                &[&format!("--ignore-erasure={index}")],
+            )
+            .await;
+        assert_eq!(report["undone"], json!({"restored": 2, "lost": 0}));
+        let mut log = history(&cluster, 1).await;
+        assert_eq!(log.pop().unwrap().data, "erased");
+        assert_eq!(log, original);
+    }
+
+    // The objects of the first cluster keep the data that its successor erases.
+    erase(&cluster, &["--wait"]).await;
+    archive.run(&cluster, &["--once", "--erase-after=0s"]).await;
+    assert_fails(&archive.status(&cluster, &[]).await, "predecessor");
+}
+
+#[test_support::test]
+async fn two_archivers_erase_from_a_directory_for_good() {
+    let mut cluster = Cluster::start(erasable(1)).await;
+    let archive = Archive::beside(&cluster);
+    archive.store_secret(&cluster).await;
+    let id = cluster.status(1).await.unwrap().cluster_id;
+    fs::write(
+        archive
+            .directory
+            .join(format!("{id:016x}/level3/log/.incomplete-left")),
+        DATA,
+    )
+    .unwrap();
+    wait_until_stored(&archive.directory, DATA, ".incomplete-").await;
+    let archivers = archive.start_two_archivers(&cluster);
+    append_secret(&cluster).await;
+    let stubs = with_stubs(history(&cluster, 1).await);
+
+    let index = erase(&cluster, &["--archive", &archive.url]).await;
+    archive.wait_until_erased(&cluster).await;
+    drop(archivers);
+    archive.run(&cluster, &["verify"]).await.expect(0, &["intact"]);
+
+    let directory = format!("--data-dir={}/undone", cluster.directory().display());
+    let undo = format!("--ignore-erasure={index}");
+    let flags = [
+        "archive",
+        "restore",
+        &archive.url,
+        &directory,
+        "--id=1",
+        "--yes",
+        &undo,
+    ];
+    assert_fails(&cluster.raftctl(&flags).await, "its data are gone");
+    archive.restore(&mut cluster, true, &[]).await;
+    assert!(history(&cluster, 1).await.starts_with(&stubs));
+    assert_no_secret(cluster.directory());
+}
+
+/// Starts a proxy that refuses to replace objects while the flag is set, and returns its URL.
+async fn start_write_once_proxy(port: u16, refuses: Arc<AtomicBool>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(forward(client, port, Arc::clone(&refuses)));
+        }
+    });
+    url
+}
+
+async fn forward(mut client: TcpStream, port: u16, refuses: Arc<AtomicBool>) -> io::Result<()> {
+    const REFUSAL: &[u8] =
+        b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\n<Error><Code>AccessDenied</Code></Error>";
+    let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let mut request = vec![0; 1 << 16];
+    let mut response = vec![0; 1 << 16];
+    loop {
+        tokio::select! {
+            read = client.read(&mut request) => {
+                let bytes = &request[..read?];
+                if bytes.is_empty() {
+                    return Ok(());
+                }
+                if refuses.load(Ordering::Relaxed) && String::from_utf8_lossy(bytes).contains("\r\nif-match:") {
+                    break;
+                }
+                server.write_all(bytes).await?;
+            }
+            read = server.read(&mut response) => match read? {
+                0 => return Ok(()),
+                length => client.write_all(&response[..length]).await?,
+            },
+        }
+    }
+    client.write_all(REFUSAL).await?;
+    client.shutdown().await?;
+    // An unread body would reset the connection before the client has the refusal.
+    client.read_to_end(&mut request).await.map(drop)
+}
+
+async fn wait_for_failing_gauges(cluster: &Cluster, value: u8) {
+    let wanted = format!("raftlog_archive_erasure_failing {value}");
+    for number in [1, 2] {
+        eventually(&wanted, async || {
+            let metrics = http::get(cluster.spare_port(number), "/metrics").await?.body;
+            let is_shown = metrics.lines().any(|line| line == wanted);
+            is_shown.then_some(()).ok_or(metrics)
+        })
+        .await;
+    }
+}
+
+#[test_support::test]
+async fn two_archivers_erase_from_s3_once_the_bucket_allows_it() {
+    let cluster = Cluster::start(erasable(1)).await;
+    let server = S3::start(&cluster, &cluster.directory().join("s3"), &[]).await;
+    let refuses = Arc::new(AtomicBool::new(true));
+    let proxy = start_write_once_proxy(server.port(), Arc::clone(&refuses)).await;
+    let archive = Archive {
+        url: format!("s3://{}/one", s3::BUCKET),
+        directory: server.bucket(),
+        environment: vec![
+            ("AWS_ENDPOINT_URL", proxy.as_str()),
+            ("AWS_ACCESS_KEY_ID", s3::KEY),
+            ("AWS_SECRET_ACCESS_KEY", s3::SECRET),
+            ("AWS_REGION", "us-east-1"),
+        ],
+    };
+    archive.store_secret(&cluster).await;
+    let mut archivers = archive.start_two_archivers(&cluster);
+
+    erase(&cluster, &["--wait"]).await;
+    for archiver in &mut archivers {
+        let explains = |line: &str| line.contains("an erasure has to overwrite objects");
+        archiver.wait_for_line_after(0, "the refusal", explains).await;
+    }
+    wait_for_failing_gauges(&cluster, 1).await;
+    assert_fails(&archive.status(&cluster, &[]).await, "see the archiver's output");
+    wait_until_stored(&archive.directory, HEADER, "/log/").await;
+    archive.assert_masked(&cluster).await;
+
+    refuses.store(false, Ordering::Relaxed);
+    wait_for_failing_gauges(&cluster, 0).await;
+    archive.wait_until_erased(&cluster).await;
+    archive.run(&cluster, &["verify"]).await.expect(0, &["intact"]);
+}
+
+#[test_support::test]
+async fn an_erasure_that_version_0_3_has_archived_is_obeyed_and_applied() {
+    let release = Released::unpack(Version::V0_3);
+    let cluster = Cluster::start(erasable(1)).await;
+    let archive = Archive::beside(&cluster);
+    // It copies the operations, whether or not it can read a snapshot of this cluster afterwards.
+    let archive_through = async |index: u64| {
+        let arguments = archive.arguments(&cluster, &["--once"]);
+        let finished = process::run(&release.path("raftctl"), &arguments, b"").await;
+        let text = finished.text();
+        assert!(
+            text.contains(&format!("archived the operations up to {index}")),
+            "{text} {:?}",
+            finished.stderr
+        );
+    };
+    append_secret(&cluster).await;
+    archive_through(append_other(&cluster).await).await;
+    archive_through(erase(&cluster, &["--wait"]).await).await;
+    wait_until_stored(&archive.directory, HEADER, "/log/").await;
+    assert_fails(
+        &archive.status(&cluster, &[]).await,
+        "an archiver of this version",
+    );
+    archive.assert_masked(&cluster).await;
+
+    archive.run(&cluster, &["--once", "--erase-after=0s"]).await;
+    archive.wait_until_erased(&cluster).await;
+    archive.run(&cluster, &["verify"]).await.expect(0, &["intact"]);
+}

@@ -1,0 +1,204 @@
+//! What is refused, what is counted, and who may erase.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use processes::certificates::Certificates;
+use processes::cluster::Cluster;
+use serde_json::json;
+
+use super::{
+    SUBJECT, append_other, append_secret, assert_fails, erasable, erase, history, park, printed, with_stubs,
+};
+use crate::http_api::client::Http;
+
+const ERASE: &str = "POST /v1/erasures";
+
+#[test_support::test]
+async fn a_cluster_that_is_not_set_up_for_erasure_says_what_it_lacks() {
+    for (missing, advice) in [
+        ("--allow-erasure", "--allow-erasure"),
+        ("--retain-all", "--retain-all"),
+        ("--executor=none", "--executor none"),
+    ] {
+        let mut options = erasable(1);
+        options.node_flags.retain(|flag| flag != missing);
+        options.replicator_flags.retain(|flag| flag != missing);
+        let cluster = Cluster::start(options).await;
+        append_secret(&cluster).await;
+        let before = history(&cluster, 1).await;
+
+        assert_fails(
+            &cluster.raftctl(&["erase", "--subject", SUBJECT, "--yes"]).await,
+            advice,
+        );
+        let body = json!({"subjects": [SUBJECT], "through": 1}).to_string();
+        let answer = Http::at(cluster.address(1)).ask(ERASE, &[], body).await;
+        answer.problem(409, "NOT_APPLICABLE");
+        assert_eq!(history(&cluster, 1).await, before, "{missing}");
+    }
+}
+
+#[test_support::test]
+async fn bad_selections_erase_nothing() {
+    let cluster = Cluster::start(erasable(1)).await;
+    append_secret(&cluster).await;
+    let before = history(&cluster, 1).await;
+    let http = Http::at(cluster.address(1));
+    for body in [
+        json!({"through": 1}),
+        json!({"subjects": [], "before": "2999-01-01T00:00:00Z", "through": 1}),
+        json!({"prefixes": [""], "through": 1}),
+        json!({"subjects": [SUBJECT, ""], "through": 1}),
+        json!({"subjects": [SUBJECT, "$erase"], "through": 1}),
+        json!({"prefixes": ["$"], "through": 1}),
+        json!({"indexes": [1, 2], "through": 1}),
+        json!({"subjects": [SUBJECT]}),
+        json!({"subjects": [SUBJECT], "through": 0}),
+        json!({"subjects": [SUBJECT], "through": 2}),
+        json!({"subjects": [SUBJECT], "through": 1, "before": "yesterday"}),
+        json!({"subjects": [SUBJECT], "through": 1, "until": "2001-01-01T00:00:00Z"}),
+    ] {
+        let answer = http.ask(ERASE, &[], body.to_string()).await;
+        assert_eq!(answer.status, 400, "{body}: {answer:?}");
+        answer.problem(400, "INVALID_REQUEST");
+    }
+    for (flag, words) in [
+        ("--before=1s", "selection is empty"),
+        ("--prefix=", "prefix"),
+        ("--subject=$erase", "$"),
+        ("--index=0", "--index"),
+    ] {
+        cluster
+            .raftctl(&["erase", "--yes", flag])
+            .await
+            .expect(2, &[words]);
+    }
+    http.get("/v1/erasures/1").await.problem(404, "OUT_OF_RANGE");
+    cluster
+        .raftctl(&["erase", "status"])
+        .await
+        .expect(0, &["no erasure"]);
+    assert_eq!(history(&cluster, 1).await, before);
+}
+
+#[test_support::test]
+async fn erase_counts_first_and_erases_only_what_is_selected() {
+    let cluster = Cluster::start(erasable(1)).await;
+    append_secret(&cluster).await;
+    append_other(&cluster).await;
+    park(&cluster, "mail", SUBJECT, "no address").await;
+    for flags in [
+        ["--subject", "customers/"],
+        ["--prefix=customers/", "--before=30d"],
+    ] {
+        let unmatched = cluster.raftctl(&[["erase", "--yes"], flags].concat()).await;
+        unmatched.expect(0, &["matches nothing", "Nothing was erased"]);
+    }
+    assert_eq!(append_secret(&cluster).await, 3);
+    let before = history(&cluster, 1).await;
+    assert!(before.iter().all(|it| !it.erased));
+
+    let unconfirmed = cluster.raftctl(&["erase", "--prefix=customers/"]).await;
+    assert_fails(&unconfirmed, "--yes");
+    let overlapping = cluster
+        .raftctl(&["erase", "--prefix=customers/", "--index=1", "--dry-run"])
+        .await;
+    for text in [unconfirmed.text(), overlapping.expect(0, &[]).text()] {
+        assert!(text.contains("3 operations of 2 subjects"), "{text}");
+        assert!(text.contains("Consumer mail has not finished 2"), "{text}");
+    }
+    assert_eq!(history(&cluster, 1).await, before);
+
+    let third = UNIX_EPOCH + Duration::from_micros(before[2].time_micros);
+    erase(
+        &cluster,
+        &[&format!("--before={}", humantime::format_rfc3339_micros(third))],
+    )
+    .await;
+    let erased = async || -> Vec<u64> {
+        let log = history(&cluster, 1).await;
+        log.iter().filter(|it| it.erased).map(|it| it.index).collect()
+    };
+    assert_eq!(erased().await, [1]);
+
+    let http = Http::at(cluster.address(1));
+    for (subject, matched) in [(SUBJECT, true), ("nobody", false)] {
+        let body = json!({"subjects": [subject], "through": 2}).to_string();
+        assert_eq!(http.ask(ERASE, &[], body).await.json(200)["matched"], matched);
+    }
+    assert_eq!(erased().await, [1]);
+
+    // Operation 4 is the first erasure, which no other can erase.
+    let flags = [
+        "erase",
+        "--index=1",
+        "--index=2",
+        "--index=4",
+        "--yes",
+        "--output=json",
+    ];
+    let outcome = printed(&cluster.raftctl(&flags).await, 0);
+    assert!(
+        outcome["operations"] == 1 && outcome["already_erased"] == 1,
+        "{outcome}"
+    );
+    assert_eq!(erased().await, [1, 2]);
+}
+
+#[test_support::test]
+async fn erasure_needs_its_own_permission_and_is_audited() {
+    const RULES: &str = "
+peers: require
+clients: allow
+anonymous: [submit, read]
+rules:
+  - {who: {commonName: ops}, may: [admin]}
+  - {who: {commonName: officer}, may: [erase]}
+";
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = Certificates::create(&directory.path().join("certificates"));
+    certificates.write("access.yaml", RULES);
+    let access = format!("--access={}", certificates.path("access.yaml").display());
+    let mut options = erasable(2).with_node_flags(&[&access]);
+    options.node_flags.extend(certificates.flags());
+    let mut cluster = Cluster::start(options).await;
+    append_secret(&cluster).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.others(&[leader])[0];
+    let before = history(&cluster, leader).await;
+    let [ops, officer] = ["ops", "officer"].map(|name| certificates.client(name, SystemTime::now()));
+    let body = json!({"subjects": [SUBJECT], "through": 1}).to_string();
+
+    for at in cluster.addresses() {
+        Http::at(at)
+            .ask(ERASE, &[], body.clone())
+            .await
+            .problem(401, "UNAUTHENTICATED");
+        let admin = Http::at(at).with_tls(&ops);
+        for answer in [
+            admin.ask(ERASE, &[], body.clone()).await,
+            admin.get("/v1/erasures/1").await,
+        ] {
+            let problem = answer.problem(403, "FORBIDDEN").to_string();
+            assert!(problem.contains("may: [erase]"), "{problem}");
+        }
+    }
+    assert_eq!(history(&cluster, leader).await, before);
+
+    let http = Http::at(cluster.address(follower)).with_tls(&officer);
+    assert_eq!(http.ask(ERASE, &[], body).await.json(200)["index"], 2);
+    assert_eq!(http.get("/v1/erasures/2").await.json(200)["done"], false);
+    let after = history(&cluster, follower).await;
+    assert_eq!(after[..1], with_stubs(before));
+    assert_eq!(
+        (&*after[1].subject, &*after[1].submitter),
+        ("$erase", "cn:officer")
+    );
+    let words = ["Audit: Erase", "officer", "at index 2", SUBJECT];
+    let is_audit = |line: &str| words.iter().all(|word| line.contains(word));
+    cluster
+        .node(leader)
+        .process()
+        .wait_for_line_after(0, "the audit line", is_audit)
+        .await;
+}
