@@ -143,7 +143,7 @@ fn deletable(names: &[(String, u64)], contents: &Contents, base: SnapshotName) -
 }
 
 /// For a cluster that retains all operations, the first snapshot after each run of missing operations.
-fn beginnings(contents: &Contents) -> BTreeSet<SnapshotName> {
+pub(crate) fn beginnings(contents: &Contents) -> BTreeSet<SnapshotName> {
     if !contents.retains_all {
         return BTreeSet::new();
     }

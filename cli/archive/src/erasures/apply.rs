@@ -16,6 +16,7 @@ use crate::{
     names::{self, LogName, Named, SnapshotName},
     object::Head,
     objects::Replaced,
+    retention,
     segment::{self, Segment},
     snapshot,
     store::{REWRITE, Store},
@@ -95,7 +96,8 @@ impl Snapshots {
     /// Reads the snapshots from the first erased operation on.
     pub(crate) async fn examine(store: &Store, cluster: u64, erasures: &Erasures) -> Result<Self, Error> {
         let all = store.names(cluster).await?;
-        let complete = Contents::unmerged(cluster, &all).snapshots;
+        let contents = store.contents_of(cluster, &all).await?;
+        let complete = &contents.snapshots;
         let first = erasures
             .values()
             .map(|erasure| erasure.from)
@@ -106,9 +108,19 @@ impl Snapshots {
         for &name in complete.iter().filter(|name| name.index >= first) {
             match obeys(store, cluster, name, last).await {
                 Ok(true) => {}
-                Err(error) if error.is_temporary() || error.is_newer() => return Err(error),
+                Err(error) if error.is_temporary() || error.is_unavailable() || error.is_newer() => {
+                    return Err(error);
+                }
                 Ok(false) | Err(_) => _ = doubtful.insert(name),
             }
+        }
+        if let Some(name) = retention::beginnings(&contents).intersection(&doubtful).next() {
+            return Err(Error::lasting(format!(
+                "{} in {} is of the first snapshot after a gap, which may have erased data: delete its directory if you can lose the \
+                 restores up to the next snapshot",
+                names::manifest(cluster, *name),
+                store.url()
+            )));
         }
         // Later data without a manifest may belong to a snapshot that another archiver is writing.
         let is_abandoned = |name: SnapshotName| {
@@ -136,7 +148,7 @@ impl Snapshots {
 /// Whether a snapshot is free of the data of the erasures up to `last`. The state of an executor and the errors of workers can have any.
 async fn obeys(store: &Store, cluster: u64, name: SnapshotName, last: u64) -> Result<bool, Error> {
     let (manifest, metadata) = snapshot::read_metadata(store, cluster, name).await?;
-    if manifest.executor != "none" && name.index < last {
+    if !matches!(manifest.executor.as_str(), "none" | "log") && name.index < last {
         return Ok(false);
     }
     let state = snapshot::read_replicated_state(store, cluster, name, &manifest, metadata).await?;

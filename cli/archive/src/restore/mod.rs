@@ -456,7 +456,7 @@ impl<'a> Restore<'a> {
         random: &mut dyn rand::Rng,
     ) -> Result<Restored, Error> {
         let mut cluster = ClusterId::random(random);
-        if self.erased.is_some() || !entries.has_all_data() {
+        if self.erased.is_some() || !entries.has_all_data() || self.has_other_stubs() {
             cluster = id_after_erasure(self.parent()?, cluster);
         }
         Ok(Restored {

@@ -14,13 +14,15 @@ use crate::{
     segment::{Operation, Segment},
 };
 
-/// The operations up to the target that ignored erasures had selected, and no other erasure.
+/// The operations up to the target that ignored erasures had selected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Undone {
     /// The number of those that get their data back.
     pub restored: u64,
     /// The number of those that stay stubs, because the archive has nothing else.
     pub lost: u64,
+    /// The number of those that stay stubs, because another erasure selects them too.
+    pub still_erased: u64,
 }
 
 impl Restore<'_> {
@@ -40,6 +42,11 @@ impl Restore<'_> {
         let all = self.rules.obeyed.iter();
         all.filter(|(_, it)| it.from <= it.through.min(self.target.index))
             .map(|(index, _)| *index)
+    }
+
+    /// Whether the restored operations have other stubs than the archived cluster had at the target.
+    pub fn has_other_stubs(&self) -> bool {
+        self.undone.is_some() || self.obeyed_erasures().any(|index| index > self.target.index)
     }
 
     /// Brings back the data of the erasures with these indexes. It reads their operations, to count them.
@@ -89,9 +96,15 @@ impl Restore<'_> {
             for operation in &segment.operations {
                 let index = operation.position.index;
                 let subject = operation.subject();
-                if mask.selects(OperationIndex(index), subject) && !self.rules.selects(index, subject) {
-                    undone.restored += u64::from(!operation.is_erased);
-                    undone.lost += u64::from(operation.is_erased);
+                if !mask.selects(OperationIndex(index), subject) {
+                    continue;
+                }
+                if self.rules.selects(index, subject) {
+                    undone.still_erased += 1;
+                } else if operation.is_erased {
+                    undone.lost += 1;
+                } else {
+                    undone.restored += 1;
                 }
             }
             Ok(())

@@ -125,7 +125,14 @@ async fn an_ignored_erasure_brings_back_what_was_archived_before_it() {
             .await
             .map(|()| restore.undone)
     };
-    assert_eq!(ignore(31).await, Ok(Some(Undone { restored: 2, lost: 1 })));
+    assert_eq!(
+        ignore(31).await,
+        Ok(Some(Undone {
+            restored: 2,
+            lost: 1,
+            still_erased: 1
+        }))
+    );
     assert!(
         ignore(30)
             .await
@@ -235,4 +242,28 @@ async fn a_damaged_or_lost_rule_stops_a_restore() {
         .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
         .await;
     assert!(written.unwrap_err().to_string().contains("erasure 31 is missing"));
+}
+
+#[tokio::test]
+async fn the_only_snapshot_that_restores_the_operations_after_a_gap_is_left_to_a_person() {
+    let (_, store) = store();
+    archive_on(
+        0,
+        &Cluster {
+            executor: "http",
+            first: 11,
+            dropped: Some(10),
+            ..event_store()
+        },
+        &store,
+    )
+    .await
+    .unwrap();
+    let mut cluster = event_store();
+    erase(&mut cluster, &erasure(&[], &[14]));
+    archive_on(0, &cluster, &store).await.unwrap();
+    let refusal = archive_on(7, &cluster, &store).await.unwrap_err().to_string();
+    assert!(refusal.contains("first snapshot after a gap"), "{refusal}");
+    assert_eq!(prepare(&store, Target::Index(30)).await.target.index, 30);
+    assert_eq!(progress(&store, CLUSTER, 31).await, Ok(Progress::Stored(0)));
 }

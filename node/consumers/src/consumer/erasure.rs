@@ -43,8 +43,12 @@ impl Consumer {
         self.deadline = AT_ONCE;
     }
 
+    pub(crate) fn obeys_erasures(&self, context: &Context) -> bool {
+        self.erasures.obeyed >= context.last_erasure
+    }
+
     pub(super) fn read_erasures(&mut self, context: &mut Context) {
-        if self.erasures.obeyed < context.last_erasure && !self.reads.is_reading_erasures {
+        if !self.obeys_erasures(context) && !self.reads.is_reading_erasures {
             self.reads.is_reading_erasures = true;
             let selection = Selection::Subject(ERASE_SUBJECT.into());
             let from = self.erasures.obeyed + 1;

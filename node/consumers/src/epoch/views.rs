@@ -95,7 +95,11 @@ impl Epoch {
                 .consumers
                 .iter()
                 .filter(|(name, consumer)| viewer.shows(name, consumer));
-            if now >= viewer.until || shown.all(|(_, consumer)| consumer.is_status_ready(viewer.commit)) {
+            if now >= viewer.until
+                || shown.all(|(_, consumer)| {
+                    consumer.is_status_ready(viewer.commit) && consumer.obeys_erasures(context)
+                })
+            {
                 let response = self.response(now, &viewer, context);
                 // The view of one consumer does not wait for the commands of others. Those stay uncommitted for as long as the log is
                 // nearly full, and workers have to be able to declare their consumers and start meanwhile.

@@ -444,7 +444,7 @@ impl Log {
     /// Returns the disk operations that earlier calls have queued.
     pub fn start_disk_operations(&mut self, effects: &mut dyn Effects) {
         // A start has to find every pending erasure.
-        if self.config.retain_all && self.erasures.barrier().is_none() {
+        if self.config.retain_all && self.erasures.pending.first_after(OperationIndex(0)).is_none() {
             self.wal.checkpoint(self.writing.durable_commit());
         }
         self.wal.verify_in_background();

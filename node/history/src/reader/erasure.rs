@@ -114,7 +114,8 @@ impl OperationReader {
         Ok(())
     }
 
-    /// The end of the recent erasures with the same selection, or 0.
+    /// The end of the recent erasures with the same selection, or 0. It is 0 too after a restore has ignored an erasure, which may have
+    /// left data before that end.
     async fn covered_through(self: &Arc<Self>, erasure: &Erasure) -> Result<u64, ReadError> {
         let filter = Filter::new(&[ERASE_SUBJECT.to_owned()], &[]).expect("the subject is valid");
         let held = self.log.dropped().borrow().index + 1;
@@ -123,8 +124,11 @@ impl OperationReader {
             .start_of_last(held, last, filter.as_ref(), PREDECESSORS_MAX, Lane::Behind)
             .await?;
         let mut through = 0;
+        let mut has_ignored = false;
         let mut visitor = Visitor(|operation: Operation| {
-            if let Some(earlier) = Erasure::of(&operation)
+            let earlier = Erasure::of(&operation);
+            has_ignored |= earlier.is_none();
+            if let Some(earlier) = earlier
                 && earlier.subjects == erasure.subjects
                 && earlier.prefixes == erasure.prefixes
                 && earlier.indexes == erasure.indexes
@@ -136,6 +140,6 @@ impl OperationReader {
         while !cursor.is_done() {
             cursor.collect(&mut visitor).await?;
         }
-        Ok(through)
+        Ok(if has_ignored { 0 } else { through })
     }
 }

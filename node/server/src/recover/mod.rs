@@ -237,10 +237,8 @@ fn report(directory: &Path, member: &OfflineMember) -> String {
     if *suspect {
         text += "May be lost, too: the last operations that this node acknowledged, as the end of its log was corrupt.\n";
     }
-    if member.moved_after.is_some() {
-        text += "Erasures: the new cluster finishes those among the held operations. Later ones are lost, and their data come back: \
-                 repeat them with 'raftctl erase'.\n";
-    }
+    text += "Erasures: the new cluster finishes any among the held operations. Later ones are lost, and their data come back: repeat \
+             them with 'raftctl erase'.\n";
     if operations > committed {
         let first = *committed + 1;
         let _ = writeln!(

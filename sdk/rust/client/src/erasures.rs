@@ -10,14 +10,12 @@ use crate::error::Error;
 impl Client {
     #[doc(hidden)]
     pub async fn erase(&self, message: v1::EraseRequest) -> Result<v1::EraseResponse, Error> {
-        let writes = if message.dry_run {
-            Writes::Nothing
-        } else {
-            Writes::Erasure
-        };
-        self.call_erasures("erase", writes, message, |mut service, request| async move {
-            service.erase(request).await
-        })
+        self.call_erasures(
+            "erase",
+            Writes::Erasure,
+            message,
+            |mut service, request| async move { service.erase(request).await },
+        )
         .await
     }
 

@@ -25,11 +25,28 @@ pub(super) fn plan(restore: &Restore<'_>, has_replicator: bool) -> String {
             count(undone.restored, "operation"),
             count(undone.lost, "operation")
         ));
+        if undone.still_erased > 0 {
+            lines.push(format!(
+                "Other erasures select {} too: to get those back, ignore them as well.\n",
+                count(undone.still_erased, "operation")
+            ));
+        }
+        lines.push("Rebuild the projections that have followed the ignored erasures.\n".to_owned());
+    }
+    if restore
+        .obeyed_erasures()
+        .any(|index| index > restore.target.index)
+    {
+        lines.push(
+            "Repeat the erasures after the target, so that projections and 'erase status' know them.\n"
+                .to_owned(),
+        );
     }
     if changes_hashes(restore, has_replicator) {
-        lines.push(
-            "Erased operations get new hashes, so later resume tokens are refused. Start every replicator with an empty directory.\n".to_owned(),
-        );
+        lines.push("Erased operations get new hashes, so later resume tokens are refused.\n".to_owned());
+    }
+    if changes_hashes(restore, has_replicator) || restore.has_other_stubs() {
+        lines.push("Start no replicator with its old directory.\n".to_owned());
     }
     lines.concat()
 }

@@ -19,7 +19,7 @@ const SUBJECTS_MAX: u64 = 1_000_000;
 #[derive(Default, Serialize)]
 pub(super) struct Matches {
     /// The number of selected operations that still have their data.
-    pub(super) operations: u64,
+    operations: u64,
     /// The number of their subjects, up to [`SUBJECTS_MAX`].
     subjects: u64,
     pub(super) last_index: u64,
@@ -207,8 +207,8 @@ pub(super) fn describe(matches: Option<&Matches>, erasure: &Erasure) -> String {
         (0, 0) => return "The selection matches nothing: 0 operations.".to_owned(),
         (0, stubs) => {
             return format!(
-                "The selection matches nothing that is not erased already ({}).",
-                count(stubs, "stub")
+                "The selection matches only {} whose data are erased already.",
+                count(stubs, "operation")
             );
         }
         _ => {}

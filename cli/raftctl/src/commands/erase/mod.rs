@@ -164,12 +164,8 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
     if range.first_index == 0 {
         wildcards::warn(arguments.subjects.iter().chain(&arguments.prefixes));
     }
-    if !arguments.dry_run
-        && outcome
-            .matches
-            .as_ref()
-            .is_none_or(|matches| matches.operations > 0)
-    {
+    // Stubs are erased again, because after a recovery or a restore, other copies may have their data.
+    if !arguments.dry_run && range.first_index > 0 {
         if !arguments.yes {
             ask(common.output)?;
         }
@@ -180,10 +176,9 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
                 .map_or(range.through, |matches| matches.last_index);
             archive.wait_for(last, arguments.timeout).await?;
         }
-        // The range has taken the place of the time.
         let mut request = EraseRequest {
             through: range.through,
-            before_micros: None,
+
             ..arguments.request()
         };
         request.indexes.retain(|index| *index <= range.through);

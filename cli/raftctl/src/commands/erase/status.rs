@@ -171,7 +171,7 @@ impl Status {
         let archive = if self.archive.is_none() {
             "the archive ('erase status --archive URL'), "
         } else {
-            ""
+            "old versions of objects, "
         };
         lines.push(format!(
             "Not checked: {archive}removed members, backups, and the copies of readers."

@@ -162,7 +162,10 @@ impl Log {
         }
         match self.erasures.pass {
             None if self.is_pass_due() => {
-                self.wal.retire_segments();
+                // A pass that tries again needs no further segment, which nothing would free while it is blocked.
+                if !self.erasures.is_blocked || self.wal.retired_through() < Some(self.erasures.last) {
+                    self.wal.retire_segments();
+                }
                 self.erasures.pass = Some(Pass::LeavingSegments);
             }
             Some(Pass::LeavingSegments) => self.begin_replacing(effects),

@@ -51,7 +51,7 @@ impl Pending {
     }
 
     /// The first committed erasure after this index.
-    pub(super) fn first_after(&self, index: OperationIndex) -> Option<OperationIndex> {
+    pub(in crate::log) fn first_after(&self, index: OperationIndex) -> Option<OperationIndex> {
         self.committed.range(index + 1..).next().map(|(index, _)| *index)
     }
 

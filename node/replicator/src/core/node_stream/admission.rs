@@ -67,9 +67,23 @@ impl Admission {
             return None;
         }
         let commit = self.commit.index;
-        let parent = parent.filter(|parent| parent.cluster == ours && commit > parent.operation_index)?;
-        // The running hash does not cover headers, so it does not show every erasure.
-        let keeps_shared = self.seals_history && !is_after_erasure(theirs, ours);
+        let parent = parent.filter(|parent| parent.cluster == ours)?;
+        // A stub has the hashes of its operation, so no comparison would show that the restore has other stubs.
+        if self.seals_history && is_after_erasure(theirs, ours) {
+            let why = format!(
+                "node {node} now belongs to cluster {theirs}, which was restored from cluster {ours} with other erasures: start this \
+                 replicator again, and it moves its data into removed-{ours}, and receives the operations of the cluster"
+            );
+            return Some(Effect::Quarantine {
+                cluster: ours,
+                why,
+                fork: None,
+            });
+        }
+        if commit <= parent.operation_index {
+            return None;
+        }
+        let keeps_shared = self.seals_history;
         plant!(config.log.planted, SharedHistoryDiscarded, let keeps_shared = false);
         let fork = keeps_shared.then_some(Fork {
             cluster: theirs,

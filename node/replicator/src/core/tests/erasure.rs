@@ -69,6 +69,13 @@ fn a_damaged_chunk_blocks_a_pass_until_it_is_put_back() {
     put(&mut rig, chunk(11, 20), &intact[..intact.len() - 1]);
     erase(&mut rig, &mut log, 12);
     pass(&mut rig);
+    let segments = rig.core.status().wal_segments;
+    pass(&mut rig);
+    assert_eq!(
+        rig.core.status().wal_segments,
+        segments,
+        "another attempt takes no space"
+    );
     assert!(rig.core.erasure().is_blocked);
     assert_eq!(rig.core.erasure().erased_through, OperationIndex(0));
 

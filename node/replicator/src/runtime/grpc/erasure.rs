@@ -61,7 +61,8 @@ pub(super) async fn progress(
         Err(ReadError::Dropped { .. } | ReadError::Damaged(_)) => index <= last,
         Err(error) => return Err(error.into()),
     };
-    if request.hurry {
+    // Only the timer repeats a blocked pass, since a client may ask many times.
+    if request.hurry && !shared.handle.status().erasure.is_blocked {
         shared
             .handle
             .request(Request::EraseNow(index))

@@ -977,7 +977,7 @@ impl Call {
             }
             Writes::Log => "; it may have been appended, check the log before you submit it again",
             Writes::Membership => "; it may have been changed, see `raftctl member list`",
-            Writes::Erasure => "; it may have taken effect, and is safe to repeat",
+            Writes::Erasure => "; see `raftctl erase status`, or repeat the command, which is safe",
             Writes::Consumer => "; it may have taken effect, see `raftctl consumer list`",
             // The node has given the same advice.
             Writes::Execution if message.contains("raftctl parked list") => "",

@@ -176,7 +176,10 @@ async fn restores_obey_an_erasure_unless_they_undo_it() {
                 &[&format!("--ignore-erasure={index}")],
             )
             .await;
-        assert_eq!(report["undone"], json!({"restored": 2, "lost": 0}));
+        assert_eq!(
+            report["undone"],
+            json!({"restored": 2, "lost": 0, "still_erased": 0})
+        );
         let mut log = history(&cluster, 1).await;
         assert_eq!(log.pop().unwrap().data, "erased");
         assert_eq!(log, original);
