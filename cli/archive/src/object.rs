@@ -485,10 +485,10 @@ mod tests {
     #[test]
     fn newer_version_is_not_corruption() {
         let mut object = heads(b"")[0].encode(b"");
-        object[MAGIC.len()] = 5;
+        object[MAGIC.len()] = 6;
         assert!(matches!(Head::decode(&object), Err(DecodeError::Corrupt(_))));
         let (fields, crc) = object.split_at_mut(HEAD_BYTES - 4);
         crc.copy_from_slice(&crc32fast::hash(fields).to_le_bytes());
-        assert_eq!(Head::decode(&object), Err(DecodeError::Version(5)));
+        assert_eq!(Head::decode(&object), Err(DecodeError::Version(6)));
     }
 }

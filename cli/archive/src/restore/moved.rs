@@ -6,6 +6,7 @@
 //! The node's record of the moved history is written before any chunk, and its identity last. So a directory with that record and without
 //! an identity shows that a restore was interrupted, and no node starts before its replicator has everything.
 
+use raftlog_application::restored;
 use raftlog_core::HistoryStart;
 use raftlog_raft::{feature::FeatureLevel, ids::MemberId, membership::Member};
 use raftlog_storage::Disk;
@@ -98,8 +99,13 @@ impl Restore<'_> {
         random: &mut dyn rand::Rng,
         seen: &mut dyn FnMut(u64),
     ) -> Result<Entries, Error> {
-        let after = sealing.last().index.0;
+        let after = sealing.last().index;
         let mut end = self.executed_through(self.target.index, random).await?;
+        // As the first entry would, this keeps new members from executing the history that they copy.
+        let stamp = restored::stamp(end.operation.index);
+        end.state
+            .sessions
+            .append(&stamp, end.entry.index, end.operation.index);
         let mut take = |segment: Segment| {
             end.state.outputs += segment
                 .operations
@@ -109,7 +115,7 @@ impl Restore<'_> {
             seen(segment.head.object_bytes());
             sealing.add_segment(segment)
         };
-        self.read_from_base(after, self.target.index, &mut take).await?;
+        self.read_from_base(after.0, self.target.index, &mut take).await?;
         Ok(self.entries_after(end))
     }
 }

@@ -76,7 +76,15 @@ async fn compare(restore: &Restore<'_>) -> usize {
         .unwrap();
     let (expected, expected_state) = read_node(&mut alone);
     let (in_node, state) = read_node(&mut node);
-    assert_eq!(state, expected_state);
+    // The only session says what counts as executed, and names an entry, of which the two logs have different numbers.
+    assert_eq!(state.executed_by_parent(), expected_state.executed_by_parent());
+    assert_eq!(
+        state,
+        ReplicatedState {
+            sessions: state.sessions.clone(),
+            ..expected_state
+        }
+    );
 
     let config = LogConfig {
         retain_all: true,

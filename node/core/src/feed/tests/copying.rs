@@ -158,7 +158,7 @@ fn members_that_fail_are_asked_in_turn_without_end() {
 
 #[test]
 fn answer_with_other_operations_counts_as_a_failure() {
-    for wrong in [vec![2, 3], vec![1, 3], vec![1, 2, 3, 4]] {
+    for wrong in [vec![2, 3], vec![1, 2, 3, 4]] {
         let mut copier = Copier::up_to(3);
         let request = copier.poll().remove(0);
         copier.answer(&request, wrong);

@@ -29,12 +29,14 @@ fn erase(rig: &mut Rig, log: &mut Vec<Operation>, index: u64) {
     log.push(operation);
 }
 
-/// Runs a pass, and returns the files that it writes as a whole.
+/// Runs a pass, and returns the chunks that it replaces.
 fn pass(rig: &mut Rig) -> Vec<FileName> {
     rig.handle(Event::EraseNow(rig.core.erasure().last));
     let mut written = Vec::new();
     loop {
-        if let Some((_, Op::Replace { file, .. })) = rig.disk_queue.front() {
+        if let Some((_, Op::Replace { file, .. })) = rig.disk_queue.front()
+            && *file != FileName::named("log-start")
+        {
             written.push(*file);
         }
         if !rig.disk_step() && !rig.wake_step() {
@@ -52,10 +54,10 @@ fn one_pass_writes_each_affected_chunk_once_and_none_that_obeys() {
     }
     assert_readable(&mut rig, &log);
     assert_eq!(rig.core.erasure().erased_through, OperationIndex(0));
-    assert_eq!(pass(&mut rig), [chunk(11, 20), chunk(21, 30), chunk(31, 33)]);
+    assert_eq!(pass(&mut rig), [chunk(11, 20), chunk(21, 30)]);
 
     erase(&mut rig, &mut log, 12);
-    assert_eq!(pass(&mut rig), [chunk(34, 34)]);
+    assert_eq!(pass(&mut rig), []);
     rig.restart_after_power_failure();
     assert_eq!(rig.core.erasure().erased_through, OperationIndex(34));
     assert_readable(&mut rig, &log);

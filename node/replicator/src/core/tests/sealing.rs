@@ -6,7 +6,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_replicator_log::{FetchError, LogConfig};
 use raftlog_storage::{Disk as _, DiskErrorKind, FileName, Op};
 use rand::RngExt as _;
-use replicate_log::KeptHistory;
+use replicate_log::{CopiedOperations, KeptHistory};
 
 use super::rig::{NODE, Rig, fatal, follows_at};
 use super::snapshots::{fetch, filled, long_log};
@@ -350,4 +350,21 @@ fn writers_wait_while_compression_is_behind() {
     assert!(waits);
     rig.settle();
     assert!(rig.core.takes_feed());
+}
+
+#[test]
+fn a_copy_that_leaves_out_an_operation_is_refused() {
+    let mut log = events("order", 3);
+    log.remove(1);
+    let mut rig = Rig::with(config(10), 1);
+    connect(
+        &mut rig,
+        ToReplicator::Copied(CopiedOperations::new(&log, OperationIndex(3))),
+    );
+    assert!(
+        rig.others
+            .iter()
+            .any(|effect| matches!(effect, Effect::Close(..)))
+    );
+    assert_eq!(rig.core.status().last.index, OperationIndex(0));
 }

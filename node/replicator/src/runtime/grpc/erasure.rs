@@ -105,7 +105,7 @@ fn judge(index: OperationIndex, status: &crate::core::Status) -> (ErasureState, 
     let blocked = |why: &str| (ErasureState::Blocked, why.to_owned());
     let pending = |why: &str| (ErasureState::Pending, why.to_owned());
     if status.parked.operations > 0 {
-        blocked("its executor has copies of parked operations: retry or drop them with 'raftctl parked'")
+        blocked("its executor has copies of parked operations: retry or drop those in 'raftctl parked list'")
     } else if index <= status.erasure.erased_through {
         (ErasureState::Done, String::new())
     } else if !status.retain_all {

@@ -53,7 +53,7 @@ pub(super) fn of_cluster(leader: &Status) -> Result<(), tonic::Status> {
     if let Some(node) = executes.then_some(leader.node).or(executing) {
         return Err(not_applicable(format!(
             "the replicator of node {node} has an executor, which may keep data that no erasure reaches: start every replicator with \
-             --executor none, and use consumers instead; or erase with 'raftctl archive restore'"
+             --executor none, and use consumers instead; or erase by a restore, as docs/operating/erasure.md says"
         )));
     }
     of_level(leader)?;
