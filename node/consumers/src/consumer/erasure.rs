@@ -72,6 +72,7 @@ impl Consumer {
                     .filter_map(|it| Erasure::decode(OperationIndex(it.index), &it.data))
                 {
                     self.obey(now, &erasure);
+                    self.clear_errors_of_batches(&erasure);
                 }
                 self.erasures.obeyed = through;
             }
@@ -112,6 +113,16 @@ impl Consumer {
             });
             // Only an active consumer reads for its queues, and so finds that they are empty.
             self.activate(now);
+        }
+    }
+
+    /// An error may quote any operation of a lease that has ended, and not only the first. The queue keeps its failures.
+    fn clear_errors_of_batches(&mut self, erasure: &Erasure) {
+        let may_quote = |_: &str, queue: &Queue| {
+            !queue.error.is_empty() && erasure.has_index_in(queue.next, queue.leased_through)
+        };
+        for subject in self.queues.select(may_quote) {
+            self.queues.edit(&subject, |queue| queue.error.clear());
         }
     }
 

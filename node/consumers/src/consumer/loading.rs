@@ -51,6 +51,8 @@ impl Consumer {
     fn load_queue(&mut self, now: Time, subject: &Arc<str>, row: &Row, context: &Context) {
         let mut queue = Queue::new(self.queues.next_turn(), row.next, row.time, self.ahead.position());
         queue.is_unchecked = self.settings.order == Order::Log;
+        // A row does not say where the last lease has ended.
+        queue.leased_through = queue.last;
         if row.is_parked || row.wait.is_some() {
             queue.single_through = row.next;
             queue.failures = row.attempts;

@@ -87,6 +87,8 @@ pub(super) struct Queue {
     pub(super) long_wait_until: Option<UnixMicros>,
     /// Why the last attempt has failed, or what holds its worker up.
     pub(super) error: String,
+    /// No worker has had a later operation of the queue, so the error quotes none.
+    pub(super) leased_through: OperationIndex,
     /// The operations up to this index were in a lease that failed, so each gets a lease of its own. That finds the one at fault.
     pub(super) single_through: OperationIndex,
     /// Set if the last refill found that no member keeps the next operation. The members keep the operations from this index on.
@@ -117,6 +119,7 @@ impl Queue {
             expiries: 0,
             long_wait_until: None,
             error: String::new(),
+            leased_through: OperationIndex(0),
             single_through: OperationIndex(0),
             gone: None,
             is_reading: false,
@@ -198,6 +201,8 @@ impl Queue {
             .take(count)
             .map(Cached::index_and_time)
             .collect();
+        let indexes = self.cached.iter().take(count).map(Cached::index);
+        self.leased_through = indexes.fold(self.leased_through, Ord::max);
         self.state = State::Leased {
             until: now + terms.timeout,
         };
