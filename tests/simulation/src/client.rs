@@ -12,6 +12,7 @@ use raftlog_core::{Proposal, RequestId};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 
+use crate::secrets;
 use crate::submissions::SubmissionNumber;
 
 /// Number of a client: 0, 1, 2, ...
@@ -122,10 +123,12 @@ impl Client {
     }
 
     /// Creates an operation and returns its sequence.
-    pub(crate) fn begin(&mut self, number: ClientNumber, bytes: usize) -> u64 {
+    pub(crate) fn begin(&mut self, number: ClientNumber, bytes: usize, has_secret: bool) -> u64 {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
-        let mut data = format!("c{number}-{sequence}").into_bytes();
+        let name = format!("c{number}-{sequence}");
+        let text = if has_secret { secrets::named(&name) } else { name };
+        let mut data = text.into_bytes();
         data.resize(data.len().max(bytes), b'.');
         let data = Bytes::from(data);
         self.pending

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk, DiskError, DiskErrorKind, Op, OpId, Outcome};
+use raftlog_storage::{Disk, DiskError, DiskErrorKind, FileName, Op, OpId, Outcome};
 use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
@@ -92,6 +92,16 @@ impl QueuedDisk {
         self.queue.len()
     }
 
+    /// The operation that is executed next.
+    pub(crate) fn next_op(&self) -> Option<&Op> {
+        self.queue.front().map(|(_, op)| op)
+    }
+
+    /// Whether an operation replaces a chunk, and the new file does not fit beside the old one.
+    pub(crate) fn lacks_space_to_replace(&self, op: &Op) -> bool {
+        matches!(op, Op::Replace { file, data } if is_chunk(*file) && data.len() as u64 > self.free_bytes())
+    }
+
     /// Executes the first operation in the queue.
     pub(crate) fn complete(&mut self, now: Time, random: &mut ChaCha8Rng) -> Completion {
         if now < self.stalled_until {
@@ -109,6 +119,9 @@ impl QueuedDisk {
                 message: "injected write error".to_owned(),
             };
             return Completion::Done(id, Err(error));
+        }
+        if self.lacks_space_to_replace(&op) {
+            self.content.fail_next(DiskErrorKind::Full);
         }
         Completion::Done(id, self.content.execute(&op))
     }
@@ -142,4 +155,8 @@ impl QueuedDisk {
             false
         }
     }
+}
+
+pub(crate) fn is_chunk(file: FileName) -> bool {
+    FileName::parse_chunk(&file.to_string()).is_some()
 }

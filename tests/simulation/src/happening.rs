@@ -12,9 +12,9 @@ use raftlog_core::{
 };
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
-use raftlog_replicator_log::Compression;
+use raftlog_replicator_log::{Compression, Search};
 use raftlog_time::Time;
-use replicate_log::Operation;
+use replicate_log::CopiedOperations;
 
 use crate::client::ClientNumber;
 use crate::fault::Fault;
@@ -75,9 +75,11 @@ pub(crate) enum Happening {
     /// A node is asked for operations of its replicator.
     CopyRequested(Box<CopyCall>),
     /// A node gets the answer to the request with this ID, which is empty after a failure.
-    Copied(u64, Vec<Operation>),
+    Copied(u64, CopiedOperations),
     /// A replicator's compression ends.
     Compress(Compression),
+    /// A replicator's search for the chunks of erasures ends.
+    Search(Search),
     /// A client reads.
     Read(RequestId),
     /// A process starts.
@@ -100,6 +102,8 @@ pub(crate) enum Happening {
     CallersTurn,
     /// The administrator takes the next step of the course.
     AdministratorTurn,
+    /// The eraser acts.
+    EraserTurn,
     /// The workers and the owner of a consumer act.
     ConsumersTurn,
     /// The core of consumers gets the result of a read.
@@ -280,7 +284,7 @@ impl Entry {
             Happening::Removed(member, version) => (member, version).hash(trace),
             Happening::Executed(index) | Happening::ReadCompleted(index) => index.hash(trace),
             Happening::CopyRequested(call) => (call.by, call.request.first).hash(trace),
-            Happening::Copied(id, operations) => (id, operations.len()).hash(trace),
+            Happening::Copied(id, operations) => (id, operations.count()).hash(trace),
             Happening::Append(ids) => ids.hash(trace),
             Happening::LookUp(Lookup { id, .. })
             | Happening::Found(id, _)
@@ -311,6 +315,8 @@ impl Entry {
             | Happening::Said
             | Happening::TakenBack
             | Happening::Compress(_)
+            | Happening::Search(_)
+            | Happening::EraserTurn
             | Happening::AdministratorTurn
             | Happening::Wake
             | Happening::Connect

@@ -15,7 +15,9 @@ use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
 use raftlog_time::UnixMicros;
+use replicate_log::Operation;
 
+use crate::erasures::Erasures;
 use crate::for_all::{ForAll, SeenProgress};
 use crate::machine::{State, output, register_of};
 use crate::submissions::{Submissions, is_tick};
@@ -192,6 +194,7 @@ pub struct Invariants {
     /// Expected state of the state machines after each operation, starting with the empty state.
     states: Vec<State>,
     pub(crate) submissions: Submissions,
+    pub(crate) erasures: Erasures,
     /// Number of committed outputs.
     pub(crate) outputs: u64,
     /// Committed checkpoints of consumers that are not checked yet.
@@ -512,15 +515,17 @@ impl Invariants {
     }
 
     /// A node copies only committed operations. Its replicator may execute them, although they are not on the node's disk.
-    pub fn copied(&mut self, node: NodeNumber, index: OperationIndex, data: &[u8]) -> Verdict {
+    pub fn copied(&mut self, node: NodeNumber, copy: &Operation) -> Verdict {
+        let index = copy.index;
         let seen = self.executions.entry(node).or_default();
         seen.persisted = seen.persisted.max(index);
         let is_committed = self
             .operation(index)
-            .is_some_and(|operation| operation.data == data);
+            .is_some_and(|operation| copy.is_erased || operation.data == copy.data);
         demand(is_committed, "only committed operations are copied", || {
             format!("node {node} copies an operation at index {index} that is not committed there")
-        })
+        })?;
+        self.kept(copy)
     }
 
     /// Records the last entry and operation that a member has persisted.
@@ -702,6 +707,12 @@ impl Invariants {
         self.operations.extend_from_slice(&entry.operations);
         if let Some(submission) = &entry.submission {
             self.submissions.commit(first, submission)?;
+        }
+        for (index, operation) in first.through(entry.operation_index).zip(&entry.operations) {
+            self.erasures
+                .commit(index, entry.term, &operation.data, &self.submissions);
+        }
+        if let Some(submission) = &entry.submission {
             if is_tick(submission) {
                 return self.tick_is_needed(first);
             }
@@ -782,6 +793,16 @@ impl Invariants {
                 found.map_or("nothing".into(), String::from_utf8_lossy)
             )
         })
+    }
+
+    /// An operation that a member keeps is the committed one, or its stub.
+    pub(crate) fn kept(&self, operation: &Operation) -> Verdict {
+        if operation.is_erased {
+            return self.erasures.stub(operation, &self.submissions);
+        }
+        self.acknowledged(&operation.data, operation.index)?;
+        self.submissions
+            .has_attributes(operation.index, operation.attributes.as_ref())
     }
 
     /// A replicator executes only operations that are committed and on the disk of its node, and executes them in order. After a crash it

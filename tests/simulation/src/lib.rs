@@ -9,7 +9,8 @@
 //!
 //! Each seed also runs the scheduler of the executors `http` and `exec` by itself, see [`run_delivery`], and likewise the core of
 //! consumers, see [`run_consumers`]. Some seeds run a second cluster [with consumers](Options::with_consumers).
-//! Those that keep all operations run another [with a course](Options::with_course).
+//! Those that keep all operations run another [with a course](Options::with_course). Some run one
+//! [with erasures](Options::with_erasures).
 //!
 //! ```
 //! use simulation::{Cluster, Options};
@@ -29,6 +30,7 @@ mod delivery;
 mod disk;
 mod distances;
 mod durable;
+mod erasures;
 mod fault;
 mod for_all;
 mod happening;
@@ -39,6 +41,7 @@ mod options;
 mod parking;
 mod pod;
 mod runner;
+mod secrets;
 mod seed;
 mod submissions;
 mod variation;

@@ -26,6 +26,9 @@ struct Flags {
     /// Also print the messages between nodes.
     #[arg(long, requires = "seed")]
     messages: bool,
+    /// Run only a cluster with erasures, and for every seed.
+    #[arg(long)]
+    erasures: bool,
     /// Disable these faults.
     #[arg(long, value_name = "FAULT,...", value_delimiter = ',')]
     without: Vec<String>,
@@ -89,6 +92,9 @@ fn main() -> ExitCode {
 
 fn variation(flags: &Flags) -> Result<Variation, String> {
     let mut variation = Variation::default();
+    if flags.erasures {
+        variation.only_erasures();
+    }
     for part in &flags.without {
         variation.leave_out(part)?;
     }

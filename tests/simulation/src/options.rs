@@ -126,6 +126,8 @@ pub struct Options {
     pub parks: bool,
     /// Whether the cluster has consumers.
     pub consumers: bool,
+    /// Whether operations are erased. The replicators then have the executor `none`.
+    pub erases: bool,
     /// The mean time between occurrences of each fault.
     pub faults: BTreeMap<Fault, Duration>,
     /// A planted bug that the simulation has to find.
@@ -225,6 +227,7 @@ impl Options {
             execute_on_leader: ChaCha8Rng::seed_from_u64(seed ^ 0x006c_6561_6465_7200).random_bool(0.3),
             parks: false,
             consumers: false,
+            erases: false,
             faults: BTreeMap::new(),
             planted: Planted::default(),
             prints_messages: false,
@@ -333,6 +336,10 @@ impl Options {
         }
         let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x636f_7572_7365);
         let course = Course::ALL[random.random_range(0..Course::ALL.len())];
+        Some(self.following(course))
+    }
+
+    fn following(&self, course: Course) -> Self {
         let faults = self.faults.iter().filter(|(fault, _)| course.allows(**fault));
         let mut options = Self {
             course: Some(course),
@@ -368,7 +375,55 @@ impl Options {
             // The volume limits the log, and not its budget.
             options.snapshot_bytes = options.volume_bytes;
         }
-        Some(options)
+        options
+    }
+
+    /// The options of a further cluster, in which operations are erased. A fifth of the seeds have one.
+    pub fn with_erasures(&self) -> Option<Self> {
+        (self.seed % 5 == 1).then(|| self.erasing())
+    }
+
+    pub(crate) fn erasing(&self) -> Self {
+        let mut random = ChaCha8Rng::seed_from_u64(self.seed ^ 0x0065_7261_7365);
+        let course = Course::ALL[random.random_range(0..Course::ALL.len())];
+        // An erasure needs `--retain-all`.
+        let course = Some(course).filter(|course| *course != Course::Revoke && random.random_bool(0.5));
+        let mut options = Self {
+            erases: true,
+            course,
+            history: History::All,
+            writers: 2,
+            subjects: self.subjects.min(8),
+            state_machine: false,
+            timers: false,
+            outputs: false,
+            execute_on_leader: false,
+            parks: false,
+            ..self.following(course.unwrap_or(Course::Replace))
+        };
+        if course.is_none() {
+            options.nodes = self.nodes.min(3);
+            options.spares = self.spares.min(1);
+            options.snapshot_every = self.snapshot_every;
+            options.operation_bytes_max = self.operation_bytes_max;
+            options.consumers = random.random_bool(0.5);
+            options.faults = self
+                .faults
+                .iter()
+                .map(|(&fault, &mean)| (fault, mean * 3))
+                .collect();
+        }
+        // With a wrong wall clock, keys expire, and writers append erased secrets again.
+        for fault in [
+            Fault::WallClock,
+            Fault::Upgrade,
+            Fault::Forgery,
+            Fault::MachineKill,
+            Fault::MachineWipe,
+        ] {
+            options.faults.remove(&fault);
+        }
+        options
     }
 
     /// Whether sessions may expire. Clients then let the cluster choose the ID, as the expiry of other sessions is not reported.
@@ -544,13 +599,14 @@ impl fmt::Display for Options {
             execute_on_leader,
             parks,
             consumers,
+            erases,
             faults,
             ..
         } = self;
         write!(
             f,
             "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} state-machine={state_machine} timers={timers} \
-             outputs={outputs} execute-on-leader={execute_on_leader} parks={parks} consumers={consumers} faults="
+             outputs={outputs} execute-on-leader={execute_on_leader} parks={parks} consumers={consumers} erases={erases} faults="
         )?;
         for (at, (fault, mean)) in faults.iter().enumerate() {
             let comma = if at > 0 { "," } else { "" };

@@ -40,6 +40,8 @@ pub(crate) struct Pod {
     pub(crate) kept_through: OperationIndex,
     /// The replicator was emptied, and has not reached `kept_through` again.
     pub(crate) is_emptied: bool,
+    /// The last erasure that the replicator has reported as done with its present directory.
+    pub(crate) replicator_erased_through: OperationIndex,
     /// The space for both disks together, if they share a volume.
     pub(crate) shared_bytes: Option<u64>,
     /// The state machine, in runs with state machines.
@@ -113,6 +115,7 @@ impl Pod {
             retaining: BTreeSet::new(),
             kept_through: OperationIndex(0),
             is_emptied: false,
+            replicator_erased_through: OperationIndex(0),
             shared_bytes: None,
             machine: Machine::default(),
             suspended: None,

@@ -1,5 +1,5 @@
 //! Runs one seed: first the scheduler of deliveries and the core of consumers, then the cluster, and for some seeds further clusters,
-//! with consumers or with a course.
+//! with consumers, a course or erasures.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,10 +21,20 @@ pub fn run_seed(options: &Options, prints_story: bool) -> Result<Outcome, Violat
         }
     };
     let run = || {
+        if options.erases {
+            return Ok(run_cluster(options));
+        }
         run_delivery(options.seed, options.planted, prints_story)?;
         run_consumers(options.seed, options.planted, prints_story)?;
         let mut outcome = run_cluster(options);
-        for options in [options.with_consumers(), options.with_course()].iter().flatten() {
+        for options in [
+            options.with_consumers(),
+            options.with_course(),
+            options.with_erasures(),
+        ]
+        .iter()
+        .flatten()
+        {
             if outcome.violation.is_some() {
                 break;
             }

@@ -104,6 +104,11 @@ impl Submissions {
         &self.sent[number].append
     }
 
+    /// Whether a submission begins with these data.
+    pub(crate) fn has_begun(&self, data: &Bytes) -> bool {
+        self.by_data.contains_key(data)
+    }
+
     /// Whether a copy of that submission is committed.
     pub(crate) fn is_committed(&self, number: SubmissionNumber) -> bool {
         self.sent[number].committed.is_some()
@@ -132,6 +137,11 @@ impl Submissions {
         let indexes = self.subjects.get(subject).map_or(&[][..], Vec::as_slice);
         let count = indexes.partition_point(|&index| index <= through);
         indexes[..count].last().copied().unwrap_or_default()
+    }
+
+    /// The attributes of a committed operation.
+    pub(crate) fn attributes_of(&self, index: OperationIndex) -> Option<&Attributes> {
+        self.attributes.get(&index)
     }
 
     /// The subject of a committed operation; empty if it has none.

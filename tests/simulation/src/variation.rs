@@ -11,6 +11,7 @@ pub struct Variation {
     without: Vec<&'static str>,
     bug: Option<Bug>,
     planted: Planted,
+    only_erasures: bool,
 }
 
 impl Variation {
@@ -23,6 +24,11 @@ impl Variation {
             self.without.push(part);
         }
         Ok(())
+    }
+
+    /// Runs only a cluster with erasures, and for every seed.
+    pub fn only_erasures(&mut self) {
+        self.only_erasures = true;
     }
 
     /// Plants a bug.
@@ -49,7 +55,11 @@ impl Variation {
             options.leave_out(part);
         }
         options.planted = self.planted;
-        options
+        if self.only_erasures {
+            options.erasing()
+        } else {
+            options
+        }
     }
 
     /// The command that reproduces the run of a seed and prints its events.
@@ -58,6 +68,7 @@ impl Variation {
         command.extend(self.bug.map(|_| "--features planted-bugs".to_owned()));
         command.push(format!("-- --seed {seed}"));
         command.extend(self.bug.map(|bug| format!("--plant {}", bug.name())));
+        command.extend(self.only_erasures.then(|| "--erasures".to_owned()));
         if !self.without.is_empty() {
             command.push(format!("--without {}", self.without.join(",")));
         }

@@ -162,6 +162,27 @@ fn history_has_no_gap_in_any_course() {
     }
 }
 
+/// The first seeds have seen everything. After a change of the simulator, further seeds take their place.
+#[test]
+fn erased_data_leave_every_file() {
+    const FIRST_SEEDS: &[u64] = &[16, 41];
+    let mut candidates = FIRST_SEEDS
+        .iter()
+        .copied()
+        .chain(0..600)
+        .filter_map(|seed| Options::draw(seed).with_erasures());
+    let is_expected = |seen: &Seen| seen.name().starts_with("erasure:");
+    let mut unseen: Vec<Seen> = Seen::ALL.iter().copied().filter(is_expected).collect();
+    while !unseen.is_empty() {
+        let options = candidates
+            .next()
+            .unwrap_or_else(|| panic!("never occurs: {unseen:?}"));
+        let coverage = run(&options).coverage;
+        unseen.retain(|&seen| coverage.of(seen) == 0);
+        println!("unseen after seed {}: {unseen:?}", options.seed);
+    }
+}
+
 /// Checkpoints alone would fill this log many times.
 #[test]
 fn no_writer_is_refused_because_of_a_consumer() {

@@ -257,7 +257,7 @@ impl Cluster {
         self.empty_replicator(number);
     }
 
-    fn command(&mut self, number: NodeNumber, input: Input) {
+    pub(super) fn command(&mut self, number: NodeNumber, input: Input) {
         let now = self.shown(number);
         let pod = self.pod(number);
         if let (Some(process), None) = (&mut pod.node, &pod.suspended) {

@@ -64,6 +64,7 @@ impl Cluster {
 
     pub(super) fn begin_operation(&mut self, number: ClientNumber) {
         let window = self.options.window;
+        let has_secret = self.options.erases;
         let bytes = self.random.random_range(1..=self.options.operation_bytes_max);
         let client = self.client(number);
         if client.needs_session() {
@@ -79,7 +80,7 @@ impl Cluster {
                 self.try_submit(number, 0);
             }
         } else if client.pending.len() < window {
-            let sequence = client.begin(number, bytes);
+            let sequence = client.begin(number, bytes, has_secret);
             self.try_submit(number, sequence);
         }
     }

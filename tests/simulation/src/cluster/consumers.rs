@@ -105,8 +105,12 @@ impl Cluster {
         let Some(Consuming { world, .. }) = &mut self.consuming else {
             return;
         };
+        let has_new_erasure = world.log.last() < self.invariants.erasures.last;
         for index in (world.log.last() + 1).through(self.invariants.operations()) {
             world.log.push(self.invariants.submissions.subject_of(index));
+        }
+        if has_new_erasure {
+            world.log.erase(self.invariants.erasures.erased());
         }
         let verdict = self
             .invariants
@@ -268,7 +272,9 @@ impl Cluster {
     pub(super) fn serve_consumers(&mut self, number: NodeNumber) -> Option<()> {
         let now = self.shown(number);
         let (_, commit) = self.searchable(number)?;
+        let erasure = self.pods[&number].replicator.as_ref()?.erasure().last;
         let (server, world) = self.server(number)?;
+        server.erasure_committed(erasure);
         let polled = server.poll(now, commit, world);
         let reads = server.take_reads(commit, world);
         match (polled, self.pods[&number].stream.id) {
@@ -376,7 +382,7 @@ impl Cluster {
         let mut through = None;
         for operation in fetched {
             through = Some(operation.index);
-            if read.selection.matches(operation.subject()) {
+            if !operation.is_erased && read.selection.matches(operation.subject()) {
                 let index = operation.index.0;
                 let subject = operation.subject().into();
                 let data = operation.data.clone();

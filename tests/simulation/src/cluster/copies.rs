@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_core::CopyRequest;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator::core::{Event, FetchId};
 use rand::RngExt;
-use replicate_log::{COPIED_BYTES_MAX, Operation};
+use replicate_log::{COPIED_BYTES_MAX, CopiedOperations, Operation};
 
 use super::Cluster;
+use super::processes::Process;
 use crate::coverage::Seen;
 use crate::happening::{CopyCall, Happening, Target};
 
@@ -24,14 +25,15 @@ const DISTURBED_OF: u32 = 8;
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     fetches: u64,
-    pending: BTreeMap<u64, CopyCall>,
+    /// Each with the commit index of its source at its arrival.
+    pending: BTreeMap<u64, (CopyCall, OperationIndex)>,
 }
 
 impl Cluster {
     pub(super) fn request_copy(&mut self, by: NodeNumber, request: CopyRequest) {
         let life = self.pods[&by].node_life;
         // The node ignores this failure if the answer comes first, and the answer otherwise.
-        let failure = Happening::Copied(request.id, Vec::new());
+        let failure = Happening::Copied(request.id, CopiedOperations::default());
         self.agenda
             .add(self.now + COPY_WAIT, Target::Node(by, Some(life)), failure);
         let source = request.source.node;
@@ -47,7 +49,7 @@ impl Cluster {
             .as_ref()
             .and_then(|replicator| replicator.position().member_id);
         if pod.member != member || paired != member || pod.stream.id.is_none() {
-            return self.answer_copy(source, &call, Vec::new());
+            return self.answer_copy(source, &call, Vec::new(), OperationIndex(0));
         }
         self.copies.fetches += 1;
         let id = COPY_FETCHES_AFTER + self.copies.fetches;
@@ -57,25 +59,35 @@ impl Cluster {
             to: call.request.last,
             bytes_max: COPIED_BYTES_MAX,
         };
-        self.copies.pending.insert(id, call);
+        let (_, commit) = self.searchable(source).expect("the replicator runs");
+        self.copies.pending.insert(id, (call, commit));
         if let Some(replicator) = &mut self.pod(source).replicator {
             replicator.handle(fetch);
         }
     }
 
     pub(super) fn fetched_for_copy(&mut self, source: NodeNumber, id: FetchId, operations: Vec<Operation>) {
-        let call = self.copies.pending.remove(&id.0).expect("a fetch has one answer");
-        self.answer_copy(source, &call, operations);
+        let (call, commit) = self.copies.pending.remove(&id.0).expect("a fetch has one answer");
+        if !operations.is_empty() && commit < self.promised_erasure(call.by, Process::Node) {
+            self.count(Seen::CopyLags);
+        }
+        self.answer_copy(source, &call, operations, commit);
     }
 
-    fn answer_copy(&mut self, source: NodeNumber, call: &CopyCall, mut operations: Vec<Operation>) {
+    fn answer_copy(
+        &mut self,
+        source: NodeNumber,
+        call: &CopyCall,
+        mut operations: Vec<Operation>,
+        commit: OperationIndex,
+    ) {
         if operations.is_empty() {
             self.count(Seen::CopyRefused);
         } else if operations.len() > 1 && self.disturbs_copy() {
             self.count(Seen::CopyShort);
             operations.truncate(self.random.random_range(1..operations.len()));
         }
-        let answer = Happening::Copied(call.request.id, operations);
+        let answer = Happening::Copied(call.request.id, CopiedOperations::new(&operations, commit));
         if !self.disturbs_copy() {
             self.transmit(source, call.by, Some(call.life), answer);
         } else if self.one_in(4) {
@@ -93,12 +105,14 @@ impl Cluster {
     }
 
     /// Checks the operations that a node passes on from other members.
-    pub(super) fn judge_copied(&mut self, number: NodeNumber, operations: &[Operation]) {
+    pub(super) fn judge_copied(&mut self, number: NodeNumber, copied: &CopiedOperations) {
         self.count(Seen::HistoryCopied);
-        for operation in operations {
-            let verdict = self.invariants.copied(number, operation.index, &operation.data);
+        for operation in copied.unpack().expect("the network changes no bytes") {
+            if operation.is_erased {
+                self.count(Seen::StubCopied);
+            }
+            let verdict = self.invariants.copied(number, &operation);
             self.judge(verdict);
-            self.judge_attributes(operation);
         }
     }
 }

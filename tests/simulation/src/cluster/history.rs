@@ -79,9 +79,9 @@ impl Cluster {
         }
     }
 
-    /// Whether replicators may have the only copy of operations. Without snapshots, a node gives up none.
+    /// Whether replicators may have the only copy of operations. Without snapshots and erasures, a node gives up none.
     fn moves_history(&self) -> bool {
-        self.kept_after.is_some() && self.options.snapshot_every > 0
+        self.kept_after.is_some() && (self.options.snapshot_every > 0 || self.options.erases)
     }
 
     /// Whether a node may rely on operations that its replicator has lost. Such a member counts as no copy.
@@ -142,6 +142,8 @@ impl Cluster {
             let verdict = self.inspect(number);
             self.random = random;
             self.judge(verdict);
+            self.search_disk(number, Process::Node);
+            self.search_disk(number, Process::Replicator);
         }
     }
 
@@ -193,8 +195,7 @@ impl Cluster {
                         "node {number} has acknowledged operation {index}, which is on neither of its disks"
                     ),
                 })?;
-            self.invariants.acknowledged(&operation.data, index)?;
-            self.judge_attributes(operation);
+            self.invariants.kept(operation)?;
         }
         if after < node.log.after && node.is_listed && (self.survivor.is_none() || self.one_in(3)) {
             self.survivor = Some(survivor);

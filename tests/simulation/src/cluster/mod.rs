@@ -6,6 +6,8 @@ mod callers;
 mod clients;
 mod consumers;
 mod copies;
+mod erased_files;
+mod eraser;
 mod forgery;
 mod history;
 mod lookups;
@@ -107,6 +109,10 @@ pub struct Cluster {
     consuming: Option<Consuming>,
     calls: Calls,
     copies: Copies,
+    /// The last erasure that each member has reported as done.
+    erased_through: BTreeMap<MemberId, OperationIndex>,
+    /// The eraser is yet to act in the idle cluster at the end of the run.
+    awaits_idle_erasure: bool,
     stage: Stage,
     /// Every member keeps all operations after this one; `None` while members may drop any.
     kept_after: Option<OperationIndex>,
@@ -196,6 +202,8 @@ impl Cluster {
             consuming: None,
             calls: Calls::default(),
             copies: Copies::default(),
+            erased_through: BTreeMap::new(),
+            awaits_idle_erasure: options.erases,
             stage: options.course.map_or(Stage::Faults, |_| Stage::Writing),
             kept_after: retains_all.then_some(OperationIndex(0)),
             to_inspect: BTreeSet::new(),
@@ -257,6 +265,9 @@ impl Cluster {
         }
         if cluster.options.course.is_some() {
             cluster.schedule_administrator();
+        }
+        if cluster.options.erases {
+            cluster.schedule_eraser();
         }
         let end = cluster.now + cluster.options.safety;
         cluster.agenda.add(end, Target::World, Happening::EndFaults);
@@ -363,6 +374,9 @@ impl Cluster {
             Target::Replicator(..) => self.happen_to_replicator(number, happening),
             _ => self.happen_to_pod(number, &happening),
         }
+        if self.options.erases {
+            self.observe_erasures(number);
+        }
     }
 
     fn happen_to_world(&mut self, happening: Happening) {
@@ -370,6 +384,7 @@ impl Cluster {
             Happening::ClientTurn(client) => self.client_turn(client),
             Happening::WriterTurn(writer) => self.writer_turn(writer),
             Happening::AdministratorTurn => self.administrator_turn(),
+            Happening::EraserTurn => self.eraser_turn(),
             Happening::CallersTurn => self.callers_turn(),
             Happening::ConsumersTurn => self.consumers_turn(),
             Happening::BreakStream(number) => self.break_stream(number),
@@ -394,6 +409,10 @@ impl Cluster {
     }
 
     fn is_done(&self) -> bool {
+        !self.awaits_idle_erasure && self.is_idle()
+    }
+
+    fn is_idle(&self) -> bool {
         !self.core.is_empty()
             && self.are_clients_done()
             && self.core.iter().all(|&number| self.has_caught_up(number))
@@ -402,6 +421,7 @@ impl Cluster {
             && !self.awaits_consumers()
             && self.awaited_deadline().is_none()
             && self.awaited_output().is_none()
+            && self.unfinished_erasure().is_none()
     }
 
     fn has_caught_up(&self, number: NodeNumber) -> bool {
@@ -453,7 +473,8 @@ impl Cluster {
         format!(
             "{:?} after the last fault: {} operations are committed; pods that are behind: {}; pending operations of clients: \
              {clients:?}, of writers: {writers:?}; running with a forged log: {:?}; the level is still to be raised: {}; \
-             a deadline without a tick: {:?}; an output that is not committed: {:?}; consumers: {:?}",
+             a deadline without a tick: {:?}; an output that is not committed: {:?}; consumers: {:?}; \
+             an unfinished erasure: {:?}",
             self.liveness_limit(),
             self.invariants.operations(),
             behind.join(", "),
@@ -463,7 +484,8 @@ impl Cluster {
             self.awaited_output(),
             self.consuming
                 .as_ref()
-                .map(|consuming| consuming.world.is_delivered())
+                .map(|consuming| consuming.world.is_delivered()),
+            self.unfinished_erasure()
         )
     }
 

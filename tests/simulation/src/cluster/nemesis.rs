@@ -317,7 +317,7 @@ impl Cluster {
         self.any_disk(number).stall(until);
     }
 
-    fn fill_disk(&mut self, number: NodeNumber) {
+    pub(super) fn fill_disk(&mut self, number: NodeNumber) {
         self.count(Seen::DiskFilled);
         let disk = self.any_disk(number);
         let used = disk.content.used_bytes();
@@ -371,6 +371,7 @@ impl Cluster {
         self.count(Seen::ReplicatorWiped);
         let pod = self.pod(number);
         pod.replicator_disk.wipe();
+        pod.replicator_erased_through = OperationIndex(0);
         pod.is_emptied = pod.kept_through > OperationIndex(0);
         self.books.remove(&number);
     }

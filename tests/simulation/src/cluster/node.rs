@@ -177,6 +177,7 @@ impl Cluster {
     }
 
     fn node_disk_done(&mut self, number: NodeNumber) {
+        self.search_next_write(number, Process::Node);
         let now = self.now;
         let shown = self.shown(number);
         let Some(pod) = self.pods.get_mut(&number) else {

@@ -232,6 +232,8 @@ impl Cluster {
             ExecutorKind::StateMachine
         } else if parks {
             ExecutorKind::Http
+        } else if self.options.erases {
+            ExecutorKind::None
         } else {
             ExecutorKind::Log
         };

@@ -7,18 +7,23 @@ use anyhow::{bail, ensure};
 use raftlog_core::{Input, Node, NodeConfig, OfflineMember, Output, ReplicatorEvent};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_replicator::core::{Config, Effect, Event, Replicator, StreamId};
+use raftlog_replicator::core::{Config, Effect, Event, Replicator, Snapshot, StreamId};
+use raftlog_replicator_executors::SnapshotState;
 use raftlog_replicator_log::{Executions, Fork, keep_shared};
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::Time;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use replicate_log::{FromReplicator, Hello, PROTOCOL_VERSION, ToReplicator};
+use replicate_log::erasure::{Erasure, Mask};
+use replicate_log::{
+    FromReplicator, Hello, Operation, PROTOCOL_VERSION, SnapshotChunk, StateSnapshot, ToReplicator,
+};
 
 use super::{Cluster, violation};
 use crate::coverage::Seen;
 use crate::durable::{DurableLog, DurableNode, after_power_failure};
+use crate::secrets;
 
 /// The time that passes in a round, in which both processes act once.
 const ROUND: Duration = Duration::from_millis(50);
@@ -101,7 +106,7 @@ impl Cluster {
         let differs = contents
             .log
             .get(common)
-            .is_some_and(|own| Some(own) != before.get(common));
+            .is_some_and(|own| !before.get(common).is_some_and(|kept| is_same(own, kept)));
         if differs {
             // The old cluster has replaced the end of this log. `raft-node recover` then records a fork where the log begins.
             let fork = before.get(contents.log.after).map(|joint| Fork {
@@ -113,18 +118,78 @@ impl Cluster {
         }
         pair.run_until_kept(last)?;
         let after = DurableLog::of_replicator(number, &mut pair.replicator_disk, &mut pair.random)?;
-        for index in (contents.history_after + 1).through(last) {
-            let expected = contents.log.get(index).or(before.get(index));
+        let shared = if differs { contents.log.after } else { common };
+        let expected = expected_history(&contents, &before, shared);
+        for operation in &expected {
+            let index = operation.index;
             ensure!(
-                after.get(index) == expected,
+                after.get(index) == Some(operation),
                 "operation {index} is lost or has changed"
             );
+        }
+        if expected.iter().any(|operation| operation.is_erased) {
+            self.count(Seen::RecoveredWithStubs);
+            self.finish_erasures(&mut pair, &expected)?;
         }
         if before.last() > last {
             self.count(Seen::RecoveredBehindReplicator);
         }
         Ok(())
     }
+
+    /// The replicator has to remove the data of all its stubs, and the node those of the erasures that the new cluster has.
+    fn finish_erasures(&self, pair: &mut Pair, history: &[Operation]) -> anyhow::Result<()> {
+        let last = history.iter().rfind(|operation| Erasure::of(operation).is_some());
+        let last = last.map_or(OperationIndex(0), |erasure| erasure.index);
+        // A node waits for its consumers, which a pair does not serve.
+        let includes_node = !self.options.consumers;
+        pair.run_until_erased(last, includes_node)?;
+        let mask = mask_of(history);
+        let of_replicator = secrets::on_disk(&pair.replicator_disk);
+        let of_node = secrets::on_disk(&pair.node_disk);
+        for stub in history.iter().filter(|operation| operation.is_erased) {
+            let original = self.invariants.operation(stub.index);
+            let secret = original.and_then(|original| secrets::at_start(&original.data));
+            let binds_node = includes_node && mask.selects(stub.index, stub.subject());
+            let mut found = of_replicator.iter().chain(of_node.iter().filter(|_| binds_node));
+            if let Some((file, _)) = found.find(|(_, found)| Some(found.as_str()) == secret) {
+                bail!("{file} has the data of the erased operation {}", stub.index);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a replicator keeps this operation of a node, or its stub.
+fn is_same(own: &Operation, kept: &Operation) -> bool {
+    let mut own = own.clone();
+    if kept.is_erased {
+        own.erase();
+    }
+    own == *kept
+}
+
+fn mask_of(history: &[Operation]) -> Mask {
+    let erasures: Vec<_> = history.iter().filter_map(Erasure::of).collect();
+    erasures.iter().collect()
+}
+
+/// The history after a recovery. It obeys its own erasures, and keeps the replicator's stubs up to `shared`.
+fn expected_history(node: &DurableNode, replicator: &DurableLog, shared: OperationIndex) -> Vec<Operation> {
+    let expected = |index| {
+        let kept = replicator.get(index);
+        let stub = kept.filter(|kept| kept.is_erased && index <= shared);
+        stub.or(node.log.get(index))
+            .or(kept)
+            .expect("the member has no gap")
+            .clone()
+    };
+    let mut history: Vec<_> = (node.history_after + 1)
+        .through(node.log.last())
+        .map(expected)
+        .collect();
+    mask_of(&history).apply(&mut history);
+    history
 }
 
 impl Pair {
@@ -132,10 +197,7 @@ impl Pair {
     fn run_until_kept(&mut self, last: OperationIndex) -> anyhow::Result<()> {
         self.connect();
         for _ in 0..ROUNDS_MAX {
-            self.now = self.now + ROUND;
-            self.node.handle(self.now, Input::Tick);
-            self.carry_out_outputs()?;
-            self.carry_out_effects()?;
+            self.run_round()?;
             let kept = self.replicator.progress().history.map(|kept| kept.kept_through);
             if kept == Some(last) && self.replicator.position().cluster_id == self.node.cluster_id() {
                 return Ok(());
@@ -146,6 +208,31 @@ impl Pair {
             "the node has {last} operations and reports {history:?}, and the replicator {:?}",
             self.replicator.progress()
         )
+    }
+
+    /// Runs until the replicator, and perhaps the node, report exactly this erasure as done.
+    fn run_until_erased(&mut self, last: OperationIndex, includes_node: bool) -> anyhow::Result<()> {
+        self.replicator
+            .handle(Event::EraseNow(self.replicator.erasure().last));
+        for _ in 0..ROUNDS_MAX {
+            self.run_round()?;
+            if self.replicator.erasure().erased_through == last
+                && (!includes_node || self.node.status(self.now).erased_through() == last)
+            {
+                return Ok(());
+            }
+        }
+        bail!(
+            "erasure {last} does not finish, and the replicator reports {:?}",
+            self.replicator.erasure()
+        )
+    }
+
+    fn run_round(&mut self) -> anyhow::Result<()> {
+        self.now = self.now + ROUND;
+        self.node.handle(self.now, Input::Tick);
+        self.carry_out_outputs()?;
+        self.carry_out_effects()
     }
 
     fn connect(&mut self) {
@@ -194,6 +281,8 @@ impl Pair {
                     .replicator
                     .handle(Event::Disk(id, self.replicator_disk.execute(&op))),
                 Effect::Compress(work) => self.replicator.handle(Event::Compressed(work.run())),
+                Effect::Search(search) => self.replicator.handle(Event::Searched(search.by_range())),
+                Effect::Snapshot(stream, snapshot) => self.say_snapshot(stream, snapshot),
                 Effect::WakeIn(_) => self.replicator.handle(Event::Wake),
                 Effect::Position(stream, position) => self.say(stream, FromReplicator::Position(position)),
                 Effect::Progress(stream, progress) => self.say(stream, FromReplicator::Progress(progress)),
@@ -204,6 +293,23 @@ impl Pair {
             }
         }
         Ok(())
+    }
+
+    /// Only an erasure waits for a snapshot, and its executor has no state.
+    fn say_snapshot(&mut self, stream: StreamId, snapshot: Snapshot) {
+        if let SnapshotState::Whole(data) = snapshot.state {
+            let description = StateSnapshot {
+                position: snapshot.position,
+                size: data.len() as u64,
+            };
+            let chunk = SnapshotChunk {
+                id: snapshot.id,
+                snapshot: Some(description),
+                offset: 0,
+                data,
+            };
+            self.say(stream, FromReplicator::Snapshot(chunk));
+        }
     }
 
     fn say(&mut self, stream: StreamId, message: FromReplicator) {

@@ -8,8 +8,8 @@ use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, StreamId};
 use raftlog_replicator_executors::scheduler::Change;
 use raftlog_replicator_executors::{ExecutionNotice, ExecutorEvent, Order, Run};
-use raftlog_replicator_log::{Compression, LogNotice};
-use raftlog_storage::{FileName, Op, OpId};
+use raftlog_replicator_log::{LogNotice, Search};
+use raftlog_storage::{Op, OpId};
 use rand::RngExt;
 use replicate_log::{FromReplicator, Leading, Operation, OperationPosition, Position, ToReplicator};
 
@@ -18,7 +18,7 @@ use super::copies::COPY_FETCHES_AFTER;
 use super::processes::Process;
 use super::{Cluster, violation};
 use crate::coverage::Seen;
-use crate::disk::Completion;
+use crate::disk::{Completion, is_chunk};
 use crate::for_all::SeenProgress;
 use crate::happening::{Happening, Target};
 use crate::options::History;
@@ -41,6 +41,7 @@ impl Cluster {
             Happening::AttendToParked(turn) => self.attend_to_parked(number, turn),
             Happening::ConsumersFound(result) => self.consumers_found(number, &result.0, result.1),
             Happening::Compress(work) => replicator.handle(Event::Compressed(work.run())),
+            Happening::Search(search) => replicator.handle(Event::Searched(search.by_range())),
             Happening::Wake => replicator.handle(Event::Wake),
             Happening::Read(id) => replicator.handle(Event::ReadIndex { id: ReadIndexId(id) }),
             _ => {}
@@ -49,6 +50,7 @@ impl Cluster {
     }
 
     fn replicator_disk_done(&mut self, number: NodeNumber) {
+        self.search_next_write(number, Process::Replicator);
         let now = self.now;
         let Some(pod) = self.pods.get_mut(&number) else {
             return;
@@ -117,7 +119,8 @@ impl Cluster {
     pub(super) fn carry_out_of_replicator(&mut self, number: NodeNumber, effect: Effect) {
         match effect {
             Effect::Disk(id, op) => self.submit_to_replicator_disk(number, id, op),
-            Effect::Compress(work) => self.compress_soon(number, work),
+            Effect::Compress(work) => self.finish_soon(number, Happening::Compress(work)),
+            Effect::Search(search) => self.search_soon(number, search),
             Effect::Position(stream, position) => {
                 let pod = &self.pods[&number];
                 let feature_level = position.feature_level.min(pod.replicator_level);
@@ -163,7 +166,9 @@ impl Cluster {
                 self.agenda.add(self.now + span, target, Happening::Wake);
             }
             Effect::ReadIndexReady(id, result) => self.may_fetch(number, id, result.ok()),
-            Effect::Fetched { id, result, .. } => self.fetched(number, id, result.unwrap_or_default()),
+            Effect::Fetched { id, result, commit } => {
+                self.fetched(number, id, result.unwrap_or_default(), commit)
+            }
             Effect::Close(stream, Refusal::NeedsState(_) | Refusal::NotRestored { .. }) => {
                 if self.pods[&number].stream.id == Some(stream) {
                     self.close_stream(number);
@@ -219,9 +224,9 @@ impl Cluster {
     }
 
     fn submit_to_replicator_disk(&mut self, number: NodeNumber, id: OpId, op: Op) {
-        let is_chunk = |file: FileName| FileName::parse_chunk(&file.to_string()).is_some();
         match op {
             Op::Create { file, .. } if is_chunk(file) => self.count(Seen::ChunkWritten),
+            Op::Replace { file, .. } if is_chunk(file) => self.count(Seen::ChunkReplaced),
             Op::Remove { file } if is_chunk(file) => self.count(Seen::ChunkRemoved),
             _ => {}
         }
@@ -233,10 +238,15 @@ impl Cluster {
         self.agenda.add(at, target, Happening::Disk);
     }
 
-    fn compress_soon(&mut self, number: NodeNumber, work: Compression) {
+    fn search_soon(&mut self, number: NodeNumber, search: Search) {
+        self.finish_soon(number, Happening::Search(search));
+        self.hit_pass(number);
+    }
+
+    fn finish_soon(&mut self, number: NodeNumber, work: Happening) {
         let at = self.soon(Duration::from_millis(20));
         let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
-        self.agenda.add(at, target, Happening::Compress(work));
+        self.agenda.add(at, target, work);
     }
 
     pub(super) fn judge_snapshot(&mut self, position: OperationPosition) {
@@ -383,6 +393,9 @@ impl Cluster {
         let OperationPosition { index, term, .. } = executed;
         let result = if self.options.state_machine {
             self.query_machine(number, index)
+        } else if self.options.erases {
+            // Without an executor, every committed operation counts as executed.
+            Ok(Bytes::new())
         } else {
             let verdict = self.invariants.queried(number, index);
             self.judge(verdict);
@@ -414,17 +427,36 @@ impl Cluster {
         }
     }
 
-    fn fetched(&mut self, number: NodeNumber, id: FetchId, operations: Vec<Operation>) {
+    fn fetched(
+        &mut self,
+        number: NodeNumber,
+        id: FetchId,
+        operations: Vec<Operation>,
+        commit: OperationIndex,
+    ) {
+        if self.options.erases {
+            self.judge_masked(&operations, commit);
+        }
         if id.0 >= FIRST_FETCH {
             self.fetched_for_consumers(id, &operations);
         } else if id.0 > COPY_FETCHES_AFTER {
             self.fetched_for_copy(number, id, operations);
-        } else if let Some(operation) = operations.first() {
+        } else if let Some(operation) = operations.first().filter(|first| !first.is_erased) {
             let verdict = self
                 .invariants
                 .acknowledged(&operation.data, OperationIndex(id.0));
             self.judge(verdict);
             self.judge_attributes(operation);
+        }
+    }
+
+    fn judge_masked(&mut self, operations: &[Operation], commit: OperationIndex) {
+        for operation in operations {
+            if operation.is_erased {
+                self.count(Seen::StubFetched);
+            }
+            self.judge(self.invariants.kept(operation));
+            self.judge(self.invariants.erasures.fetched(operation, commit));
         }
     }
 

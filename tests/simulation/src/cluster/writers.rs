@@ -17,6 +17,7 @@ use super::Cluster;
 use crate::client::{Attempt, Request, submitter};
 use crate::coverage::Seen;
 use crate::happening::{Happening, Target};
+use crate::secrets;
 use crate::submissions::SubmissionNumber;
 
 /// Maximum number of pending submissions of a writer.
@@ -172,13 +173,19 @@ impl Cluster {
             3
         };
         let subjects = [self.any_subject(number), self.any_subject(number)];
-        let headers = [("trace-id", "ü 1"), ("type", "")];
+
         let operations: Vec<(Envelope, Bytes)> = (0..self.random.random_range(1..=most))
             .map(|at| {
                 let subject = if self.one_in(8) { "" } else { &subjects[at % 2] };
+                let mut data = format!("w{number}-{at}");
+                let mut headers = [("trace-id", "ü 1"), ("type", "")];
+                if self.options.erases {
+                    data = secrets::named(&data);
+                    headers[0].1 = &data;
+                }
                 let headers = &headers[self.random.random_range(0..=headers.len())..];
                 let envelope = Envelope::new(subject, headers.iter().copied()).expect("the texts are valid");
-                (envelope, format!("w{number}-{at}").into())
+                (envelope, data.into())
             })
             .collect();
         let conditions = (0..[0, 1, 1, 2][self.random.random_range(0..4)])

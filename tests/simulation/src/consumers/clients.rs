@@ -1,5 +1,6 @@
 //! Workers that fail, crash, hang, answer late and repeat themselves, and an owner who gives any command.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_consumers::{Refusal, Request, Response};
@@ -10,6 +11,7 @@ use raftlog_time::Time;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
+use super::erasure::quoting;
 use super::service::Sender;
 use crate::coverage::{Coverage, Seen};
 
@@ -56,6 +58,8 @@ struct Held {
     number: u64,
     token: String,
     indexes: Vec<u64>,
+    /// The error for each operation with a secret that the worker has not done.
+    errors: BTreeMap<u64, String>,
     answer_at: Time,
 }
 
@@ -194,7 +198,7 @@ impl Clients {
         let due: Vec<_> = self.teams[at].held.extract_if(.., is_due).collect();
         let mut acks = Vec::new();
         let mut leases = Vec::new();
-        for held in due {
+        for mut held in due {
             let action = if self.goes_wrong(self.fails_of) {
                 use LeaseAction::{Extend, Nack, Park, Release};
                 self.one_of(&[Nack, Nack, Nack, Release, Release, Extend, Extend, Park])
@@ -202,12 +206,21 @@ impl Clients {
                 LeaseAction::Ack
             };
             let any = self.one_of(&held.indexes);
+            let done_through = self.one_of(&[0, any]);
+            held.errors.retain(|index, _| *index > done_through);
+            // A worker that handles a lease as a batch may blame any of its operations.
+            let blamed = if held.number.is_multiple_of(2) {
+                held.errors.first_key_value()
+            } else {
+                held.errors.last_key_value()
+            };
+            let error = blamed.map_or("failed", |(_, error)| error.as_str());
             acks.push(v1::Acknowledgement {
                 token: held.token.clone(),
                 action: action.into(),
-                done_through: self.one_of(&[0, any]),
+                done_through,
                 delay_milliseconds: self.one_of(&[None, None, Some(0), Some(700)]),
-                error: "failed".into(),
+                error: error.into(),
             });
             leases.push(held.number);
             if action == LeaseAction::Extend || self.goes_wrong(10) {
@@ -326,6 +339,11 @@ impl Clients {
             number: self.last_lease,
             token: lease.token.clone(),
             indexes: lease.operations.iter().map(|operation| operation.index).collect(),
+            errors: lease
+                .operations
+                .iter()
+                .filter_map(|operation| Some((operation.index, quoting(operation)?)))
+                .collect(),
             answer_at: self.now,
         };
         self.hold(self.team(errand.name), held, coverage);

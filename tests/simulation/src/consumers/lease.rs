@@ -46,6 +46,8 @@ pub(super) struct Lease {
     pub(super) is_single: bool,
     /// With the order `log`, its operations may be those of another filter. It is then forgotten soon after its end.
     pub(super) may_be_outdated: bool,
+    /// It has met an erasure, so its failure may not count, and its token may end with it.
+    pub(super) may_be_erased: bool,
     pub(super) counted: Counted,
 }
 
@@ -83,6 +85,7 @@ impl Lease {
             progress_at: now,
             alone_until: Time(0),
             may_be_outdated: false,
+            may_be_erased: false,
             counted: Counted::Nothing,
         }
     }
@@ -102,7 +105,7 @@ impl Lease {
 
     /// Whether its token has to work. An ended lease without operations may have gone with its queue.
     pub(super) fn has_valid_token(&self) -> bool {
-        self.runs() || !(self.operations.is_empty() || self.may_be_outdated)
+        self.runs() || !(self.operations.is_empty() || self.may_be_outdated || self.may_be_erased)
     }
 
     pub(super) fn is_stored_as(&self, stored: &stored::Lease) -> bool {

@@ -87,6 +87,10 @@ impl Leases {
             world.coverage.count(Seen::LeaseInherited);
             let mut lease = Lease::inherited(moment.now, world.handed_over[&lease.token], lease);
             lease.may_be_outdated = progress.is_one_queue();
+            lease.may_be_erased = lease
+                .operations
+                .first()
+                .is_some_and(|first| *first < stored.erasure.0);
             leases.by_queue.insert(queue.to_string(), lease);
         }
         leases
@@ -301,7 +305,8 @@ impl Leases {
                 self.policy.max_attempts,
             );
             // With the order `log`, the failure of an operation outside the filter is forgotten.
-            let waits = ack.action() == LeaseAction::Nack && progress.matches(log.of(next));
+            let waits =
+                ack.action() == LeaseAction::Nack && !lease.may_be_erased && progress.matches(log.of(next));
             let delay = ack.delay_milliseconds.filter(|_| waits);
             failures.wait = delay.map(|delay| Wait::new(moment, Duration::from_millis(delay)));
         }
@@ -387,6 +392,16 @@ impl Leases {
         }
         for failures in self.failures.values_mut() {
             failures.wait = None;
+        }
+    }
+
+    /// Takes an erasure. The failures of the queues that it concerns may be forgotten, and stay here as upper bounds.
+    pub(super) fn meet_erasure(&mut self, concerns: impl Fn(&str) -> bool) {
+        for (queue, lease) in &mut self.by_queue {
+            lease.may_be_erased |= concerns(queue);
+        }
+        for (queue, failures) in &mut self.failures {
+            failures.wait.take_if(|_| concerns(queue));
         }
     }
 

@@ -14,6 +14,7 @@
 
 mod alone;
 mod clients;
+mod erasure;
 mod failures;
 mod filters;
 mod lease;

@@ -3,6 +3,7 @@
 use raftlog_consumers::stored::Stored;
 use raftlog_proto::v1::{self, ConsumerFilter, ConsumerSettings};
 use raftlog_time::Time;
+use replicate_log::erasure::Erasure;
 
 use super::lease::{Lease, Standing};
 use super::leases::{Leases, Policy};
@@ -137,6 +138,19 @@ impl Model {
         }
     }
 
+    /// Takes the `$erase` operations that the core has read. The queues of other subjects have to stay as they are.
+    pub(super) fn meet_erasures(&mut self, operations: &[v1::LoggedOperation], log: &Subjects) {
+        for operation in operations {
+            let erasure: Erasure =
+                serde_json::from_slice(&operation.data).expect("only valid erasures are sent");
+            self.leases.meet_erasure(|queue| {
+                self.progress.is_one_queue()
+                    || erasure.names(queue)
+                    || erasure.indexes.iter().any(|index| **log.of(*index) == *queue)
+            });
+        }
+    }
+
     /// Takes a retry of all queues.
     pub(super) fn retry(
         &mut self,
@@ -225,10 +239,12 @@ impl Model {
     }
 
     fn check_operations(&self, pull: &v1::PullRequest, lease: &v1::Lease, log: &Subjects) -> Verdict {
-        let operations: Vec<_> = lease.operations.iter().map(|operation| operation.index).collect();
+        let mut operations: Vec<_> = lease.operations.iter().map(|operation| operation.index).collect();
         let expected = operations
             .last()
             .map(|last| self.progress.pending(log, &lease.subject, *last));
+        // Its replicator may not know of an erasure yet.
+        operations.retain(|index| log.erasure_of(*index).is_none());
         let has_subjects = lease
             .operations
             .iter()

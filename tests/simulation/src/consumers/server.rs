@@ -20,7 +20,7 @@ use replicate_log::{Checkpoint, ConsumersControl};
 use super::clients::Errand;
 use super::model::Model;
 use super::progress::Progress;
-use super::{Moment, World, decode};
+use super::{Moment, World, decode, erasure};
 use crate::coverage::Seen;
 use crate::invariants::bounded;
 use crate::verdict::{Verdict, Violation, demand};
@@ -322,6 +322,10 @@ impl Server {
         }
     }
 
+    pub(crate) fn erasure_committed(&mut self, index: OperationIndex) {
+        self.core.erasure_committed(index);
+    }
+
     pub(crate) fn snapshot_taken(&mut self, index: OperationIndex) {
         self.epoch.snapshot = index;
         self.core.snapshot_taken(index);
@@ -376,8 +380,13 @@ impl Server {
                 world.coverage.count(match purpose {
                     Purpose::Refill(_) => Seen::QueueRefilled,
                     Purpose::RefillAll => Seen::QueuesRefilled,
-                    Purpose::Scan | Purpose::Count(_) => Seen::Scanned,
+                    Purpose::Scan | Purpose::Count(_) | Purpose::Erasures => Seen::Scanned,
                 });
+                if *purpose == Purpose::Erasures
+                    && let Some(model) = self.epoch.models.get_mut(&read.consumer)
+                {
+                    model.meet_erasures(operations, &world.log);
+                }
             }
             (Found::Count(_) | Found::Failed, _) => {}
         }
@@ -398,6 +407,7 @@ impl Server {
                 Effect::Answer(_, Ok(Response::Acknowledge(_))) | Effect::Narrowed { .. }
             )
         });
+        erasure::check_leases(&late, commit, world)?;
         self.carry_out(now, early, world)?;
         if self.epoch.handover == Handover::NotBegun {
             for model in self.epoch.models.values_mut() {
@@ -409,6 +419,9 @@ impl Server {
         for (name, current) in &states {
             self.check(name, current.as_ref(), world)?;
             self.note_parked(name, current.as_ref(), world);
+            if let Some(current) = current {
+                erasure::check_errors(current, world)?;
+            }
         }
         let sent = self.carry_out(now, late, world)?;
         for (name, current) in states {
@@ -483,6 +496,11 @@ impl Server {
         };
         for asked in self.calls.values_mut() {
             if asked.errand.name == name && matches!(asked.errand.request, Request::Get(_)) {
+                // An open queue may count erased operations until it has passed them.
+                let erasure = world.log.last_erasure();
+                if asked.commit < erasure || current.rows.values().any(|row| row.next < erasure) {
+                    asked.finished = None;
+                }
                 asked
                     .parked
                     .insert(model.progress.count_parked(current, &world.log));

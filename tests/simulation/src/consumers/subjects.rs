@@ -9,7 +9,10 @@ use raftlog_raft::ids::OperationIndex;
 #[derive(Debug, Default)]
 pub(crate) struct Subjects {
     by_index: Vec<Arc<str>>,
+    /// Without erased operations: a consumer may or may not have done those.
     by_subject: BTreeMap<Arc<str>, Vec<u64>>,
+    /// The erasure of each erased operation.
+    erased_by: BTreeMap<OperationIndex, OperationIndex>,
 }
 
 impl Subjects {
@@ -17,6 +20,24 @@ impl Subjects {
         self.by_index.push(subject.into());
         let last = self.last();
         self.by_subject.entry(subject.into()).or_default().push(last.0);
+    }
+
+    /// Takes all erased operations, each with its erasure.
+    pub(crate) fn erase(&mut self, erased_by: &BTreeMap<OperationIndex, OperationIndex>) {
+        self.erased_by.clone_from(erased_by);
+        for indexes in self.by_subject.values_mut() {
+            indexes.retain(|index| !erased_by.contains_key(&OperationIndex(*index)));
+        }
+    }
+
+    /// The erasure that has selected an operation.
+    pub(super) fn erasure_of(&self, index: u64) -> Option<OperationIndex> {
+        self.erased_by.get(&OperationIndex(index)).copied()
+    }
+
+    /// The last erasure that has erased anything, or 0.
+    pub(super) fn last_erasure(&self) -> OperationIndex {
+        self.erased_by.values().copied().max().unwrap_or_default()
     }
 
     pub(crate) fn last(&self) -> OperationIndex {
@@ -46,7 +67,10 @@ impl Subjects {
             let through = |last: OperationIndex| indexes.partition_point(|index| *index <= last.0);
             through(to).saturating_sub(through(read.from - 1)) as u64
         });
-        counts.sum()
+        let not_yet_erased = self.erased_by.iter().filter(|(index, by)| {
+            **by > commit && (read.from..=to).contains(index) && read.selection.matches(self.of(index.0))
+        });
+        counts.sum::<u64>() + not_yet_erased.count() as u64
     }
 
     /// Whether a replicator with this commit index has to wait before it answers.

@@ -143,6 +143,7 @@ fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(Operation, Opti
                 term: Term(1),
                 running_hash: 0,
                 data: vec![0; one_of(random, &[10, 10, 10, 400])].into(),
+                is_erased: false,
                 attributes: Some(attributes),
             };
             operations.push((

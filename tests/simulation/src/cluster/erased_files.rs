@@ -1,0 +1,115 @@
+//! Once a member reports an erasure as done, none of its files has the data, then or later. So its disks are searched at the report, and
+//! from then on everything that it writes. The report of a replicator alone covers that replicator's disk.
+
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_storage::FileName;
+
+use super::Cluster;
+use super::processes::Process;
+use crate::coverage::Seen;
+use crate::disk::QueuedDisk;
+use crate::durable::after_power_failure;
+use crate::secrets;
+
+impl Cluster {
+    /// Takes the reports of a pod after an event.
+    pub(super) fn observe_erasures(&mut self, number: NodeNumber) {
+        let last = self.invariants.erasures.last;
+        if let Some(replicator) = &self.pods[&number].replicator {
+            self.judge(self.invariants.erasures.obeyed(replicator.erasure().last));
+        }
+        let pod = self.pod(number);
+        let of_replicator = pod
+            .replicator
+            .as_ref()
+            .map(|replicator| replicator.erasure().erased_through);
+        if let Some(through) = of_replicator.filter(|through| *through > pod.replicator_erased_through) {
+            pod.replicator_erased_through = through;
+            self.search_disk(number, Process::Replicator);
+            self.hit_pass(number);
+        }
+        let before = self.promised_erasure(number, Process::Node);
+        if before < last
+            && let Some(member) = self.pods[&number].member
+            && let Some(through) = self.reported_erasure(number).filter(|through| *through > before)
+        {
+            self.count(Seen::ErasureDone);
+            self.erased_through.insert(member, through);
+            self.search_disk(number, Process::Node);
+            self.search_disk(number, Process::Replicator);
+            self.hit_finished_member(number);
+        }
+    }
+
+    fn reported_erasure(&self, number: NodeNumber) -> Option<OperationIndex> {
+        let process = self.pods[&number].node.as_ref()?;
+        Some(process.node.status(self.shown(number)).erased_through())
+    }
+
+    /// The last erasure that the files of a process have to obey.
+    pub(super) fn promised_erasure(&self, number: NodeNumber, process: Process) -> OperationIndex {
+        let pod = &self.pods[&number];
+        let of_member = pod.member.and_then(|member| self.erased_through.get(&member));
+        let of_member = of_member.copied().unwrap_or_default();
+        match process {
+            Process::Node => of_member,
+            Process::Replicator => of_member.max(pod.replicator_erased_through),
+        }
+    }
+
+    fn disk_of(&self, number: NodeNumber, process: Process) -> &QueuedDisk {
+        match process {
+            Process::Node => &self.pods[&number].node_disk,
+            Process::Replicator => &self.pods[&number].replicator_disk,
+        }
+    }
+
+    /// Searches the files as they are, and as a power failure would leave them.
+    pub(super) fn search_disk(&mut self, number: NodeNumber, process: Process) {
+        if self.promised_erasure(number, process) > OperationIndex(0) {
+            let disk = &self.disk_of(number, process).content;
+            let mut found = secrets::on_disk(disk);
+            found.extend(secrets::on_disk(&after_power_failure(
+                disk,
+                &mut self.random.clone(),
+            )));
+            self.judge_secrets(number, process, &found);
+        }
+    }
+
+    /// Searches what a disk is about to write.
+    pub(super) fn search_next_write(&mut self, number: NodeNumber, process: Process) {
+        let disk = self.disk_of(number, process);
+        let Some(op) = disk.next_op().filter(|_| self.options.erases) else {
+            return;
+        };
+        if disk.lacks_space_to_replace(op) {
+            return self.count(Seen::ReplacementHeld);
+        }
+        let found = secrets::written_by(op);
+        self.judge_secrets(number, process, &found);
+    }
+
+    fn judge_secrets(&mut self, number: NodeNumber, process: Process, found: &[(FileName, String)]) {
+        let promised = self.promised_erasure(number, process);
+        let verdict = self
+            .invariants
+            .erasures
+            .stored(&format!("{process:?} {number}"), found, promised);
+        self.judge(verdict);
+    }
+
+    /// Describes a member that has to make progress, and does not report the last erasure as done.
+    pub(super) fn unfinished_erasure(&self) -> Option<String> {
+        let last = self.invariants.erasures.last;
+        let is_behind = |number: &NodeNumber| {
+            self.belongs(*number) && self.reported_erasure(*number).unwrap_or_default() < last
+        };
+        let number = self.core.iter().copied().find(is_behind)?;
+        let replicator = self.pods[&number].replicator.as_ref();
+        let progress = replicator.map(raftlog_replicator::core::Replicator::erasure);
+        Some(format!(
+            "{last} at pod {number}, whose replicator has {progress:?}"
+        ))
+    }
+}

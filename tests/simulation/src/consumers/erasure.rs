@@ -1,0 +1,66 @@
+//! Consumers obey erasures: no lease has erased data, and the errors that quote them vanish.
+
+use raftlog_consumers::stored::Stored;
+use raftlog_consumers::{Effect, Response};
+use raftlog_proto::v1::LoggedOperation;
+use raftlog_raft::ids::OperationIndex;
+
+use super::{World, decode};
+use crate::coverage::Seen;
+use crate::secrets;
+use crate::verdict::{Verdict, demand};
+
+/// The error of a worker that fails at an operation with a secret.
+pub(super) fn quoting(operation: &LoggedOperation) -> Option<String> {
+    let secret = secrets::at_start(&operation.data)?;
+    Some(format!("{} has {secret}", operation.index))
+}
+
+fn quoted_index(error: &str) -> Option<u64> {
+    error.split_once(' ')?.0.parse().ok()
+}
+
+impl World {
+    /// An operation that an error in the committed table quotes.
+    pub(crate) fn quoted_operation(&self) -> Option<u64> {
+        let consumers = decode(self.table()).ok()?;
+        let mut rows = consumers.values().flat_map(|stored| stored.rows.values());
+        rows.find_map(|row| quoted_index(&row.error))
+    }
+}
+
+/// Checks the effects of a poll with this commit index.
+pub(super) fn check_leases(effects: &[Effect], commit: OperationIndex, world: &World) -> Verdict {
+    for effect in effects {
+        let Effect::Answer(_, Ok(Response::Pull(response))) = effect else {
+            continue;
+        };
+        for operation in response.leases.iter().flat_map(|lease| &lease.operations) {
+            let erasure = world.log.erasure_of(operation.index);
+            demand(
+                erasure.is_none_or(|erasure| erasure > commit),
+                "no lease has erased data",
+                || {
+                    format!(
+                        "operation {} is leased at the commit index {commit}, despite {erasure:?}",
+                        operation.index
+                    )
+                },
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no error quotes data of the erasures that a consumer claims to obey.
+pub(super) fn check_errors(stored: &Stored, world: &mut World) -> Verdict {
+    for row in stored.rows.values() {
+        if let Some(erasure) = quoted_index(&row.error).and_then(|index| world.log.erasure_of(index)) {
+            world.coverage.count(Seen::ErrorQuotesErased);
+            demand(erasure > stored.erasure, "no error quotes erased data", || {
+                format!("{row:?} remains after erasure {erasure}: {stored:?}")
+            })?;
+        }
+    }
+    Ok(())
+}

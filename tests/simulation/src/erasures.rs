@@ -1,0 +1,145 @@
+//! The invariants of erasures. They work out what is erased from the committed log, and use no mask of a replicator.
+
+use std::collections::BTreeMap;
+
+use raftlog_application::attributes::Envelope;
+use raftlog_application::entry::running_hash;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_storage::FileName;
+use replicate_log::Operation;
+use replicate_log::erasure::{ERASE_SUBJECT, Erasure};
+
+use crate::secrets;
+use crate::submissions::Submissions;
+use crate::verdict::{Verdict, demand};
+
+const UNCHANGED: &str = "an erasure changes nothing else";
+
+/// The committed erasures.
+#[derive(Debug, Default)]
+pub(crate) struct Erasures {
+    /// The last `$erase` operation, or 0.
+    pub(crate) last: OperationIndex,
+    /// The first erasure that has selected each operation.
+    erased_by: BTreeMap<OperationIndex, OperationIndex>,
+    /// The term and the running hash of each committed operation.
+    positions: BTreeMap<OperationIndex, (Term, u64)>,
+    by_secret: BTreeMap<String, OperationIndex>,
+}
+
+impl Erasures {
+    /// Takes the next committed operation, which `submissions` has already.
+    pub(crate) fn commit(
+        &mut self,
+        index: OperationIndex,
+        term: Term,
+        data: &[u8],
+        submissions: &Submissions,
+    ) {
+        let previous = self.positions.get(&(index - 1)).map_or(0, |(_, hash)| *hash);
+        self.positions
+            .insert(index, (term, running_hash(previous, index, term, data)));
+        if let Some(secret) = secrets::at_start(data) {
+            self.by_secret.insert(secret.to_owned(), index);
+        }
+        if submissions.subject_of(index) != ERASE_SUBJECT {
+            return;
+        }
+        self.last = index;
+        let erasure: Erasure = serde_json::from_slice(data).expect("only valid erasures are sent");
+        for earlier in (erasure.from..=erasure.through).map(OperationIndex) {
+            let subject = submissions.subject_of(earlier);
+            let is_selected = erasure.indexes.contains(&earlier.0)
+                || erasure.subjects.contains(subject)
+                || erasure.prefixes.iter().any(|prefix| subject.starts_with(prefix));
+            if is_selected && !subject.starts_with('$') {
+                self.erased_by.entry(earlier).or_insert(index);
+            }
+        }
+    }
+
+    /// Each erased operation, with the first erasure that has selected it.
+    pub(crate) fn erased(&self) -> &BTreeMap<OperationIndex, OperationIndex> {
+        &self.erased_by
+    }
+
+    /// Whether one of the erasures up to `through` selects an operation.
+    fn is_erased(&self, index: OperationIndex, through: OperationIndex) -> bool {
+        self.erased_by.get(&index).is_some_and(|by| *by <= through)
+    }
+
+    /// Only a committed erasure makes a stub, and that keeps everything but the data and the headers.
+    pub(crate) fn stub(&self, stub: &Operation, submissions: &Submissions) -> Verdict {
+        let index = stub.index;
+        demand(self.is_erased(index, self.last), UNCHANGED, || {
+            format!("operation {index} is a stub, but no committed erasure selects it")
+        })?;
+        let mut attributes = submissions.attributes_of(index).cloned();
+        if let Some(attributes) = &mut attributes {
+            attributes.envelope = Envelope::new(attributes.envelope.subject(), [("erased", "true")])
+                .expect("the texts are valid");
+        }
+        let (term, running_hash) = self.positions[&index];
+        let expected = Operation {
+            index,
+            term,
+            running_hash,
+            data: "erased".into(),
+            attributes,
+            is_erased: true,
+        };
+        demand(*stub == expected, UNCHANGED, || {
+            format!("a replicator has {stub:?} instead of {expected:?}")
+        })
+    }
+
+    /// The last erasure that a replicator obeys is committed.
+    pub(crate) fn obeyed(&self, erasure: OperationIndex) -> Verdict {
+        demand(erasure <= self.last, "only committed erasures are obeyed", || {
+            format!(
+                "a replicator obeys erasure {erasure}, and the last committed one is {}",
+                self.last
+            )
+        })
+    }
+
+    /// A replicator with this commit index returns no erased data.
+    pub(crate) fn fetched(&self, operation: &Operation, commit: OperationIndex) -> Verdict {
+        let index = operation.index;
+        demand(
+            operation.is_erased || !self.is_erased(index, commit),
+            "no read returns erased data",
+            || {
+                format!(
+                    "operation {index} is read at the commit index {commit}, despite erasure {}",
+                    self.erased_by[&index]
+                )
+            },
+        )
+    }
+
+    /// The files of a process have no data of the erasures up to `reported`.
+    pub(crate) fn stored(
+        &self,
+        process: &str,
+        found: &[(FileName, String)],
+        reported: OperationIndex,
+    ) -> Verdict {
+        for (file, secret) in found {
+            let Some(index) = self.by_secret.get(secret) else {
+                continue;
+            };
+            demand(
+                !self.is_erased(*index, reported),
+                "no file has data that are reported as erased",
+                || {
+                    format!(
+                        "{process} has {secret} of operation {index} in {file}, despite erasure {} and a report up to {reported}",
+                        self.erased_by[index]
+                    )
+                },
+            )?;
+        }
+        Ok(())
+    }
+}

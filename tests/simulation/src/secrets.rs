@@ -1,0 +1,86 @@
+//! In a run with erasures, each operation has a *secret*: a unique text that a search can find in the raw bytes of any file.
+
+use std::collections::BTreeSet;
+use std::io::BufRead as _;
+
+use bytes::Bytes;
+use raftlog_storage::simulated::MemoryDisk;
+use raftlog_storage::{FileName, Op};
+
+use crate::disk::is_chunk;
+
+const OPENING: &str = "<<";
+const CLOSING: &str = ">>";
+const SECRET_BYTES_MAX: usize = 24;
+/// Each sector of a segment begins with a stamp, which may split a secret.
+const SECTOR_BYTES: usize = 512;
+const STAMP_BYTES: usize = 8;
+
+/// The secret of the operation with this name.
+pub(crate) fn named(name: &str) -> String {
+    format!("{OPENING}{name}{CLOSING}")
+}
+
+/// The secret with which these bytes begin.
+pub(crate) fn at_start(bytes: &[u8]) -> Option<&str> {
+    if !bytes.starts_with(OPENING.as_bytes()) {
+        return None;
+    }
+    let mut windows = bytes.windows(CLOSING.len()).take(SECRET_BYTES_MAX);
+    let closing = windows.position(|window| window == CLOSING.as_bytes())?;
+    str::from_utf8(&bytes[..closing + CLOSING.len()]).ok()
+}
+
+/// The secrets in all files of a disk, whether or not a process would read them.
+pub(crate) fn on_disk(disk: &MemoryDisk) -> Vec<(FileName, String)> {
+    let names = disk.names().into_iter();
+    names
+        .flat_map(|file| in_file(file, disk.content(file).unwrap_or_default()))
+        .collect()
+}
+
+/// The secrets that a disk operation writes.
+pub(crate) fn written_by(op: &Op) -> Vec<(FileName, String)> {
+    match op {
+        Op::Write { file, data, .. } => in_file(*file, &data.concat()),
+        Op::Create { file, head: data, .. } | Op::Replace { file, data } => in_file(*file, data),
+        _ => Vec::new(),
+    }
+}
+
+fn in_file(file: FileName, content: &[u8]) -> Vec<(FileName, String)> {
+    let mut found = BTreeSet::new();
+    if file.to_string().starts_with("log-") {
+        search(&without_stamps(content), &mut found);
+    } else {
+        search(content, &mut found);
+    }
+    if is_chunk(file)
+        && let Ok((_, operations)) = raftlog_chunk::decode(&Bytes::copy_from_slice(content))
+    {
+        for operation in operations {
+            search(&operation.data, &mut found);
+            if let Some(attributes) = operation.attributes {
+                search(attributes.envelope.as_bytes(), &mut found);
+            }
+        }
+    }
+    found.into_iter().map(|secret| (file, secret)).collect()
+}
+
+fn without_stamps(segment: &[u8]) -> Vec<u8> {
+    let written = segment
+        .chunks(SECTOR_BYTES)
+        .filter(|sector| **sector != [0; SECTOR_BYTES]);
+    let payloads: Vec<_> = written.filter_map(|sector| sector.get(STAMP_BYTES..)).collect();
+    payloads.concat()
+}
+
+/// In a debug build, `skip_until` is many times faster than a loop over the bytes.
+fn search(bytes: &[u8], found: &mut BTreeSet<String>) {
+    let mut rest = bytes;
+    while let Ok(1..) = rest.skip_until(OPENING.as_bytes()[0]) {
+        let at = bytes.len() - rest.len() - 1;
+        found.extend(at_start(&bytes[at..]).map(str::to_owned));
+    }
+}
