@@ -105,7 +105,7 @@ pub(crate) fn share_with(origin: HeaderValue, headers: &mut HeaderMap) {
         (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, "true"),
         (
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
-            "Raftlog-Index, Raftlog-Searched-Through, Raftlog-Submission-Continues, Retry-After",
+            "Raftlog-Index, Raftlog-Searched-Through, Raftlog-Submission-Continues, Retry-After, Raftlog-Erased",
         ),
         (header::VARY, "Origin"),
     ] {

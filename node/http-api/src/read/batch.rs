@@ -39,6 +39,8 @@ pub(super) struct Batch {
     starts: Vec<(u64, usize)>,
     /// The last operation is not the last of its submission.
     pub(super) submission_continues: bool,
+    /// The last operation is a stub.
+    pub(super) is_erased: bool,
     /// The call has sent all its matching operations up to and including this index. With a filter, it may be above the last operation.
     pub(super) searched_through: u64,
     pub(super) commit_index: u64,
@@ -108,6 +110,7 @@ impl Batch {
                 .operations
                 .last()
                 .is_some_and(|it| it.submission_continues),
+            is_erased: message.operations.last().is_some_and(|it| it.erased),
             searched_through: message.searched_through.unwrap_or_default(),
             commit_index: message.commit_index,
             since_index: message.since_index,

@@ -144,11 +144,15 @@ pub(crate) async fn operation(
     };
     let length = batch.text().len();
     let continues = batch.submission_continues;
+    let is_erased = batch.is_erased;
     let mut response = respond(Format::Data, &calls.slot, pass, move |outlet| {
         Box::pin(send(Some(batch), upstream, index, outlet))
     });
     let headers = response.headers_mut();
     headers.insert(CONTENT_LENGTH, length.into());
+    if is_erased {
+        headers.insert("raftlog-erased", HeaderValue::from_static("true"));
+    }
     if continues {
         headers.insert("raftlog-submission-continues", HeaderValue::from_static("true"));
     }

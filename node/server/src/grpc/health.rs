@@ -2,6 +2,7 @@
 
 use raftlog_proto::v1::cluster_server::SERVICE_NAME as CLUSTER;
 use raftlog_proto::v1::consumers_server::SERVICE_NAME as CONSUMERS;
+use raftlog_proto::v1::erasures_server::SERVICE_NAME as ERASURES;
 use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
 use raftlog_proto::v1::operations_server::SERVICE_NAME as OPERATIONS;
 use raftlog_proto::v1::raft_server::SERVICE_NAME as RAFT;
@@ -67,6 +68,7 @@ impl Health {
             (&self.clients, OPERATIONS),
             (&self.clients, OPERATION_LOG),
             (&self.clients, CONSUMERS),
+            (&self.clients, ERASURES),
             (&self.peers, ""),
         ] {
             port.set_service_status(service, status).await;

@@ -1,7 +1,8 @@
 //! The calls of the gRPC service `Erasures`, for `raftctl`. They are hidden, because an application should not hold that permission.
 
 use raftlog_proto::v1::{self, erasures_client::ErasuresClient};
-use tonic::{Request, Response, Status};
+use raftlog_proto::{error, reason};
+use tonic::{Code, Request, Response, Status};
 
 use crate::client::{Call, Client, Writes};
 use crate::connection::Connection;
@@ -46,8 +47,17 @@ impl Client {
         let answer = self.call(call, |connection, remaining| {
             let mut request = Request::new(message.clone());
             request.set_timeout(remaining);
-            method(ErasuresClient::new(connection), request)
+            let answer = method(ErasuresClient::new(connection), request);
+            async { answer.await.map_err(explain_old_node) }
         });
         Ok(answer.await?.0)
     }
+}
+
+fn explain_old_node(status: Status) -> Status {
+    if status.code() != Code::Unimplemented {
+        return status;
+    }
+    let message = "it is no node that can erase: upgrade the cluster to version 0.4.0, or check --endpoints";
+    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }

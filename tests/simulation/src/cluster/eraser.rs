@@ -210,7 +210,8 @@ impl Cluster {
 
     /// Sometimes disturbs the pass that a replicator or a node begins.
     pub(super) fn hit_pass(&mut self, number: NodeNumber) {
-        if self.hits_erasure(12) {
+        let fails_power = self.hits_erasure(12);
+        if fails_power {
             self.count(Seen::PassHit);
             let at = self.soon(self.options.disk_max * 10 + Duration::from_millis(50));
             self.agenda.add(at, Target::Pod(number), Happening::PowerFails);

@@ -167,7 +167,7 @@ impl Cluster {
             }
             Effect::ReadIndexReady(id, result) => self.may_fetch(number, id, result.ok()),
             Effect::Fetched { id, result, commit } => {
-                self.fetched(number, id, result.unwrap_or_default(), commit)
+                self.fetched(number, id, result.unwrap_or_default(), commit);
             }
             Effect::Close(stream, Refusal::NeedsState(_) | Refusal::NotRestored { .. }) => {
                 if self.pods[&number].stream.id == Some(stream) {

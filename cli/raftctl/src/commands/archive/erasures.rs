@@ -43,7 +43,8 @@ pub(super) fn plan(restore: &Restore<'_>, has_replicator: bool) -> String {
         );
     }
     if changes_hashes(restore, has_replicator) {
-        lines.push("Erased operations get new hashes, so later resume tokens are refused.\n".to_owned());
+        lines.push("Without --replicator-data-dir, erased operations get new hashes, so later resume tokens are refused, and consumers may get \
+             them with the data 'erased'.\n".to_owned());
     }
     if changes_hashes(restore, has_replicator) || restore.has_other_stubs() {
         lines.push("Start no replicator with its old directory.\n".to_owned());

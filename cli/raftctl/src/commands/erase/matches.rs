@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher as _;
 use std::time::Duration;
 
-use raftlog_client::{Client, OperationLog, Options, Selection};
+use raftlog_client::{Client, Error, OperationLog, Options, Selection};
 use raftlog_proto::FILTERS_MAX;
 use raftlog_proto::v1::{Consumer, ConsumerFilter, ConsumerOrder, ListQueuesRequest, LoggedOperation};
 use raftlog_raft::ids::OperationIndex;
@@ -59,8 +59,17 @@ impl Matches {
                 ..Options::default()
             },
         )?;
-        for part in parts(erasure) {
-            counter.read(&log, &part).await?;
+        let mut first = erasure.from;
+        for mut part in parts(erasure) {
+            part.from = part.from.max(first);
+            while let Err(error) = counter.read(&log, &part).await {
+                match error {
+                    Error::NoLongerHeld { first_index, .. } if first_index > part.from => first = first_index,
+                    error => return Err(error.into()),
+                }
+                eprintln!("raftctl: counting from index {first}, where the history of the members begins");
+                part.from = first;
+            }
         }
         Ok(counter.matches)
     }
@@ -111,7 +120,10 @@ struct Counter {
 }
 
 impl Counter {
-    async fn read(&mut self, log: &OperationLog, part: &Erasure) -> Result<(), Failure> {
+    async fn read(&mut self, log: &OperationLog, part: &Erasure) -> Result<(), Error> {
+        if part.range().is_empty() {
+            return Ok(());
+        }
         let selection = Selection::new().from_index(part.from).to_index(part.through);
         let selection = part.subjects.iter().fold(selection, Selection::subject);
         let selection = part.prefixes.iter().fold(selection, Selection::prefix);
@@ -199,7 +211,7 @@ impl Backlog {
 pub(super) fn describe(matches: Option<&Matches>, erasure: &Erasure) -> String {
     let Some(matches) = matches else {
         return format!(
-            "The selection matches operation {}, and may match others up to {}.",
+            "The selection may match operations from {} to {}.",
             erasure.from, erasure.through
         );
     };

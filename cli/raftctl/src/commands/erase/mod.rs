@@ -155,12 +155,10 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
         matches,
         status: None,
     };
-    if common.output == Format::Table {
-        let mut output = Output::stdout();
-        let printed = output.line(&matches::describe(outcome.matches.as_ref(), &erasure));
-        // A closed pipe must not end the command as a success.
-        let _ = printed.and_then(|()| output.flush());
-    }
+    tell(
+        common.output,
+        &matches::describe(outcome.matches.as_ref(), &erasure),
+    );
     if range.first_index == 0 {
         wildcards::warn(arguments.subjects.iter().chain(&arguments.prefixes));
     }
@@ -182,9 +180,14 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
             ..arguments.request()
         };
         request.indexes.retain(|index| *index <= range.through);
-        outcome.index = Some(client.erase(request).await?.index);
+        let index = client.erase(request).await?.index;
+        tell(
+            common.output,
+            &format!("Erasure {index} is committed: reads return stubs from now on."),
+        );
+        outcome.index = Some(index);
     }
-    if arguments.wait && range.first_index > 0 {
+    if arguments.wait && outcome.index.is_some() {
         let status = Status::wait(&client, None, outcome.index, arguments.timeout).await;
         let note = "the erasure is committed, and continues: see 'raftctl erase status'";
         outcome.status = Some(status.map_err(|failure| failure.with_note(note))?);
@@ -192,6 +195,14 @@ async fn erase(common: &Common, arguments: &EraseArgs) -> Result<(), Failure> {
     let raw = || outcome.index.unwrap_or(0).to_string();
     Output::stdout().result(common.output, &outcome, || outcome.text(), raw)?;
     outcome.status.as_ref().map_or(Ok(()), Status::verdict)
+}
+
+/// Prints a line for people at once. It ignores errors, because a closed pipe must not end the command early as a success.
+fn tell(format: Format, line: &str) {
+    if format == Format::Table {
+        let mut output = Output::stdout();
+        let _ = output.line(line).and_then(|()| output.flush());
+    }
 }
 
 fn ask(format: Format) -> Result<(), Failure> {
@@ -214,16 +225,10 @@ fn ask(format: Format) -> Result<(), Failure> {
 
 impl Outcome {
     fn text(&self) -> String {
-        let first = match self.index {
-            Some(index) => format!("Erasure {index} is committed: reads return stubs from now on."),
-            None => "Nothing was erased.".to_owned(),
-        };
-        match &self.status {
-            Some(status) => format!("{first}\n{}", status.text()),
-            None if self.index.is_some() => {
-                format!("{first}\nFiles still have the data: see 'raftctl erase status'.")
-            }
-            None => first,
+        match (self.index, &self.status) {
+            (None, _) => "Nothing was erased.".to_owned(),
+            (Some(_), None) => "Files may still have the data: see 'raftctl erase status'.".to_owned(),
+            (Some(_), Some(status)) => status.text(),
         }
     }
 }

@@ -163,7 +163,7 @@ impl Status {
 
     pub(super) fn text(&self) -> String {
         let mut lines = vec![match self.index {
-            0 => "The log has no erasure.".to_owned(),
+            0 => return "The log has no erasure, so no copy was checked.".to_owned(),
             index if self.done => format!("The erasures up to {index} are done in these copies:"),
             index => format!("Erasure {index} is not done:"),
         }];

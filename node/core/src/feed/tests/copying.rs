@@ -65,7 +65,7 @@ impl Copier {
             match step {
                 Step::Copy(request) => requests.push(*request),
                 Step::Send(ToReplicator::Copied(operations)) => {
-                    self.fed.extend(operations.first.0..=operations.last.0)
+                    self.fed.extend(operations.first.0..=operations.last.0);
                 }
                 Step::End(StreamEnd::StartOver { .. }) => self.has_ended = true,
                 _ => {}

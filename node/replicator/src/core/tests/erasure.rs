@@ -1,12 +1,13 @@
 //! The pass that removes erased data from chunks. The simulator adds crashes and full disks.
 
+use raftlog_application::restored::id_after_erasure;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::{FileName, Op};
 use replicate_log::erasure::Erasure;
 
-use super::rig::{Rig, follows_at};
+use super::rig::{NODE, Rig, cluster, follows_at, member};
 use super::sealing::{assert_readable, chunk, events, put, sealed};
-use crate::core::{Event, Operation, StartAction};
+use crate::core::{Effect, Event, Operation, Parent, StartAction};
 
 /// Commits an erasure of the operation with this index, and turns that into a stub in `log`.
 fn erase(rig: &mut Rig, log: &mut Vec<Operation>, index: u64) {
@@ -85,4 +86,27 @@ fn a_damaged_chunk_blocks_a_pass_until_it_is_put_back() {
     pass(&mut rig);
     assert_eq!(rig.core.erasure().erased_through, OperationIndex(31));
     assert_readable(&mut rig, &log);
+}
+
+#[test]
+fn a_history_with_the_same_hashes_does_not_join_a_restore_with_other_stubs() {
+    let log = events("order", 10);
+    let mut rig = sealed(&log, 1);
+    rig.restart_after_kill();
+    let parent = Parent {
+        cluster: cluster(1),
+        operation_index: log[9].index,
+        running_hash: log[9].running_hash,
+    };
+    rig.opened_with(
+        id_after_erasure(cluster(1), cluster(2)),
+        member(12),
+        NODE,
+        Some(parent),
+    );
+    assert!(
+        rig.others
+            .iter()
+            .any(|effect| matches!(effect, Effect::Quarantine { fork: None, .. }))
+    );
 }

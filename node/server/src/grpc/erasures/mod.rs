@@ -13,7 +13,7 @@ use raftlog_core::Leader;
 use raftlog_proto::v1::history_question::Wanted;
 use raftlog_proto::v1::{self, ErasureState, erasures_client::ErasuresClient, erasures_server::Erasures};
 use raftlog_proto::{error, reason};
-use raftlog_raft::feature::{FeatureLevel, Holdback};
+use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::membership::Member;
 use replicate_log::erasure::Erasure;
@@ -148,10 +148,9 @@ impl ErasureService {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
         match self.operations.forwarder.answer(leader, call).await {
-            Err(status) if status.code() == Code::Unimplemented => Err(refusal::feature_unavailable(
-                FeatureLevel::CHUNKS,
-                Holdback::OldNode(leader.node),
-            )),
+            Err(status) if status.code() == Code::Unimplemented => {
+                Err(preconditions::feature_unavailable(Holdback::OldNode(leader.node)))
+            }
             answer => answer.map(Response::into_inner),
         }
     }

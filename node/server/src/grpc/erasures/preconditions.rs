@@ -7,7 +7,6 @@ use replicate_log::erasure::PENDING_MAX;
 use tonic::Code;
 
 use crate::config::Config;
-use crate::grpc::refusal;
 
 pub(super) fn of_node(config: &Config) -> Result<(), tonic::Status> {
     if config.allow_erasure {
@@ -23,8 +22,7 @@ pub(super) fn of_level(leader: &Status) -> Result<(), tonic::Status> {
     if leader.feature_level >= Some(FeatureLevel::CHUNKS) {
         return Ok(());
     }
-    Err(refusal::feature_unavailable(
-        FeatureLevel::CHUNKS,
+    Err(feature_unavailable(
         leader.feature_level_holdback.unwrap_or(Holdback::Raising),
     ))
 }
@@ -79,6 +77,12 @@ pub(super) fn of_cluster(leader: &Status) -> Result<(), tonic::Status> {
         ));
     }
     Ok(())
+}
+
+pub(super) fn feature_unavailable(why: Holdback) -> tonic::Status {
+    let level = FeatureLevel::CHUNKS;
+    let message = format!("erasure needs feature level {level}, which the cluster does not have yet: {why}");
+    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 
 fn not_applicable(message: String) -> tonic::Status {

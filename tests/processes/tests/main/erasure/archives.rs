@@ -352,3 +352,22 @@ async fn an_erasure_that_version_0_3_has_archived_is_obeyed_and_applied() {
     archive.wait_until_erased(&cluster).await;
     archive.run(&cluster, &["verify"]).await.expect(0, &["intact"]);
 }
+
+#[test_support::test]
+async fn a_periodic_erasure_continues_after_the_last_unless_one_was_undone() {
+    let mut cluster = Cluster::start(erasable(1)).await;
+    let archive = Archive::beside(&cluster);
+    let first_erased = async |cluster: &Cluster| {
+        erase(cluster, &["--before=2999-01-01T00:00:00Z"]).await;
+        let erasure = history(cluster, 1).await.pop().unwrap();
+        serde_json::from_slice::<Value>(&erasure.data).unwrap()["from"].clone()
+    };
+    for _ in 0..2 {
+        let index = append_secret(&cluster).await;
+        archive.run(&cluster, &["--once"]).await;
+        assert_eq!(first_erased(&cluster).await, index);
+    }
+    archive.run(&cluster, &["--once"]).await;
+    archive.restore(&mut cluster, true, &["--ignore-erasure=2"]).await;
+    assert_eq!(first_erased(&cluster).await, 1);
+}

@@ -4,10 +4,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use processes::certificates::Certificates;
 use processes::cluster::Cluster;
+use processes::released::{Released, Version};
 use serde_json::json;
 
 use super::{
-    SUBJECT, append_other, append_secret, assert_fails, erasable, erase, history, park, printed, with_stubs,
+    SUBJECT, append_other, append_secret, assert_fails, assert_no_secret, directories, erasable, erase,
+    history, park, printed, with_stubs,
 };
 use crate::http_api::client::Http;
 
@@ -27,10 +29,7 @@ async fn a_cluster_that_is_not_set_up_for_erasure_says_what_it_lacks() {
         append_secret(&cluster).await;
         let before = history(&cluster, 1).await;
 
-        assert_fails(
-            &cluster.raftctl(&["erase", "--subject", SUBJECT, "--yes"]).await,
-            advice,
-        );
+        assert_refused(&cluster, advice).await;
         let body = json!({"subjects": [SUBJECT], "through": 1}).to_string();
         let answer = Http::at(cluster.address(1)).ask(ERASE, &[], body).await;
         answer.problem(409, "NOT_APPLICABLE");
@@ -201,4 +200,75 @@ rules:
         .process()
         .wait_for_line_after(0, "the audit line", is_audit)
         .await;
+}
+
+async fn assert_refused(cluster: &Cluster, words: &str) {
+    let refused = cluster.raftctl(&["erase", "--subject", SUBJECT, "--yes"]).await;
+    assert!(
+        refused.code == 3 && refused.stderr.concat().contains(words),
+        "{} {:?}",
+        refused.code,
+        refused.stderr
+    );
+}
+
+#[test_support::test]
+async fn an_upgraded_cluster_erases_its_old_data_once_the_level_is_raised() {
+    let release = Released::unpack(Version::V0_3);
+    let mut options = erasable(1);
+    options.node_flags.retain(|flag| flag != "--allow-erasure");
+    let placeholder = "--feature-level-delay=1h";
+    let mut cluster = Cluster::prepare(options.with_node_flags(&[placeholder])).await;
+    cluster.node(1).install_from(&release.path("raft-node"));
+    cluster
+        .replicator(1)
+        .install_from(&release.path("raft-replicator"));
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    append_secret(&cluster).await;
+    assert_refused(&cluster, "upgrade the cluster").await;
+
+    cluster.kill_all().await;
+    cluster.node(1).install("raft-node");
+    cluster
+        .node(1)
+        .change_arguments(|flag| flag.replace(placeholder, "--allow-erasure"));
+    cluster.replicator(1).install("raft-replicator");
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    assert_refused(&cluster, "erasure needs feature level 5").await;
+
+    cluster.raftctl(&["feature-level", "raise"]).await.expect(0, &[]);
+    erase(&cluster, &["--wait"]).await;
+    let stub = Http::at(cluster.address(1)).get("/v1/operations/1").await;
+    assert_eq!(stub.headers["raftlog-erased"], "true");
+    for directory in directories(&mut cluster, 1) {
+        assert_no_secret(&directory);
+    }
+}
+
+#[test_support::test]
+async fn a_history_that_begins_later_is_counted_from_there() {
+    let mut cluster = Cluster::start(erasable(1)).await;
+    append_secret(&cluster).await;
+    let backup = cluster.directory().join("backup").display().to_string();
+    cluster
+        .raftctl(&["snapshot", "save", &backup])
+        .await
+        .expect(0, &[]);
+    cluster.kill_all().await;
+    cluster.node(1).delete_directory();
+    cluster.replicator(1).delete_directory();
+    let data = format!("--data-dir={}", cluster.node(1).directory().display());
+    cluster
+        .raftctl(&["snapshot", "restore", &backup, &data, "--id=1", "--yes"])
+        .await
+        .expect(0, &[]);
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    append_secret(&cluster).await;
+    let counted = cluster
+        .raftctl(&["erase", "--subject", SUBJECT, "--dry-run", "--output=json"])
+        .await;
+    assert_eq!(printed(&counted, 0)["operations"], 1);
 }
