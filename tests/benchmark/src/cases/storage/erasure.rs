@@ -2,7 +2,6 @@
 
 use std::{
     cell::Cell,
-    fs,
     ops::RangeInclusive,
     sync::{
         Arc,
@@ -19,12 +18,7 @@ use raftlog_proto::v1::{EraseRequest, GetErasureRequest};
 use tokio::time::sleep;
 
 use super::{CALLERS, EVENT_BYTES, files::Chunks, wait_until_quiet};
-use crate::{
-    cluster::{Cluster, REPLICATOR},
-    figures::Sample,
-    generator::on_one_thread,
-    statistics::real,
-};
+use crate::{cluster::Cluster, figures::Sample, generator::on_one_thread, statistics::real};
 
 const REPETITIONS: u64 = 3;
 /// The history is filled in this many equal parts.
@@ -38,8 +32,6 @@ const MANY_ERASURES: u64 = 1_000;
 const CONCURRENT_ERASURES: usize = 32;
 const PASS_TIMEOUT: Duration = Duration::from_mins(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A replicator logs this at the end of each pass.
-const PASS_LINE: &str = "has carried out the erasures";
 
 /// What a reader of the figures has to know.
 pub(super) fn note() -> String {
@@ -245,7 +237,6 @@ impl History {
 
     async fn cost_of(&mut self, requests: Vec<EraseRequest>) -> Result<Cost> {
         let chunks = self.chunks();
-        let passes = self.passes()?;
         let written = self.cluster.servers.written_bytes()?;
         let began = Instant::now();
         Box::pin(self.erase(requests)).await?;
@@ -254,7 +245,8 @@ impl History {
         Ok(Cost {
             mebibytes: mebibytes(self.cluster.servers.written_bytes()? - written),
             replaced: chunks.replaced_in(&self.chunks()),
-            passes: real(self.passes()? - passes),
+            // Each pass seals its `$erase` operations into a new chunk, and nothing else is appended meanwhile.
+            passes: self.chunks().count() - chunks.count(),
             seconds,
         })
     }
@@ -288,15 +280,6 @@ impl History {
 
     fn chunks(&self) -> Chunks {
         Chunks::below(self.cluster.servers.directory())
-    }
-
-    fn passes(&self) -> Result<u64> {
-        let log = self
-            .cluster
-            .servers
-            .directory()
-            .join(format!("{REPLICATOR}1.log"));
-        Ok(fs::read_to_string(log)?.matches(PASS_LINE).count() as u64)
     }
 }
 
