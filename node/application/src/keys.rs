@@ -34,7 +34,7 @@ pub struct Digest(pub [u64; 2]);
 pub struct KeyStamp {
     /// Hash of the key and of the client's identity.
     pub key: Digest,
-    /// Hash of the data, subjects and headers.
+    /// Hash of the data, subjects and headers. Entries from feature level 5 on have the hash without trace contexts.
     pub content: Digest,
 }
 

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::attributes::Submitter;
 use crate::entry::{Operation, Operations, SessionStamp};
-use crate::keys::KeyStamp;
+use crate::keys::{Digest, KeyStamp};
 use crate::session::opened_id;
 
 /// Maximum number of conditions of a submission.
@@ -54,6 +54,8 @@ pub struct Proposal {
     pub session: Option<SessionStamp>,
     /// Its idempotency key, if any.
     pub key: Option<KeyStamp>,
+    /// The hash that `key` would have as its content without the trace contexts of the operations. `None` without a key or a context.
+    pub untraced_content: Option<Digest>,
     /// The client, which operations record from feature level 3 on.
     pub submitter: Submitter,
 }
@@ -194,7 +196,7 @@ pub enum ClientEffect {
     Answer(RequestId, Result<Committed, Refusal>),
     /// Read the entry at that log index from disk; then pass it to [`crate::Replica::first_copy_read`].
     ReadFirstCopy {
-        /// The proposal that repeats the entry's sequence.
+        /// The proposal that repeats the entry's sequence or key.
         id: RequestId,
         /// Log index of the entry.
         at: LogIndex,
@@ -202,7 +204,7 @@ pub enum ClientEffect {
     /// Ask the replicator for the [`crate::entry::ContentHash`] of a submission that the log no longer has; then pass it to
     /// [`crate::Replica::first_copy_hashed`].
     HashFirstCopy {
-        /// The proposal that repeats the operation's sequence.
+        /// The proposal that repeats the operation's sequence or key.
         id: RequestId,
         /// Index of the operation.
         first: OperationIndex,

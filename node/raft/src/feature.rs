@@ -40,6 +40,8 @@ impl FeatureLevel {
     pub const STORED_LEASES: Self = Self::FINE_OWNERS;
     /// Members that keep all operations store them once, in the chunks of their replicators.
     pub const CHUNKS: Self = Self::FINE_OWNERS;
+    /// The hash of the content that is stored with an idempotency key leaves out the trace context.
+    pub const UNTRACED_KEYS: Self = Self::FINE_OWNERS;
     /// The highest level that a cluster which keeps all operations reaches without a command. Higher levels may change how it stores its
     /// history, so its owner chooses the time.
     pub const AUTOMATIC_WITH_HISTORY: Self = Self::CONSUMERS;

@@ -36,6 +36,10 @@ pub use to_replicator::{Leading, StartAction, ToReplicator};
 
 use thiserror::Error;
 
+/// With this key in the metadata of `HashOperations`, a node asks for hashes that leave out trace contexts. A node of 0.3.0 needs hashes
+/// of all headers.
+pub const ACCEPTS_UNTRACED_HASHES: &str = "raftlog-untraced-hashes";
+
 /// The reason why a message violates the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("{0}")]

@@ -461,6 +461,7 @@ mod tests {
                 key: Digest([key, 0]),
                 content: Digest([number as u64, 0]),
             }),
+            untraced_content: None,
             submitter: Submitter::default(),
         })
     }

@@ -13,6 +13,8 @@ pub const HEADERS_MAX: usize = 32;
 pub const FEW_HEADERS_MAX: usize = 16;
 /// Maximum size of the names and values of an operation's headers, in bytes.
 pub const HEADERS_BYTES_MAX: usize = 4 << 10;
+/// The headers of W3C Trace Context. They may differ between the attempts of a submission.
+const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 /// The size of the length that precedes each text.
 const LENGTH_BYTES: usize = size_of::<u16>();
 /// A header has a name and a value.
@@ -142,6 +144,20 @@ impl Envelope {
     pub(crate) fn has_many_headers_in(mut encoded: &[u8]) -> bool {
         let names_and_values = std::iter::from_fn(|| next_bytes(&mut encoded)).skip(1);
         names_and_values.count() > TEXTS_PER_HEADER * FEW_HEADERS_MAX
+    }
+
+    /// The same envelope without the headers `traceparent` and `tracestate`.
+    #[must_use]
+    pub fn untraced(&self) -> Self {
+        let others = self.headers().filter(|(name, _)| !TRACE_HEADERS.contains(name));
+        Self::new(self.subject(), others).expect("a part of a valid envelope is valid")
+    }
+
+    /// Whether an encoding has a header that [`Envelope::untraced`] removes.
+    pub(crate) fn is_traced(mut encoded: &[u8]) -> bool {
+        let texts = std::iter::from_fn(|| next_bytes(&mut encoded));
+        let mut names = texts.skip(1).step_by(TEXTS_PER_HEADER);
+        names.any(|name| TRACE_HEADERS.iter().any(|header| header.as_bytes() == name))
     }
 
     /// Bytes of the subject and of the names and values, which count towards the limits of submissions and requests.

@@ -186,11 +186,13 @@ impl Entry {
         }
     }
 
-    /// Whether it carries exactly these operations.
+    /// Whether it carries these operations, with any trace contexts.
     pub(crate) fn has_operations(&self, operations: &Operations) -> bool {
         match &self.payload {
-            Payload::Operation(operation) => operations.is_plain() && operation.data == operations.body,
-            Payload::Submission(submission) => submission.operations == *operations,
+            Payload::Operation(operation) => {
+                operations.is_repeat_of(&Operations::plain(operation.data.clone()))
+            }
+            Payload::Submission(submission) => operations.is_repeat_of(&submission.operations),
             _ => false,
         }
     }

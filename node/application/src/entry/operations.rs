@@ -150,6 +150,21 @@ impl Operations {
             .any(|(envelope, _)| Envelope::has_many_headers_in(envelope))
     }
 
+    /// The same operations [without their trace contexts](Envelope::untraced); `None` if they have none.
+    pub fn untraced(&self) -> Option<Self> {
+        if self.is_plain() || !self.parts().any(|(envelope, _)| Envelope::is_traced(envelope)) {
+            return None;
+        }
+        let parts = self.iter().map(|(envelope, data)| (envelope.untraced(), data));
+        Some(Self::new(&parts.collect::<Vec<_>>()).expect("fewer headers exceed no limit"))
+    }
+
+    /// Whether they differ from `first` at most in their trace contexts.
+    pub(crate) fn is_repeat_of(&self, first: &Self) -> bool {
+        self == first
+            || self.untraced().as_ref().unwrap_or(self) == first.untraced().as_ref().unwrap_or(first)
+    }
+
     /// Their [`ContentHash`].
     pub(crate) fn content_hash(&self) -> u64 {
         self.parts().collect::<ContentHash>().get()

@@ -13,7 +13,7 @@ use super::{Replica, Stream};
 use crate::entry::{
     CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, Operation, Operations, Payload, SessionStamp, Submission,
 };
-use crate::keys::KeyUse;
+use crate::keys::{Digest, KeyStamp, KeyUse};
 use crate::proposal::{Proposal, Refusal, Request, StreamId};
 use crate::session::owner::{self, Foreign, OWNER_BYTES_MAX};
 use crate::session::{self, Verdict};
@@ -28,6 +28,8 @@ enum Admission {
     RepeatsSequence(OperationIndex, FirstCopy),
     /// The proposal has the key and the content of that submission.
     RepeatsKey(KeyUse),
+    /// The proposal has the key of that submission, and only their operations can show whether more than a trace context differs.
+    MayRepeatKey(KeyUse),
     /// A retry would be refused too. The answer waits until that is certain, as the module `waiting` describes.
     RefuseForGood(FinalRefusal),
 }
@@ -93,6 +95,7 @@ impl Replica {
                 Ok(Admission::RepeatsKey(used)) => {
                     self.answer_duplicate(id, used.first, |committed| committed.time = used.time);
                 }
+                Ok(Admission::MayRepeatKey(used)) => self.compare_with_key_use(now, proposal, stream, used),
                 Ok(Admission::RefuseForGood(refused)) => {
                     has_final_refusal = true;
                     self.refuse_for_good(now, id, refused);
@@ -111,6 +114,7 @@ impl Replica {
             operations,
             session,
             key,
+            untraced_content,
             submitter,
             ..
         } = proposal;
@@ -118,7 +122,7 @@ impl Replica {
             None => Payload::SessionOpened,
             Some(operations) if self.state().has_attributes() => Payload::Submission(Submission {
                 session,
-                key: key.map(Box::new),
+                key: key.map(|stamp| Box::new(self.stored_stamp(stamp, untraced_content))),
                 ..Submission::new(operations, submitter, time)
             }),
             Some(operations) => Payload::Operation(Operation {
@@ -126,6 +130,16 @@ impl Replica {
                 session,
             }),
         }
+    }
+
+    /// Below feature level 5, a version that hashes all headers may lead next, and has to recognize an identical retry.
+    fn stored_stamp(&self, mut stamp: KeyStamp, untraced_content: Option<Digest>) -> KeyStamp {
+        if let Some(content) = untraced_content
+            && self.state().feature_level >= FeatureLevel::UNTRACED_KEYS
+        {
+            stamp.content = content;
+        }
+        stamp
     }
 
     /// Refuses a proposal, and with it the rest of its stream.
@@ -196,14 +210,7 @@ impl Replica {
                     .state()
                     .key_use(stamp.key, time, self.application().clocks.slowest(now))
         {
-            return Ok(if used.stamp == stamp {
-                Admission::RepeatsKey(used)
-            } else {
-                Admission::RefuseForGood(FinalRefusal {
-                    refusal: Refusal::KeyReused(used.first),
-                    rests_on: used.first,
-                })
-            });
+            return Ok(self.admit_used_key(used, stamp, proposal.untraced_content));
         }
         if let Some(refused) = self.check_conditions(&proposal.conditions, searched)? {
             return Ok(Admission::RefuseForGood(refused));
@@ -215,6 +222,17 @@ impl Replica {
         }
         self.check_space(now)?;
         Ok(Admission::Append)
+    }
+
+    /// Decides about a proposal whose key is in use. The stored hash covers trace contexts if it is from below feature level 5.
+    fn admit_used_key(&self, used: KeyUse, stamp: KeyStamp, untraced_content: Option<Digest>) -> Admission {
+        if used.stamp == stamp || untraced_content == Some(used.stamp.content) {
+            Admission::RepeatsKey(used)
+        } else if untraced_content.is_some() || self.state().feature_level < FeatureLevel::UNTRACED_KEYS {
+            Admission::MayRepeatKey(used)
+        } else {
+            Admission::RefuseForGood(FinalRefusal::key_reused(used.first))
+        }
     }
 
     /// Checks that disks, logs and memory have space for another entry.

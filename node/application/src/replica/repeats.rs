@@ -1,6 +1,8 @@
 //! Operations that repeat a sequence whose first copy is only on disk, or only in the log of the replicator. They wait until
 //! it has been read, because a client may have reused the sequence for another operation. Meanwhile, the later proposals of
 //! their streams wait as well.
+//!
+//! A repeated idempotency key takes the same way if its stored hash may differ only because of a trace context.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +10,9 @@ use raftlog_raft::ids::{LogIndex, OperationIndex, RequestId, Term};
 use raftlog_time::Time;
 
 use super::Replica;
+use super::waiting::FinalRefusal;
 use crate::entry::{Entry, Operations, SessionStamp};
+use crate::keys::KeyUse;
 use crate::proposal::{ClientEffect, Proposal, Refusal, Request, StreamId};
 use crate::session;
 
@@ -21,8 +25,9 @@ const COMPACTED_MAX: usize = 4_096;
 pub(super) struct Repeats {
     /// The operations that wait for the disk, with their data.
     on_disk: BTreeMap<RequestId, (Repeat, Operations)>,
-    /// The operations that wait for the replicator, with the hash of their data.
-    compacted: BTreeMap<RequestId, (Repeat, u64)>,
+    /// The operations that wait for the replicator, with their hashes with and without trace contexts. A replicator of 0.3.0 answers
+    /// with the first kind.
+    compacted: BTreeMap<RequestId, (Repeat, [u64; 2])>,
     /// The later proposals of each stream with such an operation, in order. A stream waits exactly while it has a queue here, even an empty
     /// one.
     pub(super) held_back: BTreeMap<StreamId, VecDeque<Proposal>>,
@@ -33,8 +38,10 @@ struct Repeat {
     /// The leader's term: in a later term, another operation may have replaced the first copy.
     term: Term,
     stream: Option<StreamId>,
-    /// The operation that the session has appended under the sequence.
+    /// The operation that was appended under the sequence or the key.
     first: OperationIndex,
+    /// The use of the key; `None` in a session.
+    key: Option<KeyUse>,
 }
 
 /// How the operation that a session has appended under a sequence compares with a repetition.
@@ -101,14 +108,16 @@ impl Replica {
         let id = proposal.id;
         let term = self.term();
         let operations = proposal.operations.expect("only operations have a sequence");
-        let repeat = Repeat { term, stream, first };
+        let repeat = Repeat {
+            term,
+            stream,
+            first,
+            key: None,
+        };
         match copy {
             FirstCopy::Equal => return self.answer_duplicate(id, first, |_| {}),
             FirstCopy::NotCompared => return self.answer_not_compared(id, first),
-            FirstCopy::OnDisk(at) => {
-                self.repeats.on_disk.insert(id, (repeat, operations));
-                self.raft.emit(ClientEffect::ReadFirstCopy { id, at });
-            }
+            FirstCopy::OnDisk(at) => self.ask_for_entry(id, repeat, operations, at),
             FirstCopy::Compacted => self.ask_for_hash(id, repeat, &operations),
         }
         self.repeats
@@ -116,14 +125,51 @@ impl Replica {
             .extend(stream.map(|stream| (stream, VecDeque::new())));
     }
 
+    /// Compares a proposal with the submission that has used its key. Its stream does not wait, because neither outcome ends a stream.
+    pub(super) fn compare_with_key_use(
+        &mut self,
+        now: Time,
+        proposal: Proposal,
+        stream: Option<StreamId>,
+        used: KeyUse,
+    ) {
+        let id = proposal.id;
+        let operations = proposal.operations.expect("only operations have a key");
+        let repeat = Repeat {
+            term: self.term(),
+            stream: None,
+            first: used.first,
+            key: Some(used),
+        };
+        let at = self.log().log_index_of(used.first);
+        if let Some(entry) = at.and_then(|at| self.log().entry(at)) {
+            let is_same = entry.has_operations(&operations);
+            return self.answer_repeat(now, id, &repeat, Some(is_same));
+        }
+        match at {
+            Some(at) if self.repeats.on_disk.len() < REPEATS_MAX => {
+                self.ask_for_entry(id, repeat, operations, at);
+            }
+            None if self.repeats.compacted.len() < COMPACTED_MAX => {
+                self.ask_for_hash(id, repeat, &operations);
+            }
+            _ => self.refuse(id, stream, Refusal::Backpressure),
+        }
+    }
+
+    fn ask_for_entry(&mut self, id: RequestId, repeat: Repeat, operations: Operations, at: LogIndex) {
+        self.repeats.on_disk.insert(id, (repeat, operations));
+        self.raft.emit(ClientEffect::ReadFirstCopy { id, at });
+    }
+
     fn ask_for_hash(&mut self, id: RequestId, repeat: Repeat, operations: &Operations) {
         self.raft.emit(ClientEffect::HashFirstCopy {
             id,
             first: repeat.first,
         });
-        self.repeats
-            .compacted
-            .insert(id, (repeat, operations.content_hash()));
+        let whole = operations.content_hash();
+        let untraced = operations.untraced().map_or(whole, |rest| rest.content_hash());
+        self.repeats.compacted.insert(id, (repeat, [whole, untraced]));
     }
 
     /// Takes the entry that was read from disk for [`ClientEffect::ReadFirstCopy`]; `None` if the log has been
@@ -149,22 +195,35 @@ impl Replica {
     pub fn first_copy_hashed(&mut self, now: Time, id: RequestId, hash: Option<u64>) {
         self.raft.expire(now);
         if let Some((repeat, own)) = self.repeats.compacted.remove(&id) {
-            self.answer_repeat(now, id, &repeat, hash.map(|hash| hash == own));
+            self.answer_repeat(now, id, &repeat, hash.map(|hash| own.contains(&hash)));
         }
     }
 
     /// Answers a repetition after the comparison, and continues its stream. `is_same` is `None` if the first copy, which is then committed,
     /// cannot be read any more.
     fn answer_repeat(&mut self, now: Time, id: RequestId, repeat: &Repeat, is_same: Option<bool>) {
-        let Repeat { term, stream, first } = *repeat;
+        let Repeat {
+            term,
+            stream,
+            first,
+            key,
+        } = *repeat;
         let held_back = stream.and_then(|stream| self.repeats.held_back.remove(&stream));
         // A stream that has ended meanwhile is already forgotten.
         let stream = stream.filter(|_| held_back.is_some());
-        match is_same {
+        match (key, is_same) {
             _ if !self.is_leader() || self.term() != term => self.refuse(id, stream, Refusal::LeadershipLost),
-            None => self.answer_not_compared(id, first),
-            Some(true) => self.answer_duplicate(id, first, |_| {}),
-            Some(false) => {
+            (Some(used), Some(true)) => {
+                self.answer_duplicate(id, first, |committed| committed.time = used.time);
+            }
+            // Without the first copy, the different hashes of the content decide.
+            (Some(_), _) => {
+                self.refuse_for_good(now, id, FinalRefusal::key_reused(first));
+                self.raft.report_confirmation();
+            }
+            (None, None) => self.answer_not_compared(id, first),
+            (None, Some(true)) => self.answer_duplicate(id, first, |_| {}),
+            (None, Some(false)) => {
                 let refusal = match self.log().log_index_of(first) {
                     Some(at) => self.sequence_reused(first, at),
                     None => Refusal::SequenceReused(first),

@@ -38,6 +38,16 @@ pub(super) struct FinalRefusal {
     pub(super) rests_on: OperationIndex,
 }
 
+impl FinalRefusal {
+    /// The key was used for other operations, which begin at `first`.
+    pub(super) fn key_reused(first: OperationIndex) -> Self {
+        Self {
+            refusal: Refusal::KeyReused(first),
+            rests_on: first,
+        }
+    }
+}
+
 impl Waiting {
     pub(super) fn assert_invariants(&self, log: &Log) {
         let last = self.proposals.back();

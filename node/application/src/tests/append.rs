@@ -22,6 +22,7 @@ pub(super) fn submission(id: RequestId, subjects: &[&str], conditions: &[(&str, 
         conditions: conditions.iter().map(condition).collect(),
         session: None,
         key: None,
+        untraced_content: None,
         submitter: Submitter::new("cn:shop".into()).unwrap(),
     }
 }
@@ -82,7 +83,7 @@ impl Cluster {
         self.deliver();
     }
 
-    fn outcome(&self, request: RequestId) -> Option<Result<u64, Refusal>> {
+    pub(super) fn outcome(&self, request: RequestId) -> Option<Result<u64, Refusal>> {
         let answer = self.answers.get(&request)?.clone();
         Some(answer.map(|committed| committed.operation_index.0))
     }

@@ -11,6 +11,7 @@ mod feature_level;
 mod proposals;
 mod sessions;
 pub(crate) mod table;
+mod trace_contexts;
 
 use std::time::Duration;
 

@@ -9,6 +9,7 @@ use raftlog_proto::HASHED_OPERATIONS_MAX;
 use raftlog_proto::v1::HashOperationsRequest;
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
 use raftlog_raft::ids::OperationIndex;
+use replicate_log::ACCEPTS_UNTRACED_HASHES;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 
@@ -70,10 +71,11 @@ async fn answer(
 
 /// The hashes by index. `None` if the replicator does not answer, or is of a version without the method.
 async fn hashes(client: Connected, core: &Handle, questions: &[Question]) -> Option<HashMap<u64, u64>> {
-    let request = HashOperationsRequest {
+    let mut request = tonic::Request::new(HashOperationsRequest {
         cluster_id: core.published().cluster_id?.get(),
         indexes: questions.iter().map(|(_, index)| index.0).collect(),
-    };
+    });
+    request.metadata_mut().insert(ACCEPTS_UNTRACED_HASHES, 1.into());
     let mut client = client?;
     let response = tokio::time::timeout(ANSWER_MAX, client.hash_operations(request)).await;
     Some(response.ok()?.ok()?.into_inner().hashes)

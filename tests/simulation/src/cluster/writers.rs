@@ -159,6 +159,7 @@ impl Cluster {
                     key,
                     content: Digest([number, 1]),
                 }),
+                untraced_content: None,
                 submitter: submitter(writer),
             })
         });

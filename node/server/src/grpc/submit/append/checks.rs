@@ -97,6 +97,7 @@ impl<'a> Sender<'a> {
                 let scope = self.scope.get_or_insert_with(|| key::scope(self.identity));
                 key::stamp(scope, key, &operations)
             });
+        let untraced = key.and_then(|_| operations.untraced());
         let session = self
             .session
             .clone()
@@ -110,6 +111,7 @@ impl<'a> Sender<'a> {
             conditions,
             session,
             key,
+            untraced_content: untraced.as_ref().map(key::content),
             ..Proposal::default()
         })
     }

@@ -21,9 +21,14 @@ pub(super) fn stamp(scope: &str, key: &str, operations: &Operations) -> KeyStamp
             scope.as_bytes(),
             key.as_bytes(),
         ]),
-        // The data of a plain operation could equal the encoding of other operations.
-        content: digest(&[&[operations.is_plain().into()], operations.as_bytes()]),
+        content: content(operations),
     }
+}
+
+/// The hash of data, subjects and headers.
+pub(super) fn content(operations: &Operations) -> Digest {
+    // The data of a plain operation could equal the encoding of other operations.
+    digest(&[&[operations.is_plain().into()], operations.as_bytes()])
 }
 
 /// The first 128 bits of SHA-256.
